@@ -29,11 +29,11 @@ use crate::{
     alloy,
     batch::{Batch, QueueKey},
     cluster::Load,
-    graph::{Definition, Engine, Port, Reloaded, Stability, checking_library},
+    graph::{ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library},
     ledger::FillForecast,
     registry,
     services::{LoadRemoteConfig, Services},
-    usage::Usage,
+    usage::UsageTracker,
 };
 
 /// How often this node gossips its load.
@@ -58,26 +58,26 @@ pub struct App {
     stopped: tokio::sync::Mutex<bool>,
     /// Cancels a load in progress at shutdown.
     stopping: CancellationToken,
-    loads: Arc<Loads>,
+    loads: Arc<ConfigLoadMetrics>,
     /// The input rate of each component.
     flow: FillForecast<Arc<str>>,
     /// The data volume sent to each destination, by origin.
-    usage: Usage,
+    usage: UsageTracker,
 }
 
 impl App {
     /// Creates a gateway without a configuration.
     pub fn new(services: Services, stability: Stability, sources: ReadSources) -> Self {
-        let engine = Engine::new(*registry::VOCABULARY, stability, services.clone());
-        let loads = Arc::new(Loads::new(services.tier().cluster()));
+        let engine = Engine::new(*registry::REGISTRY, stability, services.clone());
+        let loads = Arc::new(ConfigLoadMetrics::new(services.tier().cluster()));
         services.metrics().collect(Box::new(loads.clone()));
         services
             .metrics()
-            .collect(Box::new(process::Process::new()));
+            .collect(Box::new(process::ProcessCollector::new()));
         let (ready, stopped) = (AtomicBool::new(false), tokio::sync::Mutex::default());
-        let remote = Arc::new(engine.beside(REMOTE));
+        let remote = Arc::new(engine.sibling(REMOTE));
         services
-            .beside()
+            .remote_graph()
             .run_by(remote_config_loader(remote.clone()));
         Self {
             engine,
@@ -89,7 +89,7 @@ impl App {
             stopping: CancellationToken::new(),
             loads,
             flow: FillForecast::default(),
-            usage: Usage::default(),
+            usage: UsageTracker::default(),
         }
     }
 
@@ -103,9 +103,9 @@ impl App {
     ) -> Self {
         let engine = self.engine.stopping_within(deadline);
         self.engine = engine.draining_for(drain).with_stall_timeout(stall);
-        self.remote = Arc::new(self.engine.beside(REMOTE));
+        self.remote = Arc::new(self.engine.sibling(REMOTE));
         let run = remote_config_loader(self.remote.clone());
-        self.services.beside().run_by(run);
+        self.services.remote_graph().run_by(run);
         self
     }
 
@@ -129,12 +129,12 @@ impl App {
     }
 
     /// The input of a component in either graph.
-    pub async fn port(&self, id: &str) -> Option<Arc<Port>> {
+    pub async fn port(&self, id: &str) -> Option<Arc<ComponentPort>> {
         self.graph_of(id).port(id).await
     }
 
     /// The data volume sent to each destination, by origin.
-    pub fn usage(&self) -> &Usage {
+    pub fn usage(&self) -> &UsageTracker {
         &self.usage
     }
 
@@ -187,7 +187,7 @@ impl App {
 
     /// The definition of a component type.
     pub fn definition(name: &str) -> Option<&'static Definition> {
-        registry::VOCABULARY.definition(name)
+        registry::REGISTRY.definition(name)
     }
 
     /// Formats a batch for live debugging.
@@ -263,11 +263,11 @@ impl App {
     async fn read_and_load(&self) -> Result<String, LoadError> {
         let files = (self.sources)().map_err(LoadError::Unreadable)?;
         let loaded = self.engine.load(&files).await.map_err(|mut diagnostics| {
-            diagnostics = alloy::note(&files, diagnostics);
+            diagnostics = alloy::annotate(&files, diagnostics);
             diagnostics.sort();
             LoadError::Wrong(diagnostics)
         })?;
-        note(&loaded, "configuration loaded");
+        log_reload(&loaded, "configuration loaded");
         self.warn_about_orphans().await;
         Ok(hash(&files))
     }
@@ -332,7 +332,7 @@ impl App {
         self.services.tier().leave().await;
         // Admin authentication stays enforced during shutdown.
         self.services.gate().seal();
-        self.services.beside().close().await;
+        self.services.remote_graph().close().await;
         self.services.listeners().close();
         tokio::join!(self.engine.stop(), self.remote.stop());
         self.services.tier().stop().await;
@@ -344,8 +344,8 @@ impl App {
 /// Validates a configuration and returns its diagnostics in source order.
 pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
     let library = checking_library();
-    let found = Engine::check(*registry::VOCABULARY, stability, &library, files);
-    let mut diagnostics = alloy::note(files, found);
+    let found = Engine::check(*registry::REGISTRY, stability, &library, files);
+    let mut diagnostics = alloy::annotate(files, found);
     diagnostics.sort();
     diagnostics
 }
@@ -355,7 +355,7 @@ fn is_remote(id: &str) -> bool {
     id.split_once('/').is_some_and(|(first, _)| first == REMOTE)
 }
 
-fn note(loaded: &Reloaded, what: &str) {
+fn log_reload(loaded: &ReloadSummary, what: &str) {
     for line in lines(&loaded.warnings) {
         tracing::warn!("{line}");
     }
@@ -412,11 +412,11 @@ fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
             };
             match engine.load(&files).await {
                 Ok(loaded) => {
-                    note(&loaded, "remote configuration loaded");
+                    log_reload(&loaded, "remote configuration loaded");
                     Ok(())
                 }
                 Err(diagnostics) => {
-                    let mut diagnostics = alloy::note(&files, diagnostics);
+                    let mut diagnostics = alloy::annotate(&files, diagnostics);
                     diagnostics.sort();
                     Err(mistakes(&diagnostics))
                 }
@@ -478,7 +478,7 @@ const BUILD: [(&str, &str); 3] = [
 
 /// The state behind the `corten_config_*` metrics.
 #[derive(Debug)]
-struct Loads {
+struct ConfigLoadMetrics {
     /// The cluster name, which Alloy exposes as a label of the configuration hash.
     cluster: String,
     hash: Mutex<Option<String>>,
@@ -489,7 +489,7 @@ struct Loads {
     fault: Mutex<Option<String>>,
 }
 
-impl Loads {
+impl ConfigLoadMetrics {
     fn new(cluster: &str) -> Self {
         Self {
             cluster: cluster.to_owned(),
@@ -527,7 +527,7 @@ impl Loads {
     }
 }
 
-impl Collector for Loads {
+impl Collector for ConfigLoadMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         let hash = self
             .hash
@@ -577,12 +577,12 @@ impl Collector for Loads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{batch::MemoryBudget, telemetry::Logs};
+    use crate::{batch::MemoryBudget, telemetry::LogHandle};
 
     #[tokio::test]
     async fn load_is_refused_during_shutdown() {
         let folder = tempfile::tempdir().unwrap();
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let text = "otelcol.exporter.debug \"d\" { }";
         let sources = move || Ok(vec![SourceFile::new("test.alloy", text)]);

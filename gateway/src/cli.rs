@@ -38,7 +38,7 @@ pub use wal::{
 };
 pub use watch::{StatusOptions, TapOptions, TopOptions};
 
-use crate::{graph::Stability, net::Address};
+use crate::{graph::Stability, net::ListenAddress};
 
 /// Corten is a telemetry gateway. It collects logs, metrics, traces and profiles, fsyncs them to a
 /// write-ahead log before acknowledging them, and forwards them to backends.
@@ -169,7 +169,7 @@ pub struct RunOptions {
         value_name = "ADDRESS",
         value_parser = address
     )]
-    pub listen: Address,
+    pub listen: ListenAddress,
 
     /// Path prefix for the web UI and its API (/api/v0/web)
     #[arg(
@@ -491,8 +491,8 @@ fn bytes(text: &str) -> Result<u64, String> {
 }
 
 /// Parses `host:port`. As in Alloy, an empty host means all interfaces.
-fn address(text: &str) -> Result<Address, String> {
-    Address::new("tcp", text).map_err(|error| error.to_string())
+fn address(text: &str) -> Result<ListenAddress, String> {
+    ListenAddress::new("tcp", text).map_err(|error| error.to_string())
 }
 
 /// Normalises a path prefix: it is empty, or has a leading slash and no trailing slash.
@@ -638,7 +638,7 @@ mod tests {
             let Command::Run(options) = cli.command else {
                 panic!("expected the run command");
             };
-            assert_eq!(options.listen, Address::Tcp(address.to_owned()));
+            assert_eq!(options.listen, ListenAddress::Tcp(address.to_owned()));
         }
         for address in ["12345", "localhost", "localhost:http"] {
             assert!(

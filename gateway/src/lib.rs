@@ -6,7 +6,8 @@
 //! ```
 
 pub use engine::{
-    batch, cluster, delivery, discovery, graph, ledger, net, relabel, services, telemetry, trail,
+    batch, cluster, delivery, discovery, graph, ledger, net, relabel, services, telemetry,
+    trace_tracker,
 };
 
 pub mod admin;

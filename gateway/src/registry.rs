@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The registry of blocks that a configuration can use.
-pub static VOCABULARY: LazyLock<ComponentRegistry> = LazyLock::new(|| ComponentRegistry {
+pub static REGISTRY: LazyLock<ComponentRegistry> = LazyLock::new(|| ComponentRegistry {
     definitions: &TABLE,
     alloy: alloy::BLOCKS,
 });

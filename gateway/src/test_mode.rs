@@ -11,13 +11,13 @@ use syntax::{FromValue, Value};
 
 use crate::{
     batch::{Batch, ConsumeFuture, Consumer, Signal},
-    graph::{ConsumerHandle, Definition, Engine, Fanout, Port, TestRole},
-    registry::VOCABULARY,
+    graph::{ComponentPort, ConsumerHandle, Definition, Engine, Fanout, TestRole},
+    registry::REGISTRY,
 };
 
 /// The role of this kind of component in a test.
 pub(crate) fn part(name: &str) -> TestRole {
-    VOCABULARY
+    REGISTRY
         .definition(name)
         .map_or(TestRole::Stands, |definition| definition.part)
 }
@@ -112,7 +112,7 @@ impl Consumer for MockComponent {
 }
 
 /// Wraps `port` in a receiver handle of this type, as a component would export it.
-pub(crate) fn handle(type_name: &str, port: &Arc<Port>) -> Option<Value> {
+pub(crate) fn handle(type_name: &str, port: &Arc<ComponentPort>) -> Option<Value> {
     let port = || port.clone();
     match type_name {
         name if name == ConsumerHandle::type_name() => Some(Value::capsule(ConsumerHandle(port()))),
@@ -128,7 +128,7 @@ pub(crate) fn handle(type_name: &str, port: &Arc<Port>) -> Option<Value> {
 }
 
 /// The input ports behind a list of receiver handles.
-fn ports(handles: &Value) -> Vec<Arc<Port>> {
+fn ports(handles: &Value) -> Vec<Arc<ComponentPort>> {
     let port = |handle: &Value| {
         let Value::Capsule(handle) = handle else {
             return None;
@@ -165,7 +165,7 @@ mod tests {
             ("pyroscope.scrape", Some(TelemetryFamily::Pyroscope)),
             ("discovery.relabel", None),
         ] {
-            let definition = VOCABULARY.definition(name).unwrap();
+            let definition = REGISTRY.definition(name).unwrap();
             assert_eq!(TelemetryFamily::of(definition), family, "{name}");
         }
     }

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use loadtest::faults::{self, Fault};
+use loadtest::faults::{self, FaultScenario};
 use test_support::program;
 
 /// Items per second for each signal, low enough for a host that is running other tests.
@@ -21,11 +21,11 @@ const SEED: u64 = 7;
 /// Held by the running scenario. Scenarios that share the CPUs slow each other's recovery.
 static SERIAL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-async fn play(fault: Fault, count: u64, duration: Duration) {
+async fn play(fault: FaultScenario, count: u64, duration: Duration) {
     play_at(RATE, fault, count, duration).await;
 }
 
-async fn play_at(rate: f64, fault: Fault, count: u64, duration: Duration) {
+async fn play_at(rate: f64, fault: FaultScenario, count: u64, duration: Duration) {
     let _serial = SERIAL.lock().await;
     let mut options = fault.options(program().into());
     let seed = std::env::var("CORTEN_FAULTS_SEED").ok();
@@ -42,54 +42,60 @@ async fn play_at(rate: f64, fault: Fault, count: u64, duration: Duration) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_data_survives_kills() {
-    play(Fault::Kills, 20, Duration::ZERO).await;
+    play(FaultScenario::Kills, 20, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_data_survives_power_cuts() {
-    play(Fault::PowerCuts, 20, Duration::ZERO).await;
+    play(FaultScenario::PowerCuts, 20, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_refuses_drains_and_recovers() {
-    play(Fault::FullDisk, 2, Duration::ZERO).await;
+    play(FaultScenario::FullDisk, 2, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_acknowledged_without_a_disk() {
-    play(Fault::LostDisk, 2, Duration::ZERO).await;
+    play(FaultScenario::LostDisk, 2, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_disk_causes_latency_and_backpressure() {
     // Send more than fits in memory while the disk is stalled.
-    play_at(4.0 * RATE, Fault::SlowDisk, 1, Duration::from_secs(4)).await;
+    play_at(
+        4.0 * RATE,
+        FaultScenario::SlowDisk,
+        1,
+        Duration::from_secs(4),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outage_with_kills_loses_nothing_and_is_isolated() {
-    play(Fault::Outage, 1, Duration::from_secs(6)).await;
+    play(FaultScenario::Outage, 1, Duration::from_secs(6)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exporter_honours_retry_after() {
-    play(Fault::Storm, 1, Duration::from_secs(2)).await;
+    play(FaultScenario::Storm, 1, Duration::from_secs(2)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mixed_faults_leak_no_memory_files_or_threads() {
-    play(Fault::Soak, 1, Duration::from_secs(12)).await;
+    play(FaultScenario::Soak, 1, Duration::from_secs(12)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_converges_without_loss_after_node_and_network_faults() {
-    play(Fault::Tier, 2, Duration::from_secs(5)).await;
+    play(FaultScenario::Tier, 2, Duration::from_secs(5)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn demo_loses_nothing_with_kills_and_an_outage() {
     let _serial = SERIAL.lock().await;
-    let mut options = loadtest::demo::Options::new(program().into());
+    let mut options = loadtest::demo::DemoOptions::new(program().into());
     options.duration = Duration::from_secs(10);
     options.rate = 1000.0;
     let mut progress = Vec::new();

@@ -18,7 +18,7 @@ use flate2::read::GzDecoder;
 use http::Method;
 use loadtest::{
     fetch,
-    process::{self, Process, Ready},
+    process::{self, ChildProcess, ReadinessCheck},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::{TIMEOUT, free_address, git::BareRepository, program};
@@ -364,7 +364,7 @@ struct Gateway {
     folder: tempfile::TempDir,
     admin: SocketAddr,
     grpc: SocketAddr,
-    process: Process,
+    process: ChildProcess,
 }
 
 impl Gateway {
@@ -395,14 +395,14 @@ impl Gateway {
             format!("--server.http.listen-addr={listen}"),
             format!("--storage.path={}", folder.path().join("data").display()),
         ];
-        let command = process::Command {
+        let command = process::ProcessCommand {
             program: program().into(),
             arguments: arguments.into_iter().map(Into::into).collect(),
             environment: Vec::new(),
             log: folder.path().join("log"),
         };
-        let mut process = Process::start(command).unwrap();
-        let ready = Ready::Http {
+        let mut process = ChildProcess::start(command).unwrap();
+        let ready = ReadinessCheck::Http {
             address: admin.to_string(),
             path: "/-/ready".to_owned(),
         };

@@ -8,7 +8,7 @@ const BLOCK_BITS: u64 = 1 << 16;
 const BLOCK_WORDS: usize = (BLOCK_BITS / 64) as usize;
 
 #[derive(Clone, Debug)]
-enum Block {
+enum BitmapBlock {
     Empty,
     Full,
     Part {
@@ -17,7 +17,7 @@ enum Block {
     },
 }
 
-impl Block {
+impl BitmapBlock {
     fn word(&self, index: usize) -> u64 {
         match self {
             Self::Empty => 0,
@@ -58,7 +58,7 @@ impl Block {
 /// A growing set of numbers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bitmap {
-    blocks: Vec<Block>,
+    blocks: Vec<BitmapBlock>,
     ones: u64,
 }
 
@@ -70,7 +70,7 @@ impl Bitmap {
         while at < end {
             let block = (at / BLOCK_BITS) as usize;
             if block >= self.blocks.len() {
-                self.blocks.resize(block + 1, Block::Empty);
+                self.blocks.resize(block + 1, BitmapBlock::Empty);
             }
             let start = block as u64 * BLOCK_BITS;
             let stop = (start + BLOCK_BITS).min(end);
@@ -90,14 +90,17 @@ impl Bitmap {
     pub(crate) fn missing_from(&self, others: &[&Self]) -> u64 {
         let mut missing = 0;
         for (index, block) in self.blocks.iter().enumerate() {
-            if matches!(block, Block::Empty) {
+            if matches!(block, BitmapBlock::Empty) {
                 continue;
             }
-            let others: Vec<&Block> = others
+            let others: Vec<&BitmapBlock> = others
                 .iter()
                 .filter_map(|other| other.blocks.get(index))
                 .collect();
-            if others.iter().any(|other| matches!(other, Block::Full)) {
+            if others
+                .iter()
+                .any(|other| matches!(other, BitmapBlock::Full))
+            {
                 continue;
             }
             for word in 0..BLOCK_WORDS {
@@ -153,7 +156,7 @@ mod tests {
             bitmap
                 .blocks
                 .iter()
-                .all(|block| matches!(block, Block::Full))
+                .all(|block| matches!(block, BitmapBlock::Full))
         );
         assert_eq!(bitmap.insert(5, 10), 0);
         assert_eq!(bitmap.missing_from(&[&Bitmap::default()]), 3 * BLOCK_BITS);

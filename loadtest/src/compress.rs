@@ -8,7 +8,7 @@ use std::{
 
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 
-use crate::{Error, error::Context};
+use crate::{Error, error::ErrorContext};
 
 /// The maximum decompressed body size, as the OTLP specification recommends.
 pub const BODY_BYTES_MAX: usize = 64 << 20;
@@ -21,7 +21,7 @@ const ZSTD_LEVEL: i32 = 3;
 
 /// How a body is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Encoding {
+pub enum BodyEncoding {
     /// Uncompressed.
     Identity,
     /// One gzip member.
@@ -30,7 +30,7 @@ pub enum Encoding {
     Zstd,
 }
 
-impl Encoding {
+impl BodyEncoding {
     /// The name in `content-encoding` and `grpc-encoding`.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -88,13 +88,13 @@ impl Encoding {
     }
 }
 
-impl fmt::Display for Encoding {
+impl fmt::Display for BodyEncoding {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(self.as_str())
     }
 }
 
-impl FromStr for Encoding {
+impl FromStr for BodyEncoding {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
@@ -125,14 +125,18 @@ mod tests {
     #[test]
     fn compression_round_trips() {
         let body: Vec<u8> = (0..10_000u32).flat_map(|n| (n * n).to_le_bytes()).collect();
-        for encoding in [Encoding::Identity, Encoding::Gzip, Encoding::Zstd] {
+        for encoding in [
+            BodyEncoding::Identity,
+            BodyEncoding::Gzip,
+            BodyEncoding::Zstd,
+        ] {
             let compressed = encoding.compress(&body).unwrap();
             assert_eq!(
                 encoding.decompress(&compressed).unwrap(),
                 body,
                 "{encoding}"
             );
-            if encoding != Encoding::Identity {
+            if encoding != BodyEncoding::Identity {
                 assert!(
                     encoding
                         .decompress(&compressed[..compressed.len() / 2])
@@ -145,12 +149,12 @@ mod tests {
     #[test]
     fn bombs_and_second_members_are_refused() {
         let zeros = vec![0; BODY_BYTES_MAX + 1];
-        for encoding in [Encoding::Gzip, Encoding::Zstd] {
+        for encoding in [BodyEncoding::Gzip, BodyEncoding::Zstd] {
             let bomb = encoding.compress(&zeros).unwrap();
             assert!(encoding.decompress(&bomb).is_err(), "{encoding}");
         }
-        let mut two = Encoding::Gzip.compress(b"one").unwrap();
-        two.extend(Encoding::Gzip.compress(b"two").unwrap());
-        assert!(Encoding::Gzip.decompress(&two).is_err());
+        let mut two = BodyEncoding::Gzip.compress(b"one").unwrap();
+        two.extend(BodyEncoding::Gzip.compress(b"two").unwrap());
+        assert!(BodyEncoding::Gzip.decompress(&two).is_err());
     }
 }

@@ -9,9 +9,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     Signal,
-    number::Number,
-    skim::{Item, intact, read_number, skim},
-    wire::{Cursor, Malformed},
+    number::ItemNumber,
+    skim::{ScannedItem, intact, read_number, skim},
+    wire::{DecodeError, FieldCursor},
 };
 
 /// The field numbers of the timestamp in a log record and in a data point.
@@ -20,7 +20,7 @@ const POINT_TIME: u32 = 3;
 
 /// How thoroughly a backend checks requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Check {
+pub enum CheckLevel {
     /// Decode the message as a real backend does, and recompute each item's checksum.
     Verify,
     /// Verify, and store only what the rules of Mimir, Prometheus, Loki and Tempo allow.
@@ -31,9 +31,9 @@ pub enum Check {
 
 /// Consecutive numbers of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct SequenceRun {
     /// The first number.
-    pub first: Number,
+    pub first: ItemNumber,
     /// The length of the run.
     pub count: u64,
 }
@@ -42,7 +42,7 @@ pub struct Run {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The item's number.
-    pub number: Number,
+    pub number: ItemNumber,
     /// A hash of its series or stream.
     pub series: u64,
     /// Its timestamp in milliseconds.
@@ -53,23 +53,23 @@ pub struct Entry {
 
 /// The contents of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Delivery {
+pub struct DeliveredItems {
     /// Intact items, in the order of the request.
-    pub runs: Vec<Run>,
+    pub runs: Vec<SequenceRun>,
     /// Items in the request, of any kind.
     pub items: u64,
     /// Items whose checksum does not match.
     pub corrupted: u64,
     /// Items without a number, which the generator did not send.
     pub strangers: u64,
-    /// With [`Check::Store`], the intact samples or log records in the order of the request.
+    /// With [`CheckLevel::Store`], the intact samples or log records in the order of the request.
     pub entries: Vec<Entry>,
 }
 
-impl Delivery {
+impl DeliveredItems {
     /// Reads an encoded and uncompressed export request of `signal`.
-    pub fn read(signal: Signal, body: &[u8], check: Check) -> Result<Self, Malformed> {
-        if check != Check::Skim {
+    pub fn read(signal: Signal, body: &[u8], check: CheckLevel) -> Result<Self, DecodeError> {
+        if check != CheckLevel::Skim {
             decode(signal, body)?;
         }
         let mut delivery = Self::default();
@@ -80,11 +80,11 @@ impl Delivery {
                 delivery.strangers += 1;
                 return Ok(());
             };
-            let sound = check == Check::Skim || intact(body, &item, place, &mut scratch);
+            let sound = check == CheckLevel::Skim || intact(body, &item, place, &mut scratch);
             match read_number(body, place) {
                 Some(number) if sound => {
                     delivery.push(number);
-                    if check == Check::Store && signal != Signal::Traces {
+                    if check == CheckLevel::Store && signal != Signal::Traces {
                         delivery.entries.push(Entry::read(body, &item, number)?);
                     }
                 }
@@ -105,8 +105,8 @@ impl Delivery {
             self.items -= taken;
             let sequence = run.first.sequence + run.count;
             if taken > 0 {
-                rejected.runs.push(Run {
-                    first: Number {
+                rejected.runs.push(SequenceRun {
+                    first: ItemNumber {
                         sequence,
                         ..run.first
                     },
@@ -124,7 +124,7 @@ impl Delivery {
     }
 
     /// Replaces the intact items by those that a backend has stored.
-    pub(crate) fn keep_only(&mut self, stored: &[Number]) {
+    pub(crate) fn keep_only(&mut self, stored: &[ItemNumber]) {
         self.items -= (self.entries.len() - stored.len()) as u64;
         self.runs.clear();
         for number in stored {
@@ -132,9 +132,9 @@ impl Delivery {
         }
     }
 
-    fn push(&mut self, number: Number) {
+    fn push(&mut self, number: ItemNumber) {
         if let Some(run) = self.runs.last_mut() {
-            let next = Number {
+            let next = ItemNumber {
                 sequence: run.first.sequence.wrapping_add(run.count),
                 ..run.first
             };
@@ -143,7 +143,7 @@ impl Delivery {
                 return;
             }
         }
-        self.runs.push(Run {
+        self.runs.push(SequenceRun {
             first: number,
             count: 1,
         });
@@ -152,14 +152,14 @@ impl Delivery {
 
 impl Entry {
     /// A log stream is a resource and scope. A series is also a metric and a point's attributes.
-    fn read(body: &[u8], item: &Item, number: Number) -> Result<Self, Malformed> {
+    fn read(body: &[u8], item: &ScannedItem, number: ItemNumber) -> Result<Self, DecodeError> {
         let mut entry = Self {
             number,
             series: item.context,
             time: 0,
             value: 0,
         };
-        let mut fields = Cursor::new(body, item.record.clone());
+        let mut fields = FieldCursor::new(body, item.record.clone());
         while let Some(field) = fields.next()? {
             let payload = &body[field.payload];
             match item.point {
@@ -180,18 +180,18 @@ impl Entry {
     }
 }
 
-fn milliseconds(nanoseconds: &[u8]) -> Result<u64, Malformed> {
-    let bytes = nanoseconds.try_into().map_err(|_| Malformed)?;
+fn milliseconds(nanoseconds: &[u8]) -> Result<u64, DecodeError> {
+    let bytes = nanoseconds.try_into().map_err(|_| DecodeError)?;
     Ok(u64::from_le_bytes(bytes) / 1_000_000)
 }
 
-fn decode(signal: Signal, body: &[u8]) -> Result<(), Malformed> {
+fn decode(signal: Signal, body: &[u8]) -> Result<(), DecodeError> {
     let decoded = match signal {
         Signal::Logs => ExportLogsServiceRequest::decode(body).map(drop),
         Signal::Metrics => ExportMetricsServiceRequest::decode(body).map(drop),
         Signal::Traces => ExportTraceServiceRequest::decode(body).map(drop),
     };
-    decoded.map_err(|_| Malformed)
+    decoded.map_err(|_| DecodeError)
 }
 
 #[cfg(test)]
@@ -211,8 +211,9 @@ mod tests {
                 ..Default::default()
             }],
         };
-        let delivery = Delivery::read(Signal::Logs, &request.encode_to_vec(), Check::Verify);
-        let expected = Delivery {
+        let delivery =
+            DeliveredItems::read(Signal::Logs, &request.encode_to_vec(), CheckLevel::Verify);
+        let expected = DeliveredItems {
             items: 2,
             strangers: 2,
             ..Default::default()
@@ -222,16 +223,16 @@ mod tests {
 
     #[test]
     fn the_last_items_are_split_off() {
-        let number = |stream, sequence| Number {
+        let number = |stream, sequence| ItemNumber {
             run: 1,
             stream,
             sequence,
         };
-        let run = |first, count| Run { first, count };
-        let whole = Delivery {
+        let run = |first, count| SequenceRun { first, count };
+        let whole = DeliveredItems {
             runs: vec![run(number(1, 10), 5), run(number(2, 0), 3)],
             items: 8,
-            ..Delivery::default()
+            ..DeliveredItems::default()
         };
         let cases = [
             (0, 8, 0),
@@ -244,7 +245,8 @@ mod tests {
         for (count, left, off) in cases {
             let mut kept = whole.clone();
             let rejected = kept.split_off(count);
-            let sum = |delivery: &Delivery| delivery.runs.iter().map(|run| run.count).sum::<u64>();
+            let sum =
+                |delivery: &DeliveredItems| delivery.runs.iter().map(|run| run.count).sum::<u64>();
             assert_eq!((kept.items, sum(&kept)), (left, left), "{count}");
             assert_eq!((rejected.items, sum(&rejected)), (off, off), "{count}");
         }
@@ -258,12 +260,12 @@ mod tests {
         // A resource with a non-UTF-8 attribute key is valid on the wire, but fails to decode.
         let body = [0x0a, 7, 0x0a, 5, 0x0a, 3, 0x0a, 1, 0xff];
         assert_eq!(
-            Delivery::read(Signal::Logs, &body, Check::Verify),
-            Err(Malformed)
+            DeliveredItems::read(Signal::Logs, &body, CheckLevel::Verify),
+            Err(DecodeError)
         );
         assert_eq!(
-            Delivery::read(Signal::Logs, &body, Check::Skim),
-            Ok(Delivery::default())
+            DeliveredItems::read(Signal::Logs, &body, CheckLevel::Skim),
+            Ok(DeliveredItems::default())
         );
     }
 }

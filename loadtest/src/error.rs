@@ -27,12 +27,12 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 /// Adds the failed operation to an error.
-pub(crate) trait Context<T> {
+pub(crate) trait ErrorContext<T> {
     /// The error becomes `"{doing}: {cause}"`.
     fn context(self, doing: impl FnOnce() -> String) -> Result<T, Error>;
 }
 
-impl<T, E: fmt::Display> Context<T> for Result<T, E> {
+impl<T, E: fmt::Display> ErrorContext<T> for Result<T, E> {
     fn context(self, doing: impl FnOnce() -> String) -> Result<T, Error> {
         self.map_err(|cause| Error::new(format!("{}: {cause}", doing())))
     }

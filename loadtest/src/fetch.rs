@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::{Error, error::Context};
+use crate::{Error, error::ErrorContext};
 
 /// The response size limit, which is above any metrics page under test.
 const BODY_BYTES_MAX: usize = 64 << 20;

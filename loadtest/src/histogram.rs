@@ -12,11 +12,11 @@ const STEPS: u64 = 32;
 const POWERS: u64 = 28;
 
 /// A histogram of durations that threads can update concurrently.
-pub struct Histogram {
+pub struct LatencyHistogram {
     buckets: Vec<AtomicU64>,
 }
 
-impl Default for Histogram {
+impl Default for LatencyHistogram {
     fn default() -> Self {
         Self {
             buckets: (0..STEPS * POWERS).map(|_| AtomicU64::new(0)).collect(),
@@ -24,7 +24,7 @@ impl Default for Histogram {
     }
 }
 
-impl Histogram {
+impl LatencyHistogram {
     /// Records a duration.
     pub fn record(&self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn quantiles_are_within_two_percent() {
         for scale in [1, 10, 1000, 100_000] {
-            let histogram = Histogram::default();
+            let histogram = LatencyHistogram::default();
             for step in 1..=1000 {
                 histogram.record(Duration::from_micros(step * scale));
             }
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn extremes_are_counted() {
-        let histogram = Histogram::default();
+        let histogram = LatencyHistogram::default();
         assert_eq!(histogram.quantile(0.5), Duration::ZERO);
         histogram.record(Duration::ZERO);
         histogram.record(Duration::MAX);

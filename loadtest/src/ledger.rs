@@ -27,7 +27,7 @@ pub struct AccountKey {
 
 /// The item counts of one component, signal and tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Account {
+pub struct LedgerAccount {
     /// Items accepted.
     pub accepted: u64,
     /// Items refused, which the client still holds.
@@ -42,13 +42,13 @@ pub struct Account {
 
 /// A snapshot of all accounts of a gateway.
 #[derive(Clone, Debug, Default)]
-pub struct Ledger {
-    accounts: BTreeMap<AccountKey, Account>,
+pub struct LedgerSnapshot {
+    accounts: BTreeMap<AccountKey, LedgerAccount>,
     /// The components that have a queue or have delivered items.
     destinations: BTreeSet<String>,
 }
 
-impl Account {
+impl LedgerAccount {
     /// Returns whether every accepted item is delivered, queued or dropped.
     pub fn balances(&self) -> bool {
         self.accepted == self.delivered + self.queued + self.dropped()
@@ -70,7 +70,7 @@ impl Account {
     }
 }
 
-impl Ledger {
+impl LedgerSnapshot {
     /// Reads the metrics page of the gateway whose admin listener is at `address`.
     pub async fn read(address: &str) -> Result<Self, Error> {
         let (status, text) = fetch::get(address, "/metrics").await?;
@@ -132,31 +132,31 @@ impl Ledger {
     }
 
     /// Sums the accounts of a component over all signals and tenants.
-    pub fn of_component(&self, component: &str) -> Account {
+    pub fn of_component(&self, component: &str) -> LedgerAccount {
         self.sum(|key| key.component == component)
     }
 
     /// Sums the accounts of a component and signal over all tenants.
-    pub fn of_signal(&self, component: &str, signal: &str) -> Account {
+    pub fn of_signal(&self, component: &str, signal: &str) -> LedgerAccount {
         self.sum(|key| key.component == component && key.signal == signal)
     }
 
     /// The destinations' accounts that do not balance.
-    pub fn imbalances(&self) -> Vec<Imbalance> {
+    pub fn imbalances(&self) -> Vec<LedgerImbalance> {
         self.accounts
             .iter()
             .filter(|(key, account)| {
                 self.destinations.contains(&key.component) && !account.balances()
             })
-            .map(|(key, account)| Imbalance {
+            .map(|(key, account)| LedgerImbalance {
                 key: key.clone(),
                 account: account.clone(),
             })
             .collect()
     }
 
-    fn sum(&self, wanted: impl Fn(&AccountKey) -> bool) -> Account {
-        let mut sum = Account::default();
+    fn sum(&self, wanted: impl Fn(&AccountKey) -> bool) -> LedgerAccount {
+        let mut sum = LedgerAccount::default();
         for (key, account) in &self.accounts {
             if wanted(key) {
                 sum.add(account);
@@ -168,14 +168,14 @@ impl Ledger {
 
 /// An account that does not balance.
 #[derive(Clone, Debug)]
-pub struct Imbalance {
+pub struct LedgerImbalance {
     /// The labels of the account.
     pub key: AccountKey,
     /// The counts.
-    pub account: Account,
+    pub account: LedgerAccount,
 }
 
-impl fmt::Display for Imbalance {
+impl fmt::Display for LedgerImbalance {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (key, account) = (&self.key, &self.account);
         write!(
@@ -248,7 +248,7 @@ corten_queue_items_other{component="?"} nonsense
 
     #[test]
     fn a_balanced_page_balances() {
-        let ledger = Ledger::parse(PAGE).unwrap();
+        let ledger = LedgerSnapshot::parse(PAGE).unwrap();
         let destinations = ["otelcol.exporter.otlp.x".to_owned()];
         assert_eq!(ledger.destinations, destinations.into());
         assert!(ledger.imbalances().is_empty());
@@ -272,7 +272,7 @@ corten_queue_items_other{component="?"} nonsense
             "\"delivered\",reason=\"\"} 20",
             "\"delivered\",reason=\"\"} 19",
         );
-        let imbalances = Ledger::parse(&page).unwrap().imbalances();
+        let imbalances = LedgerSnapshot::parse(&page).unwrap().imbalances();
         assert_eq!(imbalances.len(), 1);
         let text = imbalances[0].to_string();
         assert!(
@@ -289,7 +289,7 @@ corten_queue_items_other{component="?"} nonsense
             "corten_queue_items{component=\"x\"} 1.5",
             "corten_ledger_items_total{component=\"x\",outcome=\"eaten\"} 1",
         ] {
-            assert!(Ledger::parse(line).is_err(), "{line}");
+            assert!(LedgerSnapshot::parse(line).is_err(), "{line}");
         }
     }
 }

@@ -12,13 +12,14 @@
 //!                                          verdict
 //! ```
 //!
-//! The OTLP parsers here are deliberately independent of the gateway's: see [`Delivery`].
+//! The OTLP parsers here are deliberately independent of the gateway's: see [`DeliveredItems`].
 
-pub mod act;
+pub mod action;
 pub mod backend;
 pub mod bench;
 mod bitmap;
 pub mod client;
+mod cluster;
 mod compress;
 mod counters;
 mod delivery;
@@ -47,21 +48,20 @@ pub mod sut;
 pub mod system;
 pub mod test_bed;
 pub mod throughput;
-mod tier;
 pub mod traffic;
 pub mod units;
 mod usage;
 mod verdict;
 mod wire;
 
-pub use compress::{BODY_BYTES_MAX, Encoding};
-pub use delivery::{Check, Delivery, Run};
+pub use compress::{BODY_BYTES_MAX, BodyEncoding};
+pub use delivery::{CheckLevel, DeliveredItems, SequenceRun};
 pub use error::Error;
-pub use histogram::Histogram;
-pub use number::Number;
-pub use oracle::Oracle;
-pub use power::{Moment, Power};
+pub use histogram::LatencyHistogram;
+pub use number::ItemNumber;
+pub use oracle::DeliveryOracle;
+pub use power::{PowerPhase, PowerState};
 pub use signal::Signal;
-pub use usage::{HandleCounts, Usage};
-pub use verdict::{ACKED_MIN, Verdict};
-pub use wire::Malformed;
+pub use usage::{HandleCounts, ResourceUsage};
+pub use verdict::{ACKED_MIN, DeliveryVerdict};
+pub use wire::DecodeError;

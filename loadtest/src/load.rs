@@ -17,23 +17,23 @@ use tokio::{
 };
 
 use crate::{
-    Encoding, Error,
-    client::{Answer, Client, Prepared, Protocol, Target},
+    BodyEncoding, Error,
+    client::{ClientTarget, OtlpClient, OtlpProtocol, PreparedBody, SendOutcome},
     counters::counters,
-    error::Context,
-    generate::Generator,
-    histogram::Histogram,
-    number::Number,
-    oracle::{Oracle, Stream},
+    error::ErrorContext,
+    generate::RequestGenerator,
+    histogram::LatencyHistogram,
+    number::ItemNumber,
+    oracle::{DeliveryOracle, NumberStream},
 };
 
 /// The destination, concurrency and rate of a load.
 #[derive(Clone, Debug)]
-pub struct Load {
+pub struct LoadConfig {
     /// The destination.
-    pub target: Target,
+    pub target: ClientTarget,
     /// The content encoding.
-    pub encoding: Encoding,
+    pub encoding: BodyEncoding,
     /// The number of connections. HTTP/1.1 opens one per worker instead.
     pub connections: usize,
     /// Workers, and therefore requests in flight, per connection.
@@ -44,14 +44,14 @@ pub struct Load {
     pub limit: Option<u64>,
     /// Prepared requests to send repeatedly instead of numbered ones, for benchmarks in which
     /// compression would dominate. The oracle does not track them.
-    pub replay: Option<Arc<Vec<Prepared>>>,
+    pub replay: Option<Arc<Vec<PreparedBody>>>,
     /// The retry policy.
-    pub retry: Retry,
+    pub retry: RetryPolicy,
 }
 
 /// A client's retry policy.
 #[derive(Clone, Copy, Debug)]
-pub struct Retry {
+pub struct RetryPolicy {
     /// The first backoff if the server specifies no delay. It doubles after each attempt.
     pub initial: Duration,
     /// The maximum backoff.
@@ -60,7 +60,7 @@ pub struct Retry {
     pub give_up: Duration,
 }
 
-impl Default for Retry {
+impl Default for RetryPolicy {
     /// Retries sooner than an SDK, so that short runs see the recovery, and for longer.
     fn default() -> Self {
         Self {
@@ -101,13 +101,13 @@ counters! {
 
 /// Live counters for one or more loads.
 #[derive(Default)]
-pub struct Gauge {
+pub struct LoadCounters {
     meter: Meter,
-    latency: Histogram,
+    latency: LatencyHistogram,
     refusal: OnceLock<String>,
 }
 
-impl Gauge {
+impl LoadCounters {
     /// Returns the current counts.
     pub fn sent(&self) -> Sent {
         self.meter.snapshot()
@@ -119,23 +119,23 @@ impl Gauge {
     }
 
     /// The latencies of acknowledged requests, retries included.
-    pub fn latency(&self) -> &Histogram {
+    pub fn latency(&self) -> &LatencyHistogram {
         &self.latency
     }
 }
 
-impl Load {
+impl LoadConfig {
     /// Creates a closed-loop load with one worker, no compression and default retries.
-    pub fn new(target: Target) -> Self {
+    pub fn new(target: ClientTarget) -> Self {
         Self {
             target,
-            encoding: Encoding::Identity,
+            encoding: BodyEncoding::Identity,
             connections: 1,
             in_flight: 1,
             pace: None,
             limit: None,
             replay: None,
-            retry: Retry::default(),
+            retry: RetryPolicy::default(),
         }
     }
 
@@ -143,9 +143,9 @@ impl Load {
     /// started request. Dropping the future stops it immediately.
     pub async fn run(
         &self,
-        generator: &Arc<Generator>,
-        oracle: &Arc<Oracle>,
-        gauge: &Arc<Gauge>,
+        generator: &Arc<RequestGenerator>,
+        oracle: &Arc<DeliveryOracle>,
+        gauge: &Arc<LoadCounters>,
         stop: &watch::Receiver<bool>,
     ) -> Result<(), Error> {
         let workers = self.connections * self.in_flight;
@@ -161,16 +161,17 @@ impl Load {
         };
         let interval = self.pace.map(interval).transpose()?;
         let mut tasks = JoinSet::new();
-        let mut client = Arc::new(Client::new(self.target.clone()));
+        let mut client = Arc::new(OtlpClient::new(self.target.clone()));
         for index in 0..workers {
-            if index > 0 && (self.target.protocol == Protocol::Http || index % self.in_flight == 0)
+            if index > 0
+                && (self.target.protocol == OtlpProtocol::Http || index % self.in_flight == 0)
             {
-                client = Arc::new(Client::new(self.target.clone()));
+                client = Arc::new(OtlpClient::new(self.target.clone()));
             }
             let signal = generator.profile().signal;
             let stream = oracle.open_stream(signal, self.target.tenant.as_deref());
             let own = generator.for_stream(stream.index());
-            let worker = Worker {
+            let worker = LoadWorker {
                 client: Arc::clone(&client),
                 generator: own.map_or_else(|| Arc::clone(generator), Arc::new),
                 stream,
@@ -198,22 +199,22 @@ impl Load {
     }
 }
 
-struct Worker {
-    client: Arc<Client>,
-    generator: Arc<Generator>,
-    stream: Stream,
+struct LoadWorker {
+    client: Arc<OtlpClient>,
+    generator: Arc<RequestGenerator>,
+    stream: NumberStream,
     /// The timestamp of the last request, in Unix nanoseconds.
     last_time: u64,
-    gauge: Arc<Gauge>,
-    encoding: Encoding,
-    replay: Option<Arc<Vec<Prepared>>>,
+    gauge: Arc<LoadCounters>,
+    encoding: BodyEncoding,
+    replay: Option<Arc<Vec<PreparedBody>>>,
     index: usize,
-    retry: Retry,
+    retry: RetryPolicy,
     interval: Option<Duration>,
     requests: Option<u64>,
 }
 
-impl Worker {
+impl LoadWorker {
     async fn run(mut self, delay: Duration, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
         let replay = self.replay.take();
         let replay = replay.as_deref().map_or(&[][..], Vec::as_slice);
@@ -243,7 +244,7 @@ impl Worker {
     }
 
     /// Generates the next request.
-    fn prepare(&mut self) -> Result<(Number, Prepared), Error> {
+    fn prepare(&mut self) -> Result<(ItemNumber, PreparedBody), Error> {
         let profile = self.generator.profile();
         let first = self.stream.claim(profile.items as u64);
         // Backends truncate the timestamps of samples to milliseconds.
@@ -256,12 +257,12 @@ impl Worker {
         let request = self.generator.request(first, self.last_time);
         Ok((
             first,
-            Prepared::new(profile.signal, self.encoding, request)?,
+            PreparedBody::new(profile.signal, self.encoding, request)?,
         ))
     }
 
     /// Sends a request until it has a final outcome, and reports numbered requests to the oracle.
-    async fn deliver(&self, request: &Prepared, first: Option<Number>, intended: Instant) {
+    async fn deliver(&self, request: &PreparedBody, first: Option<ItemNumber>, intended: Instant) {
         let items = self.generator.profile().items as u64;
         let meter = &self.gauge.meter;
         meter.requests.add(1);
@@ -273,7 +274,7 @@ impl Worker {
             meter.attempts.add(1);
             let sending = self.stream.sending();
             let asked = match self.client.send(request).await {
-                Answer::Acked { rejected } => {
+                SendOutcome::Acked { rejected } => {
                     // A partial success does not say which items were rejected, so none must
                     // arrive.
                     if rejected == 0 {
@@ -285,12 +286,12 @@ impl Worker {
                     meter.rejected.add(rejected);
                     return meter.acked.add(items.saturating_sub(rejected));
                 }
-                Answer::Refused { why } => {
+                SendOutcome::Refused { why } => {
                     // Keep only the first error: the rest are probably the same.
                     self.gauge.refusal.get_or_init(|| why);
                     return meter.refused.add(items);
                 }
-                Answer::Retryable { delay, sent, .. } => {
+                SendOutcome::Retryable { delay, sent, .. } => {
                     let counter = if sent {
                         &meter.refusals
                     } else {
@@ -299,7 +300,7 @@ impl Worker {
                     counter.add(1);
                     delay
                 }
-                Answer::Lost { .. } => {
+                SendOutcome::Lost { .. } => {
                     meter.responses_lost.add(1);
                     None
                 }
@@ -326,28 +327,34 @@ pub(crate) fn now() -> u64 {
 mod tests {
     use super::*;
     use crate::{
-        Check, Signal,
-        backend::{Backend, Fault, Options},
-        generate::Profile,
+        CheckLevel, Signal,
+        backend::{BackendFault, BackendOptions, MockBackend},
+        generate::RequestProfile,
     };
 
     /// Creates a backend and everything needed to send load to it.
-    async fn scene() -> (Backend, Load, Arc<Generator>, Arc<Oracle>, Arc<Gauge>) {
-        let options = Options {
-            protocol: Protocol::Http,
+    async fn scene() -> (
+        MockBackend,
+        LoadConfig,
+        Arc<RequestGenerator>,
+        Arc<DeliveryOracle>,
+        Arc<LoadCounters>,
+    ) {
+        let options = BackendOptions {
+            protocol: OtlpProtocol::Http,
             address: ([127, 0, 0, 1], 0).into(),
-            check: Check::Skim,
+            check: CheckLevel::Skim,
             destination: None,
         };
-        let backend = Backend::start(options).await.unwrap();
-        let target = Target::new(Protocol::Http, backend.address().to_string());
-        let generator = Arc::new(Generator::new(Profile::new(Signal::Logs, 10)));
-        let gauge = Arc::new(Gauge::default());
+        let backend = MockBackend::start(options).await.unwrap();
+        let target = ClientTarget::new(OtlpProtocol::Http, backend.address().to_string());
+        let generator = Arc::new(RequestGenerator::new(RequestProfile::new(Signal::Logs, 10)));
+        let gauge = Arc::new(LoadCounters::default());
         (
             backend,
-            Load::new(target),
+            LoadConfig::new(target),
             generator,
-            Oracle::new(1, &[]),
+            DeliveryOracle::new(1, &[]),
             gauge,
         )
     }
@@ -355,7 +362,7 @@ mod tests {
     #[tokio::test]
     async fn a_limit_is_met_exactly() {
         let (backend, load, generator, oracle, gauge) = scene().await;
-        let load = Load {
+        let load = LoadConfig {
             connections: 3,
             limit: Some(95),
             ..load
@@ -374,11 +381,11 @@ mod tests {
     async fn latency_is_measured_from_the_scheduled_time() {
         let (backend, load, generator, oracle, gauge) = scene().await;
         backend
-            .inject(Fault::Slow(Duration::from_millis(50)))
+            .inject(BackendFault::Slow(Duration::from_millis(50)))
             .await
             .unwrap();
         // A request is due every 10 ms, but each takes 50 ms.
-        let load = Load {
+        let load = LoadConfig {
             pace: Some(1000.0),
             limit: Some(100),
             ..load
@@ -394,7 +401,7 @@ mod tests {
     #[tokio::test]
     async fn dropped_load_stops_sending() {
         let (backend, load, generator, oracle, gauge) = scene().await;
-        let load = Load {
+        let load = LoadConfig {
             pace: Some(1000.0),
             ..load
         };
@@ -416,7 +423,7 @@ mod tests {
     async fn permanent_errors_are_reported_and_not_retried() {
         let (backend, load, generator, oracle, gauge) = scene().await;
         backend.inject("400".parse().unwrap()).await.unwrap();
-        let load = Load {
+        let load = LoadConfig {
             limit: Some(20),
             ..load
         };
@@ -433,15 +440,15 @@ mod tests {
         let (_backend, load, generator, oracle, gauge) = scene().await;
         let stop = watch::Sender::new(false);
         for load in [
-            Load {
+            LoadConfig {
                 pace: Some(0.0),
                 ..load.clone()
             },
-            Load {
+            LoadConfig {
                 pace: Some(-1.0),
                 ..load.clone()
             },
-            Load {
+            LoadConfig {
                 connections: 0,
                 ..load
             },

@@ -13,7 +13,7 @@ pub(crate) const ATTRIBUTE_LENGTH: usize = 48;
 
 /// Identifies an item by run, stream and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Number {
+pub struct ItemNumber {
     /// The run ID. It is never 0, because an all-zero trace ID is invalid.
     pub run: u32,
     /// The stream within the run: one worker of one connection.
@@ -22,7 +22,7 @@ pub struct Number {
     pub sequence: u64,
 }
 
-impl Number {
+impl ItemNumber {
     /// Encodes the number big-endian, so that trace IDs sort by sequence.
     pub fn to_bytes(self) -> [u8; 16] {
         let mut bytes = [0; 16];
@@ -75,12 +75,12 @@ mod tests {
 
     #[test]
     fn bytes_and_hex_round_trip() {
-        let number = Number {
+        let number = ItemNumber {
             run: 7,
             stream: 0xfedc_ba98,
             sequence: 0x0123_4567_89ab_cdef,
         };
-        assert_eq!(Number::from_bytes(number.to_bytes()), number);
+        assert_eq!(ItemNumber::from_bytes(number.to_bytes()), number);
 
         let mut hex = [0; 32];
         write_hex(&number.to_bytes(), &mut hex);

@@ -5,26 +5,26 @@
 //! and never accepted is excused for that destination.
 //!
 //! Acknowledgements received during a simulated power cut are not binding, because a sync can
-//! report success while power fails. See [`Power`].
+//! report success while power fails. See [`PowerState`].
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use crate::{
     Signal,
     bitmap::Bitmap,
-    delivery::Delivery,
-    number::Number,
-    power::{Moment, Power},
-    verdict::Verdict,
+    delivery::DeliveredItems,
+    number::ItemNumber,
+    power::{PowerPhase, PowerState},
+    verdict::DeliveryVerdict,
 };
 
 /// Issues numbers and tracks acknowledgements and arrivals.
-pub struct Oracle {
+pub struct DeliveryOracle {
     run: u32,
-    streams: RwLock<Vec<Arc<Ledger>>>,
+    streams: RwLock<Vec<Arc<StreamLedger>>>,
     destinations: Vec<Mutex<UnknownItems>>,
     names: Vec<String>,
-    power: Arc<Power>,
+    power: Arc<PowerState>,
 }
 
 /// Items that arrived at a destination and belong to no stream.
@@ -36,22 +36,22 @@ struct UnknownItems {
 }
 
 /// One stream's account.
-struct Ledger {
+struct StreamLedger {
     signal: Signal,
     tenant: Option<String>,
-    account: Mutex<Account>,
+    account: Mutex<StreamAccount>,
 }
 
 #[derive(Default)]
-struct Account {
+struct StreamAccount {
     issued: u64,
     acked: Bitmap,
-    arrivals: Vec<Arrivals>,
+    arrivals: Vec<StreamArrivals>,
 }
 
 /// The arrivals of one stream at one destination.
 #[derive(Default)]
-struct Arrivals {
+struct StreamArrivals {
     seen: Bitmap,
     excused: Bitmap,
     duplicates: u64,
@@ -68,7 +68,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The outcomes of the items of one signal and tenant at one destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct OutcomeCounts {
     /// Numbers issued.
     pub issued: u64,
     /// Numbers acknowledged, which must arrive.
@@ -91,7 +91,7 @@ pub struct Tally {
     pub invented: u64,
 }
 
-impl Oracle {
+impl DeliveryOracle {
     /// Creates an oracle for `destinations`. `run` must not be 0.
     pub fn new(run: u32, destinations: &[&str]) -> Arc<Self> {
         Arc::new(Self {
@@ -104,24 +104,28 @@ impl Oracle {
     }
 
     /// Returns the simulated power state, which decides whether acknowledgements are binding.
-    pub fn power(&self) -> &Power {
+    pub fn power(&self) -> &PowerState {
         &self.power
     }
 
     /// Opens a stream of numbers for one worker that sends as `tenant`.
-    pub fn open_stream(self: &Arc<Self>, signal: Signal, tenant: Option<&str>) -> Stream {
-        let arrivals = self.names.iter().map(|_| Arrivals::default()).collect();
-        let ledger = Arc::new(Ledger {
+    pub fn open_stream(self: &Arc<Self>, signal: Signal, tenant: Option<&str>) -> NumberStream {
+        let arrivals = self
+            .names
+            .iter()
+            .map(|_| StreamArrivals::default())
+            .collect();
+        let ledger = Arc::new(StreamLedger {
             signal,
             tenant: tenant.map(Into::into),
-            account: Mutex::new(Account {
+            account: Mutex::new(StreamAccount {
                 arrivals,
-                ..Account::default()
+                ..StreamAccount::default()
             }),
         });
         let mut streams = self.streams.write().unwrap_or_else(PoisonError::into_inner);
         streams.push(Arc::clone(&ledger));
-        Stream {
+        NumberStream {
             run: self.run,
             index: (streams.len() - 1) as u32,
             ledger,
@@ -130,9 +134,9 @@ impl Oracle {
     }
 
     /// Returns the handle through which the backend of destination `name` reports arrivals.
-    pub fn destination(self: &Arc<Self>, name: &str) -> Option<Destination> {
+    pub fn destination(self: &Arc<Self>, name: &str) -> Option<DestinationHandle> {
         let index = self.names.iter().position(|known| known == name)?;
-        Some(Destination {
+        Some(DestinationHandle {
             oracle: Arc::clone(self),
             index,
             check_tenant: true,
@@ -151,14 +155,14 @@ impl Oracle {
     }
 
     /// Returns the verdict for each destination.
-    pub fn verdicts(&self) -> Vec<Verdict> {
+    pub fn verdicts(&self) -> Vec<DeliveryVerdict> {
         (0..self.names.len())
             .map(|index| self.verdict(index))
             .collect()
     }
 
-    fn verdict(&self, index: usize) -> Verdict {
-        let mut verdict = Verdict::new(&self.names[index]);
+    fn verdict(&self, index: usize) -> DeliveryVerdict {
+        let mut verdict = DeliveryVerdict::new(&self.names[index]);
         for stream in self.streams() {
             verdict.add(
                 stream.signal,
@@ -177,10 +181,10 @@ impl Oracle {
                 verdict.add(
                     signal,
                     None,
-                    &Tally {
+                    &OutcomeCounts {
                         invented,
                         corrupted,
-                        ..Tally::default()
+                        ..OutcomeCounts::default()
                     },
                 );
             }
@@ -188,7 +192,7 @@ impl Oracle {
         verdict
     }
 
-    fn streams(&self) -> Vec<Arc<Ledger>> {
+    fn streams(&self) -> Vec<Arc<StreamLedger>> {
         self.streams
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -196,15 +200,15 @@ impl Oracle {
     }
 }
 
-impl Ledger {
-    fn tally(&self, destination: usize) -> Tally {
+impl StreamLedger {
+    fn tally(&self, destination: usize) -> OutcomeCounts {
         let account = lock(&self.account);
         let arrivals = &account.arrivals[destination];
         let unseen = account.acked.missing_from(&[&arrivals.seen]);
         let missing = account
             .acked
             .missing_from(&[&arrivals.seen, &arrivals.excused]);
-        Tally {
+        OutcomeCounts {
             issued: account.issued,
             acked: account.acked.len(),
             delivered: arrivals.seen.len(),
@@ -221,38 +225,38 @@ impl Ledger {
 
 /// The sending side of a stream of numbered items.
 #[derive(Clone)]
-pub struct Stream {
+pub struct NumberStream {
     run: u32,
     index: u32,
-    ledger: Arc<Ledger>,
-    power: Arc<Power>,
+    ledger: Arc<StreamLedger>,
+    power: Arc<PowerState>,
 }
 
-impl Stream {
+impl NumberStream {
     /// The stream's index in the run.
     pub fn index(&self) -> u32 {
         self.index
     }
 
     /// Issues the next `count` numbers and returns the first.
-    pub fn claim(&self, count: u64) -> Number {
+    pub fn claim(&self, count: u64) -> ItemNumber {
         let mut account = lock(&self.ledger.account);
         let sequence = account.issued;
         account.issued += count;
-        Number {
+        ItemNumber {
             run: self.run,
             stream: self.index,
             sequence,
         }
     }
 
-    /// Returns the send time of a request, to be passed to [`Stream::acknowledged`].
-    pub fn sending(&self) -> Moment {
+    /// Returns the send time of a request, to be passed to [`NumberStream::acknowledged`].
+    pub fn sending(&self) -> PowerPhase {
         self.power.now()
     }
 
     /// Records that `count` numbers starting at `first`, sent at `sent`, were acknowledged.
-    pub fn acknowledged(&self, sent: Moment, first: Number, count: u64) {
+    pub fn acknowledged(&self, sent: PowerPhase, first: ItemNumber, count: u64) {
         if self.power.is_binding(sent, count) {
             lock(&self.ledger.account)
                 .acked
@@ -263,13 +267,13 @@ impl Stream {
 
 /// The handle through which a destination's backend reports what it received.
 #[derive(Clone)]
-pub struct Destination {
-    oracle: Arc<Oracle>,
+pub struct DestinationHandle {
+    oracle: Arc<DeliveryOracle>,
     index: usize,
     check_tenant: bool,
 }
 
-impl Destination {
+impl DestinationHandle {
     /// Disables the tenant check, for a backend that does not receive the tenant.
     pub fn without_tenants(self) -> Self {
         Self {
@@ -279,7 +283,7 @@ impl Destination {
     }
 
     /// Records that the backend accepted these items for `tenant`.
-    pub fn accept(&self, signal: Signal, tenant: Option<&str>, delivery: &Delivery) {
+    pub fn accept(&self, signal: Signal, tenant: Option<&str>, delivery: &DeliveredItems) {
         self.record(signal, delivery, |ledger, arrivals, first, count| {
             let fresh = arrivals.seen.insert(first, count);
             arrivals.duplicates += count - fresh;
@@ -294,7 +298,7 @@ impl Destination {
     }
 
     /// Records that the backend rejected these items permanently.
-    pub fn refuse(&self, signal: Signal, delivery: &Delivery) {
+    pub fn refuse(&self, signal: Signal, delivery: &DeliveredItems) {
         self.record(signal, delivery, |_, arrivals, first, count| {
             arrivals.excused.insert(first, count);
         });
@@ -308,8 +312,8 @@ impl Destination {
     fn record(
         &self,
         signal: Signal,
-        delivery: &Delivery,
-        enter: impl Fn(&Ledger, &mut Arrivals, u64, u64),
+        delivery: &DeliveredItems,
+        enter: impl Fn(&StreamLedger, &mut StreamArrivals, u64, u64),
     ) {
         let mut invented = delivery.strangers;
         for run in &delivery.runs {
@@ -343,27 +347,27 @@ impl Destination {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery::Run;
+    use crate::delivery::SequenceRun;
 
-    fn delivery(runs: &[(Number, u64)]) -> Delivery {
-        let runs: Vec<Run> = runs
+    fn delivery(runs: &[(ItemNumber, u64)]) -> DeliveredItems {
+        let runs: Vec<SequenceRun> = runs
             .iter()
-            .map(|(first, count)| Run {
+            .map(|(first, count)| SequenceRun {
                 first: *first,
                 count: *count,
             })
             .collect();
         let items = runs.iter().map(|run| run.count).sum();
-        Delivery {
+        DeliveredItems {
             runs,
             items,
-            ..Delivery::default()
+            ..DeliveredItems::default()
         }
     }
 
     /// One stream of 100 numbers, of which the first 80 are acknowledged.
-    fn scene() -> (Arc<Oracle>, Number, Destination) {
-        let oracle = Oracle::new(5, &["a", "b"]);
+    fn scene() -> (Arc<DeliveryOracle>, ItemNumber, DestinationHandle) {
+        let oracle = DeliveryOracle::new(5, &["a", "b"]);
         let stream = oracle.open_stream(Signal::Logs, Some("red"));
         let first = stream.claim(100);
         stream.acknowledged(stream.sending(), first, 80);
@@ -371,24 +375,24 @@ mod tests {
         (oracle, first, destination)
     }
 
-    fn total(oracle: &Oracle) -> Tally {
+    fn total(oracle: &DeliveryOracle) -> OutcomeCounts {
         oracle.verdicts()[0].total()
     }
 
     #[test]
     fn each_outcome_is_counted_separately() {
-        let at = |first: Number, sequence| Number { sequence, ..first };
-        let base = Tally {
+        let at = |first: ItemNumber, sequence| ItemNumber { sequence, ..first };
+        let base = OutcomeCounts {
             issued: 100,
             acked: 80,
-            ..Tally::default()
+            ..OutcomeCounts::default()
         };
-        type Act = fn(&Destination, Number, &dyn Fn(Number, u64) -> Number);
-        let cases: [(&str, Act, Tally); 9] = [
+        type Act = fn(&DestinationHandle, ItemNumber, &dyn Fn(ItemNumber, u64) -> ItemNumber);
+        let cases: [(&str, Act, OutcomeCounts); 9] = [
             (
                 "nothing",
                 |_, _, _| {},
-                Tally {
+                OutcomeCounts {
                     missing: 80,
                     ..base
                 },
@@ -396,7 +400,7 @@ mod tests {
             (
                 "all",
                 |to, first, _| to.accept(Signal::Logs, Some("red"), &delivery(&[(first, 80)])),
-                Tally {
+                OutcomeCounts {
                     delivered: 80,
                     ..base
                 },
@@ -404,7 +408,7 @@ mod tests {
             (
                 "unacknowledged too",
                 |to, first, _| to.accept(Signal::Logs, Some("red"), &delivery(&[(first, 100)])),
-                Tally {
+                OutcomeCounts {
                     delivered: 100,
                     ..base
                 },
@@ -415,7 +419,7 @@ mod tests {
                     let all = delivery(&[(first, 80), (first, 10)]);
                     to.accept(Signal::Logs, Some("red"), &all);
                 },
-                Tally {
+                OutcomeCounts {
                     delivered: 80,
                     duplicates: 10,
                     ..base
@@ -427,7 +431,7 @@ mod tests {
                     let all = delivery(&[(at(first, 40), 40), (first, 40)]);
                     to.accept(Signal::Logs, Some("red"), &all);
                 },
-                Tally {
+                OutcomeCounts {
                     delivered: 80,
                     reordered: 40,
                     ..base
@@ -439,7 +443,7 @@ mod tests {
                     let all = delivery(&[(first, 80), (at(first, 90), 30)]);
                     to.accept(Signal::Logs, Some("red"), &all);
                 },
-                Tally {
+                OutcomeCounts {
                     delivered: 90,
                     invented: 20,
                     ..base
@@ -450,10 +454,10 @@ mod tests {
                 |to, first, _| {
                     to.accept(Signal::Logs, Some("red"), &delivery(&[(first, 80)]));
                     to.accept(Signal::Traces, Some("red"), &delivery(&[(first, 3)]));
-                    let other = Number { run: 6, ..first };
+                    let other = ItemNumber { run: 6, ..first };
                     to.accept(Signal::Logs, Some("red"), &delivery(&[(other, 4)]));
                 },
-                Tally {
+                OutcomeCounts {
                     delivered: 80,
                     invented: 7,
                     ..base
@@ -462,7 +466,7 @@ mod tests {
             (
                 "under another tenant",
                 |to, first, _| to.accept(Signal::Logs, Some("blue"), &delivery(&[(first, 80)])),
-                Tally {
+                OutcomeCounts {
                     delivered: 80,
                     misdelivered: 80,
                     ..base
@@ -475,7 +479,7 @@ mod tests {
                     let rest = delivery(&[(at(first, 10), 60)]);
                     to.accept(Signal::Logs, Some("red"), &rest);
                 },
-                Tally {
+                OutcomeCounts {
                     delivered: 60,
                     excused: 10,
                     missing: 10,
@@ -495,11 +499,11 @@ mod tests {
     #[test]
     fn corruption_is_counted_per_destination() {
         let (oracle, _, destination) = scene();
-        let damaged = Delivery {
+        let damaged = DeliveredItems {
             items: 3,
             corrupted: 2,
             strangers: 1,
-            ..Delivery::default()
+            ..DeliveredItems::default()
         };
         destination.accept(Signal::Metrics, None, &damaged);
         destination.undecodable();

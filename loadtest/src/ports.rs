@@ -22,7 +22,7 @@ const RANGE: Range<u16> = 15_000..32_000;
 const BLOCK: u16 = 100;
 
 /// Ports that this process has reserved and not yet handed out.
-static RESERVED: Mutex<Option<Block>> = Mutex::new(None);
+static RESERVED: Mutex<Option<PortBlock>> = Mutex::new(None);
 
 /// Returns `count` unused loopback addresses, reserved for the lifetime of this process. Binding
 /// briefly would not be enough: a process that is killed and restarted must find its port still
@@ -34,7 +34,7 @@ pub fn free(count: usize) -> Result<Vec<SocketAddr>, Error> {
         match reserved.as_mut().and_then(|block| block.ports.next()) {
             Some(port) if is_free(port) => found.push((Ipv4Addr::LOCALHOST, port).into()),
             Some(_) => {}
-            None => *reserved = Some(Block::reserve()?),
+            None => *reserved = Some(PortBlock::reserve()?),
         }
     }
     Ok(found)
@@ -54,11 +54,11 @@ fn probe(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-struct Block {
+struct PortBlock {
     ports: Range<u16>,
 }
 
-impl Block {
+impl PortBlock {
     fn reserve() -> Result<Self, Error> {
         let count = (RANGE.end - RANGE.start) / BLOCK;
         // Start at a random block, because children of an earlier process may still be exiting.

@@ -10,16 +10,16 @@ const STEPS: u64 = 3;
 
 /// The phase in which a request was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment(u64);
+pub struct PowerPhase(u64);
 
 /// The state of the storage, as a counter that advances by three for each cut.
 #[derive(Default)]
-pub struct Power {
+pub struct PowerState {
     step: AtomicU64,
     acked_without_storage: Counter,
 }
 
-impl Power {
+impl PowerState {
     /// Marks the start of a cut. Acknowledgements are not binding from now on.
     pub fn fail(&self) {
         self.step.fetch_add(1, SeqCst);
@@ -41,13 +41,13 @@ impl Power {
         self.acked_without_storage.get()
     }
 
-    pub(crate) fn now(&self) -> Moment {
-        Moment(self.step.load(SeqCst))
+    pub(crate) fn now(&self) -> PowerPhase {
+        PowerPhase(self.step.load(SeqCst))
     }
 
     /// Returns whether an acknowledgement is binding, which requires that the storage has been
     /// present since `sent`.
-    pub(crate) fn is_binding(&self, sent: Moment, items: u64) -> bool {
+    pub(crate) fn is_binding(&self, sent: PowerPhase, items: u64) -> bool {
         if sent != self.now() {
             return false;
         }
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn acknowledgements_bind_only_while_storage_is_present() {
-        let power = Power::default();
+        let power = PowerState::default();
         let before = power.now();
         assert!(power.is_binding(before, 1));
         power.fail();

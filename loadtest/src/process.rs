@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::{Error, error::Context, fetch, usage, usage::Usage};
+use crate::{Error, error::ErrorContext, fetch, usage, usage::ResourceUsage};
 
 /// The usage sampling interval, which bounds the usage missed when a process is killed.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -37,7 +37,7 @@ const LAST_LINE_CHARS_MAX: usize = 500;
 
 /// What to run, and where its output goes.
 #[derive(Clone, Debug)]
-pub struct Command {
+pub struct ProcessCommand {
     /// The executable.
     pub program: PathBuf,
     /// Its arguments.
@@ -50,7 +50,7 @@ pub struct Command {
 
 /// A readiness check.
 #[derive(Clone, Debug)]
-pub enum Ready {
+pub enum ReadinessCheck {
     /// A GET request returns 200.
     Http {
         /// Host and port.
@@ -63,27 +63,27 @@ pub enum Ready {
 }
 
 /// A started command. Dropping it kills the process.
-pub struct Process {
-    command: Command,
+pub struct ChildProcess {
+    command: ProcessCommand,
     child: Child,
     pid: Pid,
     /// The usage before the last restart.
-    past: Usage,
-    present: Arc<Mutex<Usage>>,
+    past: ResourceUsage,
+    present: Arc<Mutex<ResourceUsage>>,
     sampler: JoinHandle<()>,
 }
 
-impl Process {
+impl ChildProcess {
     /// Starts the command.
-    pub fn start(command: Command) -> Result<Self, Error> {
+    pub fn start(command: ProcessCommand) -> Result<Self, Error> {
         let (child, pid) = spawn(&command)?;
-        let present = Arc::new(Mutex::new(Usage::default()));
+        let present = Arc::new(Mutex::new(ResourceUsage::default()));
         let sampler = tokio::spawn(sample(pid, Arc::clone(&present)));
         Ok(Self {
             command,
             child,
             pid,
-            past: Usage::default(),
+            past: ResourceUsage::default(),
             present,
             sampler,
         })
@@ -95,7 +95,11 @@ impl Process {
     }
 
     /// Waits until the process is ready. Fails if it exits first or exceeds `limit`.
-    pub async fn wait_ready(&mut self, ready: &Ready, limit: Duration) -> Result<(), Error> {
+    pub async fn wait_ready(
+        &mut self,
+        ready: &ReadinessCheck,
+        limit: Duration,
+    ) -> Result<(), Error> {
         let deadline = Instant::now() + limit;
         loop {
             if let Some(status) = self.exited()? {
@@ -108,10 +112,10 @@ impl Process {
                 )));
             }
             let is_ready = match ready {
-                Ready::Http { address, path } => fetch::get(address, path)
+                ReadinessCheck::Http { address, path } => fetch::get(address, path)
                     .await
                     .is_ok_and(|(status, _)| status == 200),
-                Ready::Tcp(address) => TcpStream::connect(address).await.is_ok(),
+                ReadinessCheck::Tcp(address) => TcpStream::connect(address).await.is_ok(),
             };
             if is_ready {
                 return Ok(());
@@ -191,11 +195,11 @@ impl Process {
     }
 
     /// Returns the total usage across restarts.
-    pub fn usage(&self) -> Usage {
+    pub fn usage(&self) -> ResourceUsage {
         self.past.followed_by(&self.refresh())
     }
 
-    fn refresh(&self) -> Usage {
+    fn refresh(&self) -> ResourceUsage {
         let mut present = self.present.lock().unwrap_or_else(PoisonError::into_inner);
         present.update(self.id());
         *present
@@ -224,7 +228,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     /// Kills the process and waits until it is gone, so that its files can be removed.
     fn drop(&mut self) {
         self.sampler.abort();
@@ -237,7 +241,7 @@ impl Drop for Process {
     }
 }
 
-fn spawn(command: &Command) -> Result<(Child, Pid), Error> {
+fn spawn(command: &ProcessCommand) -> Result<(Child, Pid), Error> {
     let log = open_log(command)?;
     let both = log
         .try_clone()
@@ -272,7 +276,7 @@ fn last_log_line(log: &Path) -> String {
         .collect()
 }
 
-fn open_log(command: &Command) -> Result<File, Error> {
+fn open_log(command: &ProcessCommand) -> Result<File, Error> {
     OpenOptions::new()
         .create(true)
         .append(true)
@@ -280,7 +284,7 @@ fn open_log(command: &Command) -> Result<File, Error> {
         .context(|| format!("open {}", command.log.display()))
 }
 
-async fn sample(pid: Pid, usage: Arc<Mutex<Usage>>) {
+async fn sample(pid: Pid, usage: Arc<Mutex<ResourceUsage>>) {
     loop {
         usage
             .lock()
@@ -296,8 +300,8 @@ mod tests {
 
     use super::*;
 
-    fn shell(script: &str, directory: &tempfile::TempDir) -> Command {
-        Command {
+    fn shell(script: &str, directory: &tempfile::TempDir) -> ProcessCommand {
+        ProcessCommand {
             program: "sh".into(),
             arguments: vec!["-c".into(), script.into()],
             environment: vec![("GREETING".into(), "hello".into())],
@@ -310,7 +314,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let command = shell("echo $GREETING $$; exec sleep 60", &directory);
         let log = command.log.clone();
-        let mut process = Process::start(command).unwrap();
+        let mut process = ChildProcess::start(command).unwrap();
         assert!(process.restart().is_err(), "it still runs");
         let first = process.id();
         while std::fs::read_to_string(&log).unwrap().is_empty() {
@@ -332,7 +336,7 @@ mod tests {
     #[tokio::test]
     async fn paused_process_exits_only_after_resume() {
         let directory = tempfile::tempdir().unwrap();
-        let mut process = Process::start(shell("exec sleep 60", &directory)).unwrap();
+        let mut process = ChildProcess::start(shell("exec sleep 60", &directory)).unwrap();
         process.pause().await.unwrap();
         let early = process.terminate(Duration::from_millis(50)).await;
         assert!(early.is_err(), "{early:?}");
@@ -344,7 +348,7 @@ mod tests {
     #[tokio::test]
     async fn drop_kills_the_process() {
         let directory = tempfile::tempdir().unwrap();
-        let process = Process::start(shell("exec sleep 60", &directory)).unwrap();
+        let process = ChildProcess::start(shell("exec sleep 60", &directory)).unwrap();
         let pid = process.id();
         assert!(usage::state(pid).is_some());
         drop(process);
@@ -355,7 +359,7 @@ mod tests {
     async fn usage_is_summed_across_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let burn = "while :; do :; done";
-        let mut process = Process::start(shell(burn, &directory)).unwrap();
+        let mut process = ChildProcess::start(shell(burn, &directory)).unwrap();
         let mut last = Duration::ZERO;
         for _ in 0..2 {
             let goal = last + Duration::from_millis(40);
@@ -375,21 +379,22 @@ mod tests {
     async fn wait_ready_reports_timeout_and_early_exit() {
         let directory = tempfile::tempdir().unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let ready = Ready::Tcp(listener.local_addr().unwrap().to_string());
-        let mut process = Process::start(shell("exec sleep 60", &directory)).unwrap();
+        let ready = ReadinessCheck::Tcp(listener.local_addr().unwrap().to_string());
+        let mut process = ChildProcess::start(shell("exec sleep 60", &directory)).unwrap();
         process
             .wait_ready(&ready, Duration::from_secs(5))
             .await
             .unwrap();
 
-        let closed = Ready::Tcp(crate::ports::free(1).unwrap()[0].to_string());
+        let closed = ReadinessCheck::Tcp(crate::ports::free(1).unwrap()[0].to_string());
         let error = process
             .wait_ready(&closed, Duration::from_millis(50))
             .await
             .unwrap_err();
         assert!(error.to_string().contains("not ready within"), "{error}");
 
-        let mut process = Process::start(shell("echo gone fishing; exit 3", &directory)).unwrap();
+        let mut process =
+            ChildProcess::start(shell("echo gone fishing; exit 3", &directory)).unwrap();
         let error = process
             .wait_ready(&closed, Duration::from_secs(5))
             .await

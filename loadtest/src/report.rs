@@ -3,12 +3,12 @@
 use std::{fmt, time::Duration};
 
 use crate::{
-    Signal, Usage, Verdict,
-    act::{Act, Done},
+    DeliveryVerdict, ResourceUsage, Signal,
+    action::{ActionCounts, ScenarioAction},
     backend::Counts,
-    ledger::{Account, Imbalance},
+    ledger::{LedgerAccount, LedgerImbalance},
     load::Sent,
-    oracle::Tally,
+    oracle::OutcomeCounts,
     verdict::ACKED_MIN,
 };
 
@@ -17,7 +17,7 @@ const REPEAT_REASONS: [&str; 3] = ["replayed", "out_of_order", "unconfirmed"];
 
 /// One signal at one destination.
 #[derive(Clone, Debug)]
-pub struct Row {
+pub struct ReportRow {
     /// The signal.
     pub signal: Signal,
     /// The backend.
@@ -27,24 +27,24 @@ pub struct Row {
     /// The error of the first permanently rejected request, if any.
     pub refusal: Option<String>,
     /// The oracle's counts for this destination.
-    pub tally: Tally,
+    pub tally: OutcomeCounts,
     /// The system's own counts, if it exposes them.
-    pub account: Option<Account>,
+    pub account: Option<LedgerAccount>,
 }
 
 /// A test's result.
 #[derive(Clone, Debug, Default)]
-pub struct Report {
+pub struct TestReport {
     /// A row for each signal and destination.
-    pub rows: Vec<Row>,
+    pub rows: Vec<ReportRow>,
     /// The oracle's verdict on each destination.
-    pub verdicts: Vec<Verdict>,
+    pub verdicts: Vec<DeliveryVerdict>,
     /// The system's own accounts that do not balance.
-    pub imbalances: Vec<Imbalance>,
+    pub imbalances: Vec<LedgerImbalance>,
     /// The faults that were planned.
-    pub planned: Vec<Act>,
+    pub planned: Vec<ScenarioAction>,
     /// The faults that were applied to the system.
-    pub done: Done,
+    pub done: ActionCounts,
     /// The sum of the backends' counters.
     pub counts: Counts,
     /// How long at least one backend was unhealthy.
@@ -55,12 +55,12 @@ pub struct Report {
     /// left running.
     pub ended: Option<(bool, String)>,
     /// The system's resource usage across restarts.
-    pub usage: Usage,
+    pub usage: ResourceUsage,
     /// The duration of the test.
     pub took: Duration,
 }
 
-impl Report {
+impl TestReport {
     /// Returns whether all acknowledged data arrived, the ledger balances and the test was not
     /// vacuous.
     pub fn passed(&self) -> bool {
@@ -182,7 +182,7 @@ impl Report {
     }
 
     /// Returns one row per signal, for checks that do not depend on the destination.
-    fn rows_by_signal(&self) -> impl Iterator<Item = &Row> {
+    fn rows_by_signal(&self) -> impl Iterator<Item = &ReportRow> {
         let first = self.rows.first().map(|row| &row.destination);
         self.rows
             .iter()
@@ -287,7 +287,7 @@ fn unsent_items(sent: &Sent) -> u64 {
     sent.refused + sent.rejected + sent.abandoned
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for TestReport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.table(out)?;
         self.story(out)?;
@@ -320,26 +320,26 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::Fault;
-    use crate::client::Protocol;
+    use crate::backend::BackendFault;
+    use crate::client::OtlpProtocol;
 
     /// A passing report.
-    fn good() -> Report {
-        let tally = Tally {
+    fn good() -> TestReport {
+        let tally = OutcomeCounts {
             issued: 500,
             acked: 500,
             delivered: 500,
-            ..Tally::default()
+            ..OutcomeCounts::default()
         };
-        let account = Account {
+        let account = LedgerAccount {
             accepted: 500,
             delivered: 500,
-            ..Account::default()
+            ..LedgerAccount::default()
         };
-        let mut verdict = Verdict::new("grpc");
+        let mut verdict = DeliveryVerdict::new("grpc");
         verdict.add(Signal::Logs, Some("red"), &tally);
-        Report {
-            rows: vec![Row {
+        TestReport {
+            rows: vec![ReportRow {
                 signal: Signal::Logs,
                 destination: "grpc".into(),
                 sent: Sent {
@@ -352,10 +352,13 @@ mod tests {
                 account: Some(account),
             }],
             verdicts: vec![verdict],
-            planned: vec![Act::Kill, Act::Fault(Protocol::Grpc, Fault::Down)],
-            done: Done {
+            planned: vec![
+                ScenarioAction::Kill,
+                ScenarioAction::Fault(OtlpProtocol::Grpc, BackendFault::Down),
+            ],
+            done: ActionCounts {
                 kills: 1,
-                ..Done::default()
+                ..ActionCounts::default()
             },
             counts: Counts {
                 connections_reset: 1,
@@ -363,20 +366,20 @@ mod tests {
             },
             alive: true,
             ended: Some((true, "exit status: 0".into())),
-            ..Report::default()
+            ..TestReport::default()
         }
     }
 
     #[test]
     fn each_defect_fails_the_report() {
         assert_eq!(good().failures(), Vec::<String>::new());
-        type Spoil = fn(&mut Report);
+        type Spoil = fn(&mut TestReport);
         let cases: [(Spoil, &str); 12] = [
             (
                 |report| {
-                    let lost = Tally {
+                    let lost = OutcomeCounts {
                         missing: 1,
-                        ..Tally::default()
+                        ..OutcomeCounts::default()
                     };
                     report.verdicts[0].add(Signal::Logs, None, &lost);
                 },

@@ -6,14 +6,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Error, Signal,
-    act::{Act, Due},
-    backend::Fault,
-    client::Protocol,
-    error::Context,
-    ledger::Ledger,
-    report::{Report, Row},
+    action::{ScenarioAction, ScheduledAction},
+    backend::BackendFault,
+    client::OtlpProtocol,
+    error::ErrorContext,
+    ledger::LedgerSnapshot,
+    report::{ReportRow, TestReport},
     test_bed::TestBed,
-    traffic::Traffic,
+    traffic::TrafficMix,
     verdict::ACKED_MIN,
 };
 
@@ -31,15 +31,15 @@ const DELAY_MAX: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug)]
 pub struct Scenario {
     /// The traffic to send.
-    pub traffic: Traffic,
+    pub traffic: TrafficMix,
     /// The duration of the load.
     pub duration: Duration,
     /// The faults to apply, in chronological order. Each lasts at least until it has had an effect.
-    pub script: Vec<Due>,
+    pub script: Vec<ScheduledAction>,
     /// Time limit for acknowledged data to arrive after the load ends.
     pub drain: Duration,
     /// The exporter component for each destination, if the system exposes Corten's ledger.
-    pub ledger: Vec<(Protocol, String)>,
+    pub ledger: Vec<(OtlpProtocol, String)>,
     /// Whether the system is left running at the end.
     pub keep: bool,
 }
@@ -51,7 +51,7 @@ impl Scenario {
         &self,
         test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
-    ) -> Result<Report, Error> {
+    ) -> Result<TestReport, Error> {
         tokio::select! {
             report = self.play_on(test_bed, progress) => report,
             _ = tokio::signal::ctrl_c() => Err(Error::new("interrupted")),
@@ -62,8 +62,8 @@ impl Scenario {
         &self,
         test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
-    ) -> Result<Report, Error> {
-        let mut clock = Clock::start();
+    ) -> Result<TestReport, Error> {
+        let mut clock = ScenarioClock::start();
         test_bed.start_load(&self.traffic);
         for due in &self.script {
             let requests_before = requests_to_break(&due.act, test_bed);
@@ -102,16 +102,16 @@ impl Scenario {
         &self,
         test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
-    ) -> Result<Report, Error> {
-        self.end(test_bed, Clock::start(), progress).await
+    ) -> Result<TestReport, Error> {
+        self.end(test_bed, ScenarioClock::start(), progress).await
     }
 
     async fn end(
         &self,
         test_bed: &mut TestBed,
-        mut clock: Clock,
+        mut clock: ScenarioClock,
         progress: &mut (dyn Write + Send),
-    ) -> Result<Report, Error> {
+    ) -> Result<TestReport, Error> {
         test_bed.stop_load().await?;
         let told = "the load has ended, waiting for acknowledged data to drain";
         print_progress(
@@ -139,7 +139,7 @@ impl Scenario {
         };
         let ended = ended.map(|status| (status.success(), status.to_string()));
         let report = self.report(test_bed, ledger.as_ref());
-        Ok(Report {
+        Ok(TestReport {
             alive,
             ended,
             took: clock.start.elapsed(),
@@ -147,7 +147,7 @@ impl Scenario {
         })
     }
 
-    fn report(&self, test_bed: &TestBed, ledger: Option<&Ledger>) -> Report {
+    fn report(&self, test_bed: &TestBed, ledger: Option<&LedgerSnapshot>) -> TestReport {
         let verdicts = test_bed.verdicts();
         let mut rows = Vec::new();
         for signal in Signal::ALL
@@ -155,7 +155,7 @@ impl Scenario {
             .filter(|signal| self.traffic.signals.contains(signal))
         {
             for verdict in &verdicts {
-                rows.push(Row {
+                rows.push(ReportRow {
                     signal: *signal,
                     destination: verdict.destination.clone(),
                     sent: test_bed.gauge(*signal).sent(),
@@ -167,29 +167,29 @@ impl Scenario {
                 });
             }
         }
-        Report {
+        TestReport {
             rows,
             verdicts,
-            imbalances: ledger.map(Ledger::imbalances).unwrap_or_default(),
+            imbalances: ledger.map(LedgerSnapshot::imbalances).unwrap_or_default(),
             planned: self
                 .script
                 .iter()
                 .map(|due| due.act.clone())
-                .collect::<Vec<Act>>(),
+                .collect::<Vec<ScenarioAction>>(),
             done: test_bed.done(),
             counts: test_bed.counts(),
             outage: test_bed.outage(),
             usage: test_bed.usage(),
-            ..Report::default()
+            ..TestReport::default()
         }
     }
 
     /// Returns the ledger once the queues are empty and it balances, or its last state at the time
     /// limit.
-    async fn settle(&self, test_bed: &TestBed) -> Result<Ledger, Error> {
+    async fn settle(&self, test_bed: &TestBed) -> Result<LedgerSnapshot, Error> {
         let deadline = Instant::now() + SETTLE;
         loop {
-            let ledger = Ledger::read_all(test_bed.admins()).await?;
+            let ledger = LedgerSnapshot::read_all(test_bed.admins()).await?;
             let queued = |(_, component): &(_, String)| ledger.of_component(component).queued;
             let queued: u64 = self.ledger.iter().map(queued).sum();
             if (queued == 0 && ledger.imbalances().is_empty()) || Instant::now() >= deadline {
@@ -210,21 +210,21 @@ impl Scenario {
 
 /// If the action breaks a backend's established connections, returns how many requests that backend
 /// has read. A growing count shows that there is a connection to break.
-fn requests_to_break(act: &Act, test_bed: &TestBed) -> Option<u64> {
-    let Act::Fault(protocol, Fault::Down | Fault::Reset) = act else {
+fn requests_to_break(act: &ScenarioAction, test_bed: &TestBed) -> Option<u64> {
+    let ScenarioAction::Fault(protocol, BackendFault::Down | BackendFault::Reset) = act else {
         return None;
     };
     Some(test_bed.backend(*protocol).ok()?.counts().requests)
 }
 
-struct Clock {
+struct ScenarioClock {
     start: Instant,
     /// How much later than planned the remaining steps are due.
     delay: Duration,
     next_line: Instant,
 }
 
-impl Clock {
+impl ScenarioClock {
     fn start() -> Self {
         let start = Instant::now();
         Self {

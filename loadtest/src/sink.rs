@@ -19,14 +19,14 @@ use hyper_util::{
 };
 use tokio::net::TcpListener;
 
-use crate::{Error, compress::BODY_BYTES_MAX, error::Context};
+use crate::{Error, compress::BODY_BYTES_MAX, error::ErrorContext};
 
 /// Counts the items in a request. Returns `None` if it is malformed.
-pub(crate) type Count = fn(&[u8]) -> Option<Found>;
+pub(crate) type Count = fn(&[u8]) -> Option<RequestCounts>;
 
 /// The counts of one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct RequestCounts {
     /// Samples, lines or profiles.
     pub(crate) items: u64,
     /// Staleness markers.
@@ -34,7 +34,7 @@ pub(crate) struct Found {
 }
 
 /// The backend.
-pub(crate) struct Sink {
+pub(crate) struct CountingSink {
     address: SocketAddr,
     count: Count,
     items: AtomicU64,
@@ -43,7 +43,7 @@ pub(crate) struct Sink {
     refuses: AtomicBool,
 }
 
-impl Sink {
+impl CountingSink {
     pub(crate) async fn start(address: SocketAddr, count: Count) -> Result<Arc<Self>, Error> {
         let listener = TcpListener::bind(address)
             .await
@@ -104,7 +104,7 @@ impl Sink {
     }
 }
 
-async fn serve(listener: TcpListener, sink: Arc<Sink>) {
+async fn serve(listener: TcpListener, sink: Arc<CountingSink>) {
     loop {
         // An accept error concerns only that connection.
         let Ok((stream, _)) = listener.accept().await else {

@@ -9,8 +9,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     Signal,
-    number::{ATTRIBUTE, ATTRIBUTE_LENGTH, Number, read_hex, write_hex},
-    wire::{Cursor, Field, Kind, Malformed},
+    number::{ATTRIBUTE, ATTRIBUTE_LENGTH, ItemNumber, read_hex, write_hex},
+    wire::{DecodeError, FieldCursor, Kind, WireField},
 };
 
 /// Field numbers that all three signals share.
@@ -20,7 +20,7 @@ const ITEMS: u32 = 2;
 
 /// The offsets of an item's number and checksum in the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ItemOffsets {
     /// In the trace ID and the span ID of the item or its exemplar.
     Ids { number: usize, checksum: usize },
     /// In hex, one after the other, in an attribute.
@@ -29,11 +29,11 @@ pub(crate) enum Place {
 
 /// One item of a request.
 #[derive(Clone, Debug)]
-pub(crate) struct Item {
+pub(crate) struct ScannedItem {
     /// The encoded item, without tag and length.
     pub(crate) record: Range<usize>,
     /// The position of its number, or `None` if the item did not come from the generator.
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<ItemOffsets>,
     /// The hash of its resource, scope and metric.
     pub(crate) context: u64,
     /// `None` unless it is a data point.
@@ -51,9 +51,9 @@ pub(crate) struct PointFields {
 pub(crate) fn skim(
     signal: Signal,
     body: &[u8],
-    mut visit: impl FnMut(Item) -> Result<(), Malformed>,
-) -> Result<(), Malformed> {
-    let mut request = Cursor::new(body, 0..body.len());
+    mut visit: impl FnMut(ScannedItem) -> Result<(), DecodeError>,
+) -> Result<(), DecodeError> {
+    let mut request = FieldCursor::new(body, 0..body.len());
     while let Some(field) = request.next()? {
         if field.number == RESOURCES {
             skim_resource(signal, body, field.bytes()?, &mut visit)?;
@@ -66,17 +66,17 @@ fn skim_resource(
     signal: Signal,
     body: &[u8],
     range: Range<usize>,
-    visit: &mut impl FnMut(Item) -> Result<(), Malformed>,
-) -> Result<(), Malformed> {
+    visit: &mut impl FnMut(ScannedItem) -> Result<(), DecodeError>,
+) -> Result<(), DecodeError> {
     let context = hash_fields(body, range.clone(), SCOPES, 0)?;
-    let mut resource = Cursor::new(body, range);
+    let mut resource = FieldCursor::new(body, range);
     while let Some(scope) = resource.next()? {
         if scope.number != SCOPES {
             continue;
         }
         let range = scope.bytes()?;
         let context = hash_fields(body, range.clone(), ITEMS, context)?;
-        let mut items = Cursor::new(body, range);
+        let mut items = FieldCursor::new(body, range);
         while let Some(item) = items.next()? {
             if item.number != ITEMS {
                 continue;
@@ -93,9 +93,9 @@ fn skim_resource(
 }
 
 /// Hashes every field of a message except the repeated field `but`.
-fn hash_fields(body: &[u8], range: Range<usize>, but: u32, seed: u64) -> Result<u64, Malformed> {
+fn hash_fields(body: &[u8], range: Range<usize>, but: u32, seed: u64) -> Result<u64, DecodeError> {
     let mut hash = seed;
-    let mut fields = Cursor::new(body, range);
+    let mut fields = FieldCursor::new(body, range);
     while let Some(field) = fields.next()? {
         if field.number != but {
             hash = xxh3_64_with_seed(&body[field.payload], hash ^ u64::from(field.number));
@@ -110,9 +110,9 @@ fn item_by_ids(
     number_field: u32,
     checksum_field: u32,
     context: u64,
-) -> Result<Item, Malformed> {
+) -> Result<ScannedItem, DecodeError> {
     let (mut number, mut checksum) = (None, None);
-    let mut fields = Cursor::new(body, record.clone());
+    let mut fields = FieldCursor::new(body, record.clone());
     while let Some(field) = fields.next()? {
         if field.number == number_field && field.payload.len() == 16 {
             number = Some(field.payload.start);
@@ -122,8 +122,8 @@ fn item_by_ids(
     }
     let place = number
         .zip(checksum)
-        .map(|(number, checksum)| Place::Ids { number, checksum });
-    Ok(Item {
+        .map(|(number, checksum)| ItemOffsets::Ids { number, checksum });
+    Ok(ScannedItem {
         record,
         place,
         context,
@@ -145,11 +145,11 @@ fn skim_metric(
     body: &[u8],
     range: Range<usize>,
     context: u64,
-    visit: &mut impl FnMut(Item) -> Result<(), Malformed>,
-) -> Result<(), Malformed> {
+    visit: &mut impl FnMut(ScannedItem) -> Result<(), DecodeError>,
+) -> Result<(), DecodeError> {
     let mut data = None;
     let mut hash = context;
-    let mut fields = Cursor::new(body, range);
+    let mut fields = FieldCursor::new(body, range);
     while let Some(field) = fields.next()? {
         match DATA_KINDS.iter().find(|kind| kind.0 == field.number) {
             Some(&(_, attributes, exemplars)) => {
@@ -169,12 +169,12 @@ fn skim_metric(
     };
     let range = data.bytes()?;
     let context = hash_fields(body, range.clone(), 1, hash ^ u64::from(data.number))?;
-    let mut points = Cursor::new(body, range);
+    let mut points = FieldCursor::new(body, range);
     while let Some(point) = points.next()? {
         if point.number == 1 {
             let record = point.bytes()?;
             let place = find_in_point(body, record.clone(), layout)?;
-            visit(Item {
+            visit(ScannedItem {
                 record,
                 place,
                 context,
@@ -189,8 +189,8 @@ fn find_in_point(
     body: &[u8],
     record: Range<usize>,
     layout: PointFields,
-) -> Result<Option<Place>, Malformed> {
-    let mut fields = Cursor::new(body, record);
+) -> Result<Option<ItemOffsets>, DecodeError> {
+    let mut fields = FieldCursor::new(body, record);
     while let Some(field) = fields.next()? {
         if Some(field.number) == layout.exemplars {
             return Ok(item_by_ids(body, field.bytes()?, 5, 4, 0)?.place);
@@ -198,21 +198,21 @@ fn find_in_point(
         if field.number == layout.attributes
             && let Some(at) = attribute_value(body, field)?
         {
-            return Ok(Some(Place::Attribute(at)));
+            return Ok(Some(ItemOffsets::Attribute(at)));
         }
     }
     Ok(None)
 }
 
 /// Returns the position of the string value in `field`, if that is the number attribute.
-fn attribute_value(body: &[u8], field: Field) -> Result<Option<usize>, Malformed> {
-    let mut pair = Cursor::new(body, field.bytes()?);
+fn attribute_value(body: &[u8], field: WireField) -> Result<Option<usize>, DecodeError> {
+    let mut pair = FieldCursor::new(body, field.bytes()?);
     let mut ours = false;
     while let Some(part) = pair.next()? {
         match part.number {
             1 => ours = &body[part.bytes()?] == ATTRIBUTE.as_bytes(),
             2 if ours => {
-                let mut value = Cursor::new(body, part.bytes()?);
+                let mut value = FieldCursor::new(body, part.bytes()?);
                 return Ok(value.next()?.and_then(|text| {
                     (text.kind == Kind::Bytes && text.payload.len() == ATTRIBUTE_LENGTH)
                         .then_some(text.payload.start)
@@ -225,41 +225,43 @@ fn attribute_value(body: &[u8], field: Field) -> Result<Option<usize>, Malformed
 }
 
 /// Returns the number at `place`, or `None` if its digits are corrupted.
-pub(crate) fn read_number(body: &[u8], place: Place) -> Option<Number> {
+pub(crate) fn read_number(body: &[u8], place: ItemOffsets) -> Option<ItemNumber> {
     let mut bytes = [0; 16];
     match place {
-        Place::Ids { number, .. } => bytes.copy_from_slice(&body[number..number + 16]),
-        Place::Attribute(at) => {
+        ItemOffsets::Ids { number, .. } => bytes.copy_from_slice(&body[number..number + 16]),
+        ItemOffsets::Attribute(at) => {
             if !read_hex(&body[at..at + 32], &mut bytes) {
                 return None;
             }
         }
     }
-    Some(Number::from_bytes(bytes))
+    Some(ItemNumber::from_bytes(bytes))
 }
 
 /// Writes the number into the item at `place`.
-pub(crate) fn write_number(body: &mut [u8], place: Place, number: Number) {
+pub(crate) fn write_number(body: &mut [u8], place: ItemOffsets, number: ItemNumber) {
     match place {
-        Place::Ids { number: at, .. } => body[at..at + 16].copy_from_slice(&number.to_bytes()),
-        Place::Attribute(at) => write_hex(&number.to_bytes(), &mut body[at..at + 32]),
+        ItemOffsets::Ids { number: at, .. } => {
+            body[at..at + 16].copy_from_slice(&number.to_bytes())
+        }
+        ItemOffsets::Attribute(at) => write_hex(&number.to_bytes(), &mut body[at..at + 32]),
     }
 }
 
 /// The checksum's position and length.
-pub(crate) fn checksum_slot(place: Place) -> Range<usize> {
+pub(crate) fn checksum_slot(place: ItemOffsets) -> Range<usize> {
     match place {
-        Place::Ids { checksum, .. } => checksum..checksum + 8,
-        Place::Attribute(at) => at + 32..at + ATTRIBUTE_LENGTH,
+        ItemOffsets::Ids { checksum, .. } => checksum..checksum + 8,
+        ItemOffsets::Attribute(at) => at + 32..at + ATTRIBUTE_LENGTH,
     }
 }
 
 /// Writes a checksum in the encoding that `place` uses.
-pub(crate) fn write_checksum(body: &mut [u8], place: Place, checksum: u64) {
+pub(crate) fn write_checksum(body: &mut [u8], place: ItemOffsets, checksum: u64) {
     let slot = checksum_slot(place);
     match place {
-        Place::Ids { .. } => body[slot].copy_from_slice(&checksum.to_be_bytes()),
-        Place::Attribute(_) => write_hex(&checksum.to_be_bytes(), &mut body[slot]),
+        ItemOffsets::Ids { .. } => body[slot].copy_from_slice(&checksum.to_be_bytes()),
+        ItemOffsets::Attribute(_) => write_hex(&checksum.to_be_bytes(), &mut body[slot]),
     }
 }
 
@@ -270,7 +272,12 @@ pub(crate) fn checksum(record: &[u8], context: u64) -> u64 {
 }
 
 /// Returns whether the item matches its checksum. `scratch` avoids an allocation.
-pub(crate) fn intact(body: &[u8], item: &Item, place: Place, scratch: &mut Vec<u8>) -> bool {
+pub(crate) fn intact(
+    body: &[u8],
+    item: &ScannedItem,
+    place: ItemOffsets,
+    scratch: &mut Vec<u8>,
+) -> bool {
     let slot = checksum_slot(place);
     scratch.clear();
     scratch.extend_from_slice(&body[item.record.clone()]);
@@ -279,8 +286,8 @@ pub(crate) fn intact(body: &[u8], item: &Item, place: Place, scratch: &mut Vec<u
     scratch[zeroed].fill(0);
     let sum = checksum(scratch, item.context).to_be_bytes();
     match place {
-        Place::Ids { .. } => body[slot] == sum,
-        Place::Attribute(_) => {
+        ItemOffsets::Ids { .. } => body[slot] == sum,
+        ItemOffsets::Attribute(_) => {
             let mut hex = [0; 16];
             write_hex(&sum, &mut hex);
             body[slot] == hex

@@ -6,11 +6,11 @@ use std::{
     str::FromStr,
 };
 
-use crate::{Error, ports, process::Command};
+use crate::{Error, ports, process::ProcessCommand};
 
 /// The listen addresses of a test and the storage path of the system under test.
 #[derive(Clone, Debug)]
-pub struct Wiring {
+pub struct SutAddresses {
     /// The system's OTLP/gRPC receiver.
     pub grpc: SocketAddr,
     /// The system's OTLP/HTTP receiver.
@@ -25,7 +25,7 @@ pub struct Wiring {
     pub storage: PathBuf,
 }
 
-impl Wiring {
+impl SutAddresses {
     /// Allocates free loopback addresses. `storage` need not exist yet.
     pub fn new(storage: PathBuf) -> Result<Self, Error> {
         let ports = ports::free(5)?;
@@ -74,11 +74,11 @@ impl Wiring {
 /// `{backend_http}` and `{storage}`. The values are also exported as `LOADTEST_GRPC` and so on, for
 /// use in configuration files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Template {
+pub struct CommandTemplate {
     words: Vec<String>,
 }
 
-impl FromStr for Template {
+impl FromStr for CommandTemplate {
     type Err = Error;
 
     /// Splits the command at whitespace. Quoting is not supported.
@@ -87,7 +87,7 @@ impl FromStr for Template {
     }
 }
 
-impl Template {
+impl CommandTemplate {
     /// A template of words, the first of which is the program.
     pub fn new(words: Vec<String>) -> Result<Self, Error> {
         if words.is_empty() {
@@ -97,14 +97,14 @@ impl Template {
     }
 
     /// Returns the command with its placeholders substituted.
-    pub fn fill(&self, wiring: &Wiring, log: &Path) -> Command {
+    pub fn fill(&self, wiring: &SutAddresses, log: &Path) -> ProcessCommand {
         let names = wiring.names();
         let mut words = self.words.iter().map(|word| {
             names.iter().fold(word.clone(), |word, (name, value)| {
                 word.replace(&format!("{{{name}}}"), value)
             })
         });
-        Command {
+        ProcessCommand {
             program: words.next().unwrap_or_default().into(),
             arguments: words.map(Into::into).collect(),
             environment: names
@@ -127,8 +127,8 @@ mod tests {
 
     #[test]
     fn placeholders_are_substituted() {
-        let wiring = Wiring::new("/data".into()).unwrap();
-        let template: Template = "relay --in={grpc} {storage}/x {other}".parse().unwrap();
+        let wiring = SutAddresses::new("/data".into()).unwrap();
+        let template: CommandTemplate = "relay --in={grpc} {storage}/x {other}".parse().unwrap();
         let command = template.fill(&wiring, Path::new("log"));
         assert_eq!(command.program, Path::new("relay"));
         let listen = format!("--in={}", wiring.grpc);
@@ -138,6 +138,6 @@ mod tests {
             .iter()
             .find(|(name, _)| name == "LOADTEST_BACKEND_HTTP");
         assert_eq!(backend.unwrap().1, *wiring.backend_http.to_string());
-        assert!(" ".parse::<Template>().is_err());
+        assert!(" ".parse::<CommandTemplate>().is_err());
     }
 }

@@ -2,11 +2,11 @@
 
 use std::{net::SocketAddr, path::Path, path::PathBuf, str::FromStr};
 
-use crate::{Error, error::Context, process::Command};
+use crate::{Error, error::ErrorContext, process::ProcessCommand};
 
 /// The kind of a system, which determines how it is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum SystemKind {
     /// Corten.
     Corten,
     /// Grafana Alloy.
@@ -19,14 +19,14 @@ pub enum Kind {
 
 /// A system under test.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct System {
+pub struct SystemUnderTest {
     /// The kind of system.
-    pub kind: Kind,
+    pub kind: SystemKind,
     /// Its executable.
     pub program: PathBuf,
 }
 
-impl FromStr for System {
+impl FromStr for SystemUnderTest {
     type Err = Error;
 
     /// Reads `corten=PATH`, `alloy=PATH`, `prometheus=PATH` or `vmagent=PATH`.
@@ -38,10 +38,10 @@ impl FromStr for System {
         };
         let (kind, program) = text.split_once('=').ok_or_else(wrong)?;
         let kind = match kind {
-            "corten" => Kind::Corten,
-            "alloy" => Kind::Alloy,
-            "prometheus" => Kind::Prometheus,
-            "vmagent" => Kind::Vmagent,
+            "corten" => SystemKind::Corten,
+            "alloy" => SystemKind::Alloy,
+            "prometheus" => SystemKind::Prometheus,
+            "vmagent" => SystemKind::Vmagent,
             _ => return Err(wrong()),
         };
         Ok(Self {
@@ -51,14 +51,14 @@ impl FromStr for System {
     }
 }
 
-impl System {
+impl SystemUnderTest {
     /// Its name in the table.
     pub fn name(&self) -> &'static str {
         match self.kind {
-            Kind::Corten => "corten",
-            Kind::Alloy => "alloy",
-            Kind::Prometheus => "prometheus agent",
-            Kind::Vmagent => "vmagent",
+            SystemKind::Corten => "corten",
+            SystemKind::Alloy => "alloy",
+            SystemKind::Prometheus => "prometheus agent",
+            SystemKind::Vmagent => "vmagent",
         }
     }
 
@@ -71,24 +71,24 @@ impl System {
         more: &[String],
         admin: SocketAddr,
         directory: &Path,
-    ) -> Result<Command, Error> {
+    ) -> Result<ProcessCommand, Error> {
         let file = directory.join("configuration");
         std::fs::write(&file, configuration).context(|| format!("write {}", file.display()))?;
         let (file, storage) = (file.display(), directory.join("storage"));
         let storage = storage.display();
         let mut arguments = match self.kind {
-            Kind::Corten | Kind::Alloy => vec![
+            SystemKind::Corten | SystemKind::Alloy => vec![
                 "run".to_owned(),
                 file.to_string(),
                 format!("--server.http.listen-addr={admin}"),
                 format!("--storage.path={storage}"),
             ],
-            Kind::Vmagent => vec![
+            SystemKind::Vmagent => vec![
                 format!("-promscrape.config={file}"),
                 format!("-httpListenAddr={admin}"),
                 format!("-remoteWrite.tmpDataPath={storage}"),
             ],
-            Kind::Prometheus => vec![
+            SystemKind::Prometheus => vec![
                 // Prometheus 3 has a flag for agent mode, and Prometheus 2 a feature flag.
                 if self.has_agent_flag() {
                     "--agent".to_owned()
@@ -100,12 +100,12 @@ impl System {
                 format!("--storage.agent.path={storage}"),
             ],
         };
-        if self.kind == Kind::Alloy {
+        if self.kind == SystemKind::Alloy {
             // Do not send usage statistics from a benchmark.
             arguments.push("--disable-reporting".to_owned());
         }
         arguments.extend_from_slice(more);
-        Ok(Command {
+        Ok(ProcessCommand {
             program: self.program.clone(),
             arguments: arguments.into_iter().map(Into::into).collect(),
             environment: Vec::new(),
@@ -127,11 +127,11 @@ mod tests {
 
     #[test]
     fn system_parses_from_kind_and_path() {
-        let system: System = "prometheus=/usr/bin/prometheus".parse().unwrap();
-        assert_eq!(system.kind, Kind::Prometheus);
+        let system: SystemUnderTest = "prometheus=/usr/bin/prometheus".parse().unwrap();
+        assert_eq!(system.kind, SystemKind::Prometheus);
         assert_eq!(system.program, PathBuf::from("/usr/bin/prometheus"));
         for wrong in ["corten", "vector=x", ""] {
-            assert!(wrong.parse::<System>().is_err(), "{wrong}");
+            assert!(wrong.parse::<SystemUnderTest>().is_err(), "{wrong}");
         }
     }
 }

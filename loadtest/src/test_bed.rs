@@ -11,16 +11,16 @@ use tokio::{
 };
 
 use crate::{
-    Check, Encoding, Error, Oracle, Signal, Usage, Verdict,
-    act::{Act, Done},
-    backend::{self, Backend, Counts, Fault},
-    client::{Answer, Client, Prepared, Protocol, Target},
-    error::Context,
-    generate::{Generator, Profile},
-    load::{Gauge, Load, Sent, now},
-    process::{Command, Process, Ready},
-    sut::Wiring,
-    traffic::{Sender, Traffic},
+    BodyEncoding, CheckLevel, DeliveryOracle, DeliveryVerdict, Error, ResourceUsage, Signal,
+    action::{ActionCounts, ScenarioAction},
+    backend::{self, BackendFault, Counts, MockBackend},
+    client::{ClientTarget, OtlpClient, OtlpProtocol, PreparedBody, SendOutcome},
+    error::ErrorContext,
+    generate::{RequestGenerator, RequestProfile},
+    load::{LoadConfig, LoadCounters, Sent, now},
+    process::{ChildProcess, ProcessCommand, ReadinessCheck},
+    sut::SutAddresses,
+    traffic::{ClientProfile, TrafficMix},
 };
 
 /// Time limit for the system to become ready, whatever its backlog.
@@ -37,36 +37,36 @@ const PROBE_LIMIT: Duration = Duration::from_secs(10);
 
 /// A running test.
 pub struct TestBed {
-    wiring: Wiring,
-    system: Process,
-    ready: Ready,
-    peers: Vec<Peer>,
-    backends: Vec<(Protocol, Backend)>,
-    check: Check,
-    oracle: Arc<Oracle>,
+    wiring: SutAddresses,
+    system: ChildProcess,
+    ready: ReadinessCheck,
+    peers: Vec<PeerNode>,
+    backends: Vec<(OtlpProtocol, MockBackend)>,
+    check: CheckLevel,
+    oracle: Arc<DeliveryOracle>,
     /// The senders' counters for each signal.
-    gauges: [Arc<Gauge>; 3],
+    gauges: [Arc<LoadCounters>; 3],
     stop: watch::Sender<bool>,
     loads: JoinSet<Result<(), Error>>,
-    done: Done,
-    outage: Outage,
+    done: ActionCounts,
+    outage: OutageTimer,
     /// Removed on drop, which must happen after the system has exited.
     directory: TempDir,
 }
 
 /// An additional node, if the system under test is a cluster.
-struct Peer {
-    wiring: Wiring,
-    command: Command,
-    ready: Ready,
+struct PeerNode {
+    wiring: SutAddresses,
+    command: ProcessCommand,
+    ready: ReadinessCheck,
     /// `None` until it is started.
-    process: Option<Process>,
+    process: Option<ChildProcess>,
 }
 
 /// Tracks how long at least one backend is unhealthy.
 #[derive(Default)]
-struct Outage {
-    faulty: Vec<Protocol>,
+struct OutageTimer {
+    faulty: Vec<OtlpProtocol>,
     since: Option<Instant>,
     before: Duration,
 }
@@ -76,9 +76,9 @@ impl TestBed {
     /// the command that `prepare` returns and waits until it is ready.
     pub async fn set(
         run: u32,
-        destinations: &[Protocol],
-        check: Check,
-        prepare: impl FnOnce(&Wiring) -> Result<(Command, Ready), Error>,
+        destinations: &[OtlpProtocol],
+        check: CheckLevel,
+        prepare: impl FnOnce(&SutAddresses) -> Result<(ProcessCommand, ReadinessCheck), Error>,
     ) -> Result<Self, Error> {
         let mut test_bed = Self::begin(run, destinations, check, prepare).await?;
         match test_bed.wait_ready(READY_LIMIT).await {
@@ -93,20 +93,20 @@ impl TestBed {
     /// Starts the backends and the system without waiting for readiness.
     pub async fn begin(
         run: u32,
-        destinations: &[Protocol],
-        check: Check,
-        prepare: impl FnOnce(&Wiring) -> Result<(Command, Ready), Error>,
+        destinations: &[OtlpProtocol],
+        check: CheckLevel,
+        prepare: impl FnOnce(&SutAddresses) -> Result<(ProcessCommand, ReadinessCheck), Error>,
     ) -> Result<Self, Error> {
-        Self::begin_at(Wiring::new, run, destinations, check, prepare).await
+        Self::begin_at(SutAddresses::new, run, destinations, check, prepare).await
     }
 
     /// Like `begin`, with the addresses that `place` returns for a storage path.
     pub(crate) async fn begin_at(
-        place: impl FnOnce(PathBuf) -> Result<Wiring, Error>,
+        place: impl FnOnce(PathBuf) -> Result<SutAddresses, Error>,
         run: u32,
-        destinations: &[Protocol],
-        check: Check,
-        prepare: impl FnOnce(&Wiring) -> Result<(Command, Ready), Error>,
+        destinations: &[OtlpProtocol],
+        check: CheckLevel,
+        prepare: impl FnOnce(&SutAddresses) -> Result<(ProcessCommand, ReadinessCheck), Error>,
     ) -> Result<Self, Error> {
         let directory = tempfile::Builder::new()
             .prefix("loadtest-")
@@ -117,7 +117,7 @@ impl TestBed {
             .iter()
             .map(|protocol| protocol.as_str())
             .collect();
-        let oracle = Oracle::new(run, &names);
+        let oracle = DeliveryOracle::new(run, &names);
         let mut backends = Vec::new();
         for protocol in destinations {
             backends.push((
@@ -126,7 +126,7 @@ impl TestBed {
             ));
         }
         let (command, ready) = prepare(&wiring)?;
-        let system = Process::start(command)?;
+        let system = ChildProcess::start(command)?;
         Ok(Self {
             wiring,
             system,
@@ -138,21 +138,21 @@ impl TestBed {
             gauges: Default::default(),
             stop: watch::Sender::new(false),
             loads: JoinSet::new(),
-            done: Done::default(),
-            outage: Outage::default(),
+            done: ActionCounts::default(),
+            outage: OutageTimer::default(),
             directory,
         })
     }
 
     /// Adds a node. Clients send to all nodes that are running when the load starts. If `start` is
-    /// false, [`Act::Join`] starts the node later.
+    /// false, [`ScenarioAction::Join`] starts the node later.
     pub async fn add_peer(
         &mut self,
-        wiring: Wiring,
-        (command, ready): (Command, Ready),
+        wiring: SutAddresses,
+        (command, ready): (ProcessCommand, ReadinessCheck),
         start: bool,
     ) -> Result<(), Error> {
-        let mut peer = Peer {
+        let mut peer = PeerNode {
             wiring,
             command,
             ready,
@@ -172,7 +172,7 @@ impl TestBed {
 
     /// Starts all additional nodes concurrently.
     pub(crate) async fn start_peers(&mut self) -> Result<(), Error> {
-        let started = try_join_all(self.peers.iter_mut().map(Peer::start)).await;
+        let started = try_join_all(self.peers.iter_mut().map(PeerNode::start)).await;
         if started.is_err() {
             self.keep_directory();
         }
@@ -180,12 +180,12 @@ impl TestBed {
     }
 
     /// Returns the addresses and storage path of the first node.
-    pub fn wiring(&self) -> &Wiring {
+    pub fn wiring(&self) -> &SutAddresses {
         &self.wiring
     }
 
     /// Returns the oracle.
-    pub fn oracle(&self) -> &Arc<Oracle> {
+    pub fn oracle(&self) -> &Arc<DeliveryOracle> {
         &self.oracle
     }
 
@@ -206,21 +206,21 @@ impl TestBed {
     }
 
     /// Starts the clients.
-    pub fn start_load(&mut self, traffic: &Traffic) {
+    pub fn start_load(&mut self, traffic: &TrafficMix) {
         for signal in &traffic.signals {
-            let profile = Profile {
+            let profile = RequestProfile {
                 seed: traffic.seed,
-                continues_series: self.check == Check::Store,
-                ..Profile::new(*signal, traffic.items)
+                continues_series: self.check == CheckLevel::Store,
+                ..RequestProfile::new(*signal, traffic.items)
             };
-            let generator = Arc::new(Generator::new(profile));
+            let generator = Arc::new(RequestGenerator::new(profile));
             for (index, sender) in traffic.senders.iter().enumerate() {
-                let nodes: Vec<&Wiring> = self.wirings().collect();
-                let load = Load {
+                let nodes: Vec<&SutAddresses> = self.wirings().collect();
+                let load = LoadConfig {
                     encoding: sender.encoding,
                     in_flight: traffic.in_flight,
                     pace: Some(traffic.rate / traffic.senders.len() as f64),
-                    ..Load::new(target(nodes[index % nodes.len()], sender))
+                    ..LoadConfig::new(target(nodes[index % nodes.len()], sender))
                 };
                 let (generator, oracle) = (Arc::clone(&generator), Arc::clone(&self.oracle));
                 let gauge = Arc::clone(&self.gauges[*signal as usize]);
@@ -234,14 +234,14 @@ impl TestBed {
     /// Starts an additional closed-loop client, which runs until the returned channel is set.
     pub fn start_burst(
         &mut self,
-        sender: &Sender,
-        generator: Arc<Generator>,
+        sender: &ClientProfile,
+        generator: Arc<RequestGenerator>,
         in_flight: usize,
     ) -> watch::Sender<bool> {
-        let load = Load {
+        let load = LoadConfig {
             encoding: sender.encoding,
             in_flight,
-            ..Load::new(target(&self.wiring, sender))
+            ..LoadConfig::new(target(&self.wiring, sender))
         };
         let oracle = Arc::clone(&self.oracle);
         let gauge = Arc::clone(&self.gauges[generator.profile().signal as usize]);
@@ -253,7 +253,7 @@ impl TestBed {
     }
 
     /// Returns the addresses of the started nodes.
-    fn wirings(&self) -> impl Iterator<Item = &Wiring> {
+    fn wirings(&self) -> impl Iterator<Item = &SutAddresses> {
         let started = self.peers.iter().filter(|peer| peer.process.is_some());
         std::iter::once(&self.wiring).chain(started.map(|peer| &peer.wiring))
     }
@@ -297,45 +297,46 @@ impl TestBed {
     }
 
     /// Applies a fault and returns a description of what happened.
-    pub async fn perform(&mut self, act: &Act) -> Result<String, Error> {
+    pub async fn perform(&mut self, act: &ScenarioAction) -> Result<String, Error> {
         Ok(match act {
-            Act::Kill => {
+            ScenarioAction::Kill => {
                 self.system.kill().await?;
                 self.done.kills += 1;
                 sleep(DEAD).await;
                 let took = self.start_again().await?;
                 format!("killed (SIGKILL), and ready {took:.1?} after the restart")
             }
-            Act::KillPeer => {
+            ScenarioAction::KillPeer => {
                 let peer = self.peers.iter_mut().find(|peer| peer.process.is_some());
                 let peer = peer.ok_or_else(|| Error::new("there is no other node to kill"))?;
                 let took = peer.kill().await?;
                 self.done.kills += 1;
                 format!("another node was killed (SIGKILL), and is ready again after {took:.1?}")
             }
-            Act::Join => {
+            ScenarioAction::Join => {
                 let peer = self.peers.iter_mut().find(|peer| peer.process.is_none());
                 let peer = peer.ok_or_else(|| Error::new("there is no other node to start"))?;
                 let took = peer.start().await?;
                 self.done.joins += 1;
                 format!("another node has joined, ready {took:.1?} after its start")
             }
-            Act::Restart => {
+            ScenarioAction::Restart => {
                 let status = self.system.terminate(END_LIMIT).await?;
                 self.done.restarts += u64::from(status.success());
                 let took = self.start_again().await?;
                 format!("exited on SIGTERM ({status}), and ready {took:.1?} after the restart")
             }
-            Act::Pause(time) => {
+            ScenarioAction::Pause(time) => {
                 self.system.pause().await?;
                 sleep(*time).await;
                 self.system.resume()?;
                 self.done.pauses += 1;
                 format!("was stopped (SIGSTOP) for {time:?}")
             }
-            Act::Fault(protocol, fault) => {
+            ScenarioAction::Fault(protocol, fault) => {
                 self.backend(*protocol)?.inject(fault.clone()).await?;
-                self.outage.note(*protocol, *fault == Fault::Healthy);
+                self.outage
+                    .record(*protocol, *fault == BackendFault::Healthy);
                 format!("the {protocol} backend {fault}")
             }
         })
@@ -353,18 +354,18 @@ impl TestBed {
         Ok(start.elapsed())
     }
 
-    /// Returns the system's process, for faults that are not an [`Act`].
-    pub fn system(&mut self) -> &mut Process {
+    /// Returns the system's process, for faults that are not an [`ScenarioAction`].
+    pub fn system(&mut self) -> &mut ChildProcess {
         &mut self.system
     }
 
     /// Returns the addresses of the node with this index in [`TestBed::nodes`].
-    pub(crate) fn wiring_of(&self, node: usize) -> &Wiring {
+    pub(crate) fn wiring_of(&self, node: usize) -> &SutAddresses {
         self.wirings().nth(node).unwrap_or(&self.wiring)
     }
 
     /// Returns the process and readiness check of each started node.
-    pub(crate) fn nodes(&mut self) -> Vec<(&mut Process, &Ready)> {
+    pub(crate) fn nodes(&mut self) -> Vec<(&mut ChildProcess, &ReadinessCheck)> {
         let peers = self.peers.iter_mut();
         let peers = peers.filter_map(|peer| Some((peer.process.as_mut()?, &peer.ready)));
         std::iter::once((&mut self.system, &self.ready))
@@ -373,7 +374,7 @@ impl TestBed {
     }
 
     /// The backend of a protocol.
-    pub fn backend(&self, protocol: Protocol) -> Result<&Backend, Error> {
+    pub fn backend(&self, protocol: OtlpProtocol) -> Result<&MockBackend, Error> {
         let found = self.backends.iter().find(|(known, _)| *known == protocol);
         found
             .map(|(_, backend)| backend)
@@ -382,7 +383,7 @@ impl TestBed {
 
     /// Returns the number of acknowledged items that have not arrived, summed over all backends.
     pub fn outstanding(&self) -> u64 {
-        let owed = |protocol: &Protocol| self.oracle.outstanding(protocol.as_str());
+        let owed = |protocol: &OtlpProtocol| self.oracle.outstanding(protocol.as_str());
         self.backends
             .iter()
             .map(|(protocol, _)| owed(protocol))
@@ -390,12 +391,12 @@ impl TestBed {
     }
 
     /// Returns the current verdict for each destination.
-    pub fn verdicts(&self) -> Vec<Verdict> {
+    pub fn verdicts(&self) -> Vec<DeliveryVerdict> {
         self.oracle.verdicts()
     }
 
     /// Returns the senders' counters for one signal.
-    pub fn gauge(&self, signal: Signal) -> &Gauge {
+    pub fn gauge(&self, signal: Signal) -> &LoadCounters {
         &self.gauges[signal as usize]
     }
 
@@ -410,12 +411,12 @@ impl TestBed {
 
     /// Sends one more item of each signal and waits until all backends have it, to check that
     /// delivery still works.
-    pub async fn probe(&self, traffic: &Traffic) -> Result<bool, Error> {
+    pub async fn probe(&self, traffic: &TrafficMix) -> Result<bool, Error> {
         let Some(sender) = traffic.senders.first() else {
             return Ok(false);
         };
         for signal in &traffic.signals {
-            if self.send_one(*signal, sender).await? != (Answer::Acked { rejected: 0 }) {
+            if self.send_one(*signal, sender).await? != (SendOutcome::Acked { rejected: 0 }) {
                 return Ok(false);
             }
         }
@@ -427,17 +428,21 @@ impl TestBed {
     }
 
     /// Sends one item as `sender`, without retries, and returns the response.
-    pub async fn send_one(&self, signal: Signal, sender: &Sender) -> Result<Answer, Error> {
-        let generator = Generator::new(Profile::new(signal, 1));
+    pub async fn send_one(
+        &self,
+        signal: Signal,
+        sender: &ClientProfile,
+    ) -> Result<SendOutcome, Error> {
+        let generator = RequestGenerator::new(RequestProfile::new(signal, 1));
         let stream = self.oracle.open_stream(signal, sender.tenant.as_deref());
         let first = stream.claim(1);
         let body = generator.request(first, now());
-        let request = Prepared::new(signal, Encoding::Identity, body)?;
+        let request = PreparedBody::new(signal, BodyEncoding::Identity, body)?;
         let sending = stream.sending();
-        let answer = Client::new(target(&self.wiring, sender))
+        let answer = OtlpClient::new(target(&self.wiring, sender))
             .send(&request)
             .await;
-        if answer == (Answer::Acked { rejected: 0 }) {
+        if answer == (SendOutcome::Acked { rejected: 0 }) {
             stream.acknowledged(sending, first, 1);
         }
         Ok(answer)
@@ -465,7 +470,7 @@ impl TestBed {
     }
 
     /// Returns the counts of applied faults.
-    pub fn done(&self) -> Done {
+    pub fn done(&self) -> ActionCounts {
         self.done
     }
 
@@ -488,7 +493,7 @@ impl TestBed {
     }
 
     /// Returns the resource usage of all nodes.
-    pub fn usage(&self) -> Usage {
+    pub fn usage(&self) -> ResourceUsage {
         let mut sum = self.system.usage();
         for process in self.peers.iter().filter_map(|peer| peer.process.as_ref()) {
             sum = sum.and(&process.usage());
@@ -497,10 +502,10 @@ impl TestBed {
     }
 }
 
-impl Peer {
+impl PeerNode {
     async fn start(&mut self) -> Result<Duration, Error> {
         let start = Instant::now();
-        let mut process = Process::start(self.command.clone())?;
+        let mut process = ChildProcess::start(self.command.clone())?;
         process.wait_ready(&self.ready, READY_LIMIT).await?;
         self.process = Some(process);
         Ok(start.elapsed())
@@ -519,8 +524,8 @@ impl Peer {
     }
 }
 
-impl Outage {
-    fn note(&mut self, protocol: Protocol, healthy: bool) {
+impl OutageTimer {
+    fn record(&mut self, protocol: OtlpProtocol, healthy: bool) {
         self.faulty.retain(|faulty| *faulty != protocol);
         if !healthy {
             self.faulty.push(protocol);
@@ -536,26 +541,26 @@ impl Outage {
     }
 }
 
-fn target(wiring: &Wiring, sender: &Sender) -> Target {
+fn target(wiring: &SutAddresses, sender: &ClientProfile) -> ClientTarget {
     let address = match sender.protocol {
-        Protocol::Grpc => wiring.grpc,
-        Protocol::Http => wiring.http,
+        OtlpProtocol::Grpc => wiring.grpc,
+        OtlpProtocol::Http => wiring.http,
     };
-    Target::new(sender.protocol, address.to_string()).as_tenant(sender.tenant.as_deref())
+    ClientTarget::new(sender.protocol, address.to_string()).as_tenant(sender.tenant.as_deref())
 }
 
 async fn start_backend(
-    oracle: &Arc<Oracle>,
-    protocol: Protocol,
-    check: Check,
-    wiring: &Wiring,
-) -> Result<Backend, Error> {
+    oracle: &Arc<DeliveryOracle>,
+    protocol: OtlpProtocol,
+    check: CheckLevel,
+    wiring: &SutAddresses,
+) -> Result<MockBackend, Error> {
     let address = match protocol {
-        Protocol::Grpc => wiring.backend_grpc,
-        Protocol::Http => wiring.backend_http,
+        OtlpProtocol::Grpc => wiring.backend_grpc,
+        OtlpProtocol::Http => wiring.backend_http,
     };
     let destination = oracle.destination(protocol.as_str());
-    Backend::start(backend::Options {
+    MockBackend::start(backend::BackendOptions {
         protocol,
         address,
         check,

@@ -1,25 +1,25 @@
 //! The traffic that clients send to a system under test.
 
-use crate::{Encoding, Signal, client::Protocol};
+use crate::{BodyEncoding, Signal, client::OtlpProtocol};
 
 /// One kind of client.
 #[derive(Clone, Debug)]
-pub struct Sender {
+pub struct ClientProfile {
     /// The protocol.
-    pub protocol: Protocol,
+    pub protocol: OtlpProtocol,
     /// The tenant, if any.
     pub tenant: Option<String>,
     /// The content encoding.
-    pub encoding: Encoding,
+    pub encoding: BodyEncoding,
 }
 
 /// The combined traffic of all clients.
 #[derive(Clone, Debug)]
-pub struct Traffic {
+pub struct TrafficMix {
     /// The signals. Each client sends all of them.
     pub signals: Vec<Signal>,
     /// The clients.
-    pub senders: Vec<Sender>,
+    pub senders: Vec<ClientProfile>,
     /// Items per request.
     pub items: usize,
     /// Items per second of each signal, across all clients.

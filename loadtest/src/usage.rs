@@ -7,7 +7,7 @@ const TICK: Duration = Duration::from_millis(10);
 
 /// The cumulative resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct ResourceUsage {
     /// CPU time in user and kernel mode.
     pub cpu: Duration,
     /// Peak resident memory in bytes.
@@ -18,7 +18,7 @@ pub struct Usage {
     pub written: u64,
 }
 
-impl Usage {
+impl ResourceUsage {
     /// Reads the usage of process `pid`. Values that cannot be read, because the process has exited
     /// or the kernel does not report them, stay unchanged.
     pub(crate) fn update(&mut self, pid: u32) {
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn exited_process_keeps_its_last_usage() {
-        let mut usage = Usage::default();
+        let mut usage = ResourceUsage::default();
         usage.update(std::process::id());
         assert!(usage.resident > 0 && usage.resident_peak >= usage.resident);
         let before = usage;

@@ -2,23 +2,23 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{Signal, oracle::Tally};
+use crate::{Signal, oracle::OutcomeCounts};
 
 /// The minimum number of acknowledged items for a meaningful verdict.
 pub const ACKED_MIN: u64 = 100;
 
 /// What one destination received, compared with what was acknowledged.
 #[derive(Clone, Debug)]
-pub struct Verdict {
+pub struct DeliveryVerdict {
     /// The destination.
     pub destination: String,
     /// A row for each signal and tenant.
-    pub rows: BTreeMap<(Signal, Option<String>), Tally>,
+    pub rows: BTreeMap<(Signal, Option<String>), OutcomeCounts>,
     /// Requests that the destination could not decode.
     pub undecodable: u64,
 }
 
-impl Verdict {
+impl DeliveryVerdict {
     pub(crate) fn new(destination: &str) -> Self {
         Self {
             destination: destination.into(),
@@ -27,7 +27,7 @@ impl Verdict {
         }
     }
 
-    pub(crate) fn add(&mut self, signal: Signal, tenant: Option<&str>, tally: &Tally) {
+    pub(crate) fn add(&mut self, signal: Signal, tenant: Option<&str>, tally: &OutcomeCounts) {
         self.rows
             .entry((signal, tenant.map(Into::into)))
             .or_default()
@@ -35,12 +35,12 @@ impl Verdict {
     }
 
     /// Sums all rows.
-    pub fn total(&self) -> Tally {
+    pub fn total(&self) -> OutcomeCounts {
         self.sum(|_| true)
     }
 
     /// Sums all tenants of one signal.
-    pub fn of_signal(&self, signal: Signal) -> Tally {
+    pub fn of_signal(&self, signal: Signal) -> OutcomeCounts {
         self.sum(|row| row == signal)
     }
 
@@ -60,8 +60,8 @@ impl Verdict {
         })
     }
 
-    fn sum(&self, wanted: impl Fn(Signal) -> bool) -> Tally {
-        let mut total = Tally::default();
+    fn sum(&self, wanted: impl Fn(Signal) -> bool) -> OutcomeCounts {
+        let mut total = OutcomeCounts::default();
         for ((signal, _), tally) in &self.rows {
             if wanted(*signal) {
                 total.add(tally);
@@ -71,7 +71,7 @@ impl Verdict {
     }
 }
 
-impl Tally {
+impl OutcomeCounts {
     pub(crate) fn add(&mut self, other: &Self) {
         self.issued += other.issued;
         self.acked += other.acked;
@@ -86,7 +86,7 @@ impl Tally {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for DeliveryVerdict {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             out,

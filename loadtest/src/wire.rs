@@ -6,7 +6,7 @@ use std::ops::Range;
 
 /// The bytes are not a valid protobuf message of the expected schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed;
+pub struct DecodeError;
 
 /// The wire type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,31 +23,31 @@ pub(crate) enum Kind {
 
 /// One field; the positions count from the start of the whole body.
 #[derive(Clone, Debug)]
-pub(crate) struct Field {
+pub(crate) struct WireField {
     pub(crate) number: u32,
     pub(crate) kind: Kind,
     /// The value, without the tag and the length.
     pub(crate) payload: Range<usize>,
 }
 
-impl Field {
+impl WireField {
     /// Returns the payload, or an error if the field is not length-delimited.
-    pub(crate) fn bytes(&self) -> Result<Range<usize>, Malformed> {
+    pub(crate) fn bytes(&self) -> Result<Range<usize>, DecodeError> {
         if self.kind == Kind::Bytes {
             Ok(self.payload.clone())
         } else {
-            Err(Malformed)
+            Err(DecodeError)
         }
     }
 }
 
 /// Walks the fields of the message at a range of a body.
-pub(crate) struct Cursor<'a> {
+pub(crate) struct FieldCursor<'a> {
     body: &'a [u8],
     at: usize,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> FieldCursor<'a> {
     /// A cursor over `range`, which must lie within `body`.
     pub(crate) fn new(body: &'a [u8], range: Range<usize>) -> Self {
         Self {
@@ -58,14 +58,14 @@ impl<'a> Cursor<'a> {
 
     /// The next field, or none at the end of the message.
     #[inline]
-    pub(crate) fn next(&mut self) -> Result<Option<Field>, Malformed> {
+    pub(crate) fn next(&mut self) -> Result<Option<WireField>, DecodeError> {
         if self.at == self.body.len() {
             return Ok(None);
         }
         let tag = self.varint()?;
-        let number = u32::try_from(tag >> 3).map_err(|_| Malformed)?;
+        let number = u32::try_from(tag >> 3).map_err(|_| DecodeError)?;
         if number == 0 {
-            return Err(Malformed);
+            return Err(DecodeError);
         }
         let start = self.at;
         let (kind, payload) = match tag & 7 {
@@ -75,43 +75,43 @@ impl<'a> Cursor<'a> {
             }
             1 => (Kind::Fixed64, self.take(8)?),
             2 => {
-                let length = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
+                let length = usize::try_from(self.varint()?).map_err(|_| DecodeError)?;
                 (Kind::Bytes, self.take(length)?)
             }
             5 => (Kind::Fixed32, self.take(4)?),
-            _ => return Err(Malformed),
+            _ => return Err(DecodeError),
         };
-        Ok(Some(Field {
+        Ok(Some(WireField {
             number,
             kind,
             payload,
         }))
     }
 
-    fn take(&mut self, length: usize) -> Result<Range<usize>, Malformed> {
+    fn take(&mut self, length: usize) -> Result<Range<usize>, DecodeError> {
         let start = self.at;
         if length > self.body.len() - start {
-            return Err(Malformed);
+            return Err(DecodeError);
         }
         self.at = start + length;
         Ok(start..self.at)
     }
 
     #[inline]
-    fn varint(&mut self) -> Result<u64, Malformed> {
+    fn varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0;
         for (index, byte) in self.body[self.at..].iter().take(10).enumerate() {
             value |= u64::from(byte & 0x7f) << (7 * index);
             if *byte < 0x80 {
                 self.at += index + 1;
                 return if index == 9 && *byte > 1 {
-                    Err(Malformed)
+                    Err(DecodeError)
                 } else {
                     Ok(value)
                 };
             }
         }
-        Err(Malformed)
+        Err(DecodeError)
     }
 }
 
@@ -119,8 +119,8 @@ impl<'a> Cursor<'a> {
 mod tests {
     use super::*;
 
-    fn fields(body: &[u8]) -> Result<Vec<(u32, Kind, Range<usize>)>, Malformed> {
-        let mut cursor = Cursor::new(body, 0..body.len());
+    fn fields(body: &[u8]) -> Result<Vec<(u32, Kind, Range<usize>)>, DecodeError> {
+        let mut cursor = FieldCursor::new(body, 0..body.len());
         let mut fields = Vec::new();
         while let Some(field) = cursor.next()? {
             fields.push((field.number, field.kind, field.payload));
@@ -154,7 +154,7 @@ mod tests {
             ],
         ];
         for body in cases {
-            assert_eq!(fields(body), Err(Malformed), "{body:?}");
+            assert_eq!(fields(body), Err(DecodeError), "{body:?}");
         }
     }
 }

@@ -4,76 +4,76 @@
 use std::{sync::Arc, time::Duration};
 
 use loadtest::{
-    Check, Encoding, Oracle, Signal,
-    backend::{Backend, Fault, Hint, Options, Refusal},
-    client::{Protocol, Target},
-    generate::{Generator, Profile},
-    load::{Gauge, Load, Retry},
+    BodyEncoding, CheckLevel, DeliveryOracle, Signal,
+    backend::{BackendFault, BackendOptions, ErrorStatus, MockBackend, RetryHint},
+    client::{ClientTarget, OtlpProtocol},
+    generate::{RequestGenerator, RequestProfile},
+    load::{LoadConfig, LoadCounters, RetryPolicy},
     ports,
 };
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn harness_loses_no_acknowledged_items() {
-    for protocol in [Protocol::Grpc, Protocol::Http] {
-        let oracle = Oracle::new(9, &["backend"]);
+    for protocol in [OtlpProtocol::Grpc, OtlpProtocol::Http] {
+        let oracle = DeliveryOracle::new(9, &["backend"]);
         let address = ports::free(1).unwrap()[0];
         let destination = oracle.destination("backend");
-        let options = Options {
+        let options = BackendOptions {
             protocol,
             address,
-            check: Check::Verify,
+            check: CheckLevel::Verify,
             destination,
         };
-        let backend = Backend::start(options).await.unwrap();
-        let gauge = Arc::new(Gauge::default());
+        let backend = MockBackend::start(options).await.unwrap();
+        let gauge = Arc::new(LoadCounters::default());
         let stop = watch::Sender::new(false);
         let mut loads = JoinSet::new();
         for signal in Signal::ALL {
             for (tenant, encoding) in [
-                (Some("red"), Encoding::Identity),
-                (Some("blue"), Encoding::Gzip),
-                (None, Encoding::Zstd),
+                (Some("red"), BodyEncoding::Identity),
+                (Some("blue"), BodyEncoding::Gzip),
+                (None, BodyEncoding::Zstd),
             ] {
-                let target = Target {
+                let target = ClientTarget {
                     timeout: Duration::from_millis(250),
-                    ..Target::new(protocol, address.to_string()).as_tenant(tenant)
+                    ..ClientTarget::new(protocol, address.to_string()).as_tenant(tenant)
                 };
-                let load = Load {
+                let load = LoadConfig {
                     encoding,
                     in_flight: 2,
                     pace: Some(2000.0),
-                    retry: Retry {
+                    retry: RetryPolicy {
                         initial: Duration::from_millis(10),
                         max: Duration::from_millis(50),
-                        ..Retry::default()
+                        ..RetryPolicy::default()
                     },
-                    ..Load::new(target)
+                    ..LoadConfig::new(target)
                 };
-                let generator = Arc::new(Generator::new(Profile::new(signal, 20)));
+                let generator = Arc::new(RequestGenerator::new(RequestProfile::new(signal, 20)));
                 let (oracle, gauge, stop) =
                     (Arc::clone(&oracle), Arc::clone(&gauge), stop.subscribe());
                 loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stop).await });
             }
         }
-        let soon = Hint::Seconds(0.02);
+        let soon = RetryHint::Seconds(0.02);
         for fault in [
-            Fault::Healthy,
-            Fault::Refuse(Refusal::unavailable(Hint::None)),
-            Fault::LoseResponse,
-            Fault::Down,
-            Fault::ResetMidResponse,
-            Fault::Hang,
-            Fault::RefuseConnections,
-            Fault::Slow(Duration::from_millis(20)),
-            Fault::Reset,
+            BackendFault::Healthy,
+            BackendFault::Refuse(ErrorStatus::unavailable(RetryHint::None)),
+            BackendFault::LoseResponse,
+            BackendFault::Down,
+            BackendFault::ResetMidResponse,
+            BackendFault::Hang,
+            BackendFault::RefuseConnections,
+            BackendFault::Slow(Duration::from_millis(20)),
+            BackendFault::Reset,
             // HTTP delays are whole seconds, which would outlast this test.
-            Fault::Refuse(Refusal::throttled(if protocol == Protocol::Grpc {
+            BackendFault::Refuse(ErrorStatus::throttled(if protocol == OtlpProtocol::Grpc {
                 soon
             } else {
-                Hint::None
+                RetryHint::None
             })),
-            Fault::Healthy,
+            BackendFault::Healthy,
         ] {
             backend.inject(fault).await.unwrap();
             sleep(Duration::from_millis(150)).await;

@@ -21,11 +21,11 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo},
 };
 use loadtest::{
-    Check, Oracle, Signal, Verdict,
-    backend::{Backend, Options},
-    client::{Protocol, Target},
-    generate::{Generator, Profile},
-    load::{Gauge, Load},
+    CheckLevel, DeliveryOracle, DeliveryVerdict, Signal,
+    backend::{BackendOptions, MockBackend},
+    client::{ClientTarget, OtlpProtocol},
+    generate::{RequestGenerator, RequestProfile},
+    load::{LoadConfig, LoadCounters},
 };
 use tokio::{net::TcpListener, sync::watch};
 
@@ -102,25 +102,28 @@ async fn pass_on(
     Ok(Response::new(Full::new(Bytes::new())))
 }
 
-async fn verdict_on(fault: ProxyFault) -> Verdict {
-    let oracle = Oracle::new(77, &["backend"]);
-    let options = Options {
-        protocol: Protocol::Http,
+async fn verdict_on(fault: ProxyFault) -> DeliveryVerdict {
+    let oracle = DeliveryOracle::new(77, &["backend"]);
+    let options = BackendOptions {
+        protocol: OtlpProtocol::Http,
         address: "127.0.0.1:0".parse().unwrap(),
-        check: Check::Verify,
+        check: CheckLevel::Verify,
         destination: oracle.destination("backend"),
     };
-    let backend = Backend::start(options).await.unwrap();
-    let target = Target::new(
-        Protocol::Http,
+    let backend = MockBackend::start(options).await.unwrap();
+    let target = ClientTarget::new(
+        OtlpProtocol::Http,
         proxy(backend.address(), fault).await.to_string(),
     );
-    let load = Load {
+    let load = LoadConfig {
         limit: Some(2000),
-        ..Load::new(target.as_tenant(Some("red")))
+        ..LoadConfig::new(target.as_tenant(Some("red")))
     };
-    let generator = Arc::new(Generator::new(Profile::new(Signal::Metrics, 20)));
-    let gauge = Arc::new(Gauge::default());
+    let generator = Arc::new(RequestGenerator::new(RequestProfile::new(
+        Signal::Metrics,
+        20,
+    )));
+    let gauge = Arc::new(LoadCounters::default());
     let stop = watch::Sender::new(false);
     load.run(&generator, &oracle, &gauge, &stop.subscribe())
         .await

@@ -4,29 +4,29 @@
 use std::time::Duration;
 
 use loadtest::{
-    Check, Encoding, Error, Signal,
-    act::Act,
-    client::Protocol,
-    process::Ready,
-    report::Report,
+    BodyEncoding, CheckLevel, Error, Signal,
+    action::ScenarioAction,
+    client::OtlpProtocol,
+    process::ReadinessCheck,
+    report::TestReport,
     scenario::Scenario,
-    sut::{Template, Wiring},
+    sut::{CommandTemplate, SutAddresses},
     test_bed::TestBed,
-    traffic::{Sender, Traffic},
+    traffic::{ClientProfile, TrafficMix},
 };
 
 fn scenario(script: &[&str]) -> Scenario {
-    let sender = |protocol, encoding| Sender {
+    let sender = |protocol, encoding| ClientProfile {
         protocol,
         tenant: Some("red".into()),
         encoding,
     };
     Scenario {
-        traffic: Traffic {
+        traffic: TrafficMix {
             signals: Signal::ALL.into(),
             senders: vec![
-                sender(Protocol::Grpc, Encoding::Gzip),
-                sender(Protocol::Http, Encoding::Identity),
+                sender(OtlpProtocol::Grpc, BodyEncoding::Gzip),
+                sender(OtlpProtocol::Http, BodyEncoding::Identity),
             ],
             items: 10,
             rate: 400.0,
@@ -41,18 +41,18 @@ fn scenario(script: &[&str]) -> Scenario {
     }
 }
 
-async fn play(command: &str, script: &[&str]) -> Result<(Report, String), Error> {
+async fn play(command: &str, script: &[&str]) -> Result<(TestReport, String), Error> {
     let command = command.replace("loadtest", env!("CARGO_BIN_EXE_loadtest"));
-    let template: Template = command.parse()?;
-    let prepare = |wiring: &Wiring| {
+    let template: CommandTemplate = command.parse()?;
+    let prepare = |wiring: &SutAddresses| {
         let log = wiring.storage.with_extension("log");
         Ok((
             template.fill(wiring, &log),
-            Ready::Tcp(wiring.grpc.to_string()),
+            ReadinessCheck::Tcp(wiring.grpc.to_string()),
         ))
     };
-    let destinations = [Protocol::Grpc, Protocol::Http];
-    let mut test_bed = TestBed::set(5, &destinations, Check::Verify, prepare).await?;
+    let destinations = [OtlpProtocol::Grpc, OtlpProtocol::Http];
+    let mut test_bed = TestBed::set(5, &destinations, CheckLevel::Verify, prepare).await?;
     let mut progress = Vec::new();
     let report = scenario(script).play(&mut test_bed, &mut progress).await?;
     Ok((report, String::from_utf8_lossy(&progress).into_owned()))
@@ -99,7 +99,7 @@ async fn system_that_discards_data_fails() {
     assert!(found("the grpc backend is missing"), "{progress}\n{report}");
     assert!(found("a fresh request was not delivered"), "{report}");
     // The backend that was set to refuse received nothing.
-    assert!(matches!(report.planned[..], [Act::Fault(..)]));
+    assert!(matches!(report.planned[..], [ScenarioAction::Fault(..)]));
     assert!(
         found("a planned action had no effect: the http backend"),
         "{report}"

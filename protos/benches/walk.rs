@@ -23,7 +23,7 @@ use protos::otlp::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use protos::otlp::{
     ExportLogsServiceRequest, ExportMetricsServiceRequest, ExportTraceServiceRequest, Message,
 };
-use protos::{Budget, Grain, Signal, check, json, split, split_items};
+use protos::{Budget, Signal, SplitGranularity, check, json, split, split_items};
 
 /// Items per request.
 const ITEMS: usize = 512;
@@ -243,7 +243,7 @@ fn walk(criterion: &mut Criterion) {
         group.bench_function("split in 3", |bench| {
             bench.iter(|| {
                 let mut item = 0;
-                split(signal, black_box(&body), Grain::Entry, |_| {
+                split(signal, black_box(&body), SplitGranularity::Entry, |_| {
                     item += 1;
                     item % 3
                 })

@@ -53,6 +53,10 @@ pub type Totals = crate::RunningTotals;
 #[deprecated = "renamed to `SplitPart`"]
 pub type Part = crate::SplitPart;
 
+/// Former name of [`SplitGranularity`](crate::SplitGranularity).
+#[deprecated = "renamed to `SplitGranularity`"]
+pub type Grain = crate::SplitGranularity;
+
 pub(crate) mod from_otlp {
     #[deprecated = "renamed to `OutputLimitError`"]
     pub use crate::prometheus::from_otlp::OutputLimitError as TooLarge;

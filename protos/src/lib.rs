@@ -72,7 +72,7 @@ pub use latest::LatestPoints;
 pub use log::LogRecord;
 pub use merge::merge;
 pub use metric::{DataPoint, Metric, MetricKind};
-pub use outline::Grain;
+pub use outline::SplitGranularity;
 pub use resource::{Resource, Scope, count_items, resource_attribute, resources};
 pub use signal::{ParseSignalError, Signal};
 pub use span::{Span, SpanHead};

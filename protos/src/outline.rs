@@ -16,7 +16,7 @@ use crate::varint;
 
 /// The granularity of a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grain {
+pub enum SplitGranularity {
     /// Whole resources: `ResourceLogs`, `ResourceMetrics`, `ResourceSpans`.
     Resource,
     /// Whole scopes: `ScopeLogs`, `ScopeMetrics`, `ScopeSpans`.
@@ -58,7 +58,7 @@ pub(crate) struct LeafItem {
 /// The leaves and wrappers of a body, as byte ranges.
 pub(crate) struct RequestOutline<'a> {
     body: &'a [u8],
-    grain: Grain,
+    grain: SplitGranularity,
     signal: Signal,
     wrappers: Vec<WrapperMessage>,
     own: Vec<Range<usize>>,
@@ -70,7 +70,7 @@ impl<'a> RequestOutline<'a> {
     pub(crate) fn new(
         signal: Signal,
         body: &'a [u8],
-        grain: Grain,
+        grain: SplitGranularity,
         assign: &mut dyn FnMut(&'a [u8]) -> u64,
     ) -> Self {
         let mut outline = Self {
@@ -130,10 +130,10 @@ impl<'a> RequestOutline<'a> {
     /// Depth of the leaves; the request is at depth 0.
     fn leaf_level(&self) -> usize {
         match (self.grain, self.signal) {
-            (Grain::Resource, _) => 1,
-            (Grain::Scope, _) => 2,
-            (Grain::Entry, _) | (_, Signal::Logs | Signal::Traces) => 3,
-            (Grain::Item, Signal::Metrics) => LEVELS,
+            (SplitGranularity::Resource, _) => 1,
+            (SplitGranularity::Scope, _) => 2,
+            (SplitGranularity::Entry, _) | (_, Signal::Logs | Signal::Traces) => 3,
+            (SplitGranularity::Item, Signal::Metrics) => LEVELS,
         }
     }
 

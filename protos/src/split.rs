@@ -11,7 +11,7 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 
-use crate::outline::{Grain, LeafItem, RequestOutline};
+use crate::outline::{LeafItem, RequestOutline, SplitGranularity};
 use crate::{Signal, count_items};
 
 /// One part of a split request.
@@ -34,7 +34,7 @@ pub struct SplitPart {
 pub fn split<'a>(
     signal: Signal,
     body: &'a Bytes,
-    grain: Grain,
+    grain: SplitGranularity,
     mut key: impl FnMut(&'a [u8]) -> u64,
 ) -> Vec<SplitPart> {
     let mut outline = RequestOutline::new(signal, body, grain, &mut key);
@@ -47,7 +47,7 @@ pub fn split<'a>(
 /// may be split between points.
 pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<SplitPart> {
     let mut items = 0;
-    let outline = RequestOutline::new(signal, body, Grain::Item, &mut |_| {
+    let outline = RequestOutline::new(signal, body, SplitGranularity::Item, &mut |_| {
         items += 1;
         (items - 1) / items_max
     });
@@ -57,7 +57,7 @@ pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<S
 /// Greedily splits a request into parts of at most `bytes_max` bytes. A part with a single item may
 /// be larger.
 pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<SplitPart> {
-    let mut outline = RequestOutline::new(signal, body, Grain::Item, &mut |_| 0);
+    let mut outline = RequestOutline::new(signal, body, SplitGranularity::Item, &mut |_| 0);
     if body.len() <= bytes_max {
         return parts(signal, body, &outline);
     }

@@ -44,7 +44,7 @@ const WORTH_PERCENT: u64 = 5;
 
 /// The throughput of a member's shard, as measured by that member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Work {
+pub struct ShardWorkload {
     /// Bytes per second.
     pub rate: u64,
     /// The heaviest keys and their bytes per second. Pushed data is counted on the node that
@@ -87,7 +87,7 @@ impl Pins {
 
     /// Computes pins that balance the load better than those of `ring`, given each member's `work`
     /// by name. Returns `None` if the load is even or no move helps.
-    pub fn improved(ring: &Ring, work: &BTreeMap<&str, &Work>) -> Option<Self> {
+    pub fn improved(ring: &Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
         let mut table = LoadTable::new(ring, work)?;
         let mut owners = ring.pins().owners.clone();
         let mut is_better = false;
@@ -125,7 +125,7 @@ struct LoadTable {
 
 impl LoadTable {
     /// Returns `None` if the load is even.
-    fn new(ring: &Ring, work: &BTreeMap<&str, &Work>) -> Option<Self> {
+    fn new(ring: &Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
         let of = ring.members().iter().map(|name| work.get(&**name).copied());
         let loads: Vec<u64> = of.map(|work| work.map_or(0, |work| work.rate)).collect();
         let count = u64::try_from(loads.len()).ok().filter(|count| *count > 1)?;
@@ -185,7 +185,7 @@ fn exceeds(load: u64, mean: u64, percent: u64) -> bool {
 
 // === Gossip encoding ===
 
-impl fmt::Display for Work {
+impl fmt::Display for ShardWorkload {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", rounded(self.rate))?;
         for (key, rate) in &self.heavy {
@@ -201,7 +201,7 @@ fn rounded(number: u64) -> u64 {
     number >> rest << rest
 }
 
-impl FromStr for Work {
+impl FromStr for ShardWorkload {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -272,8 +272,8 @@ mod tests {
     }
 
     /// The work that members would report for keys with these costs.
-    fn measured(ring: &Ring, costs: &[u64]) -> Vec<Work> {
-        let mut work = vec![Work::default(); ring.members().len()];
+    fn measured(ring: &Ring, costs: &[u64]) -> Vec<ShardWorkload> {
+        let mut work = vec![ShardWorkload::default(); ring.members().len()];
         for (number, cost) in (0..).zip(costs) {
             let owner = &mut work[ring.owner_index(key(number)).unwrap()];
             owner.rate += cost;
@@ -289,7 +289,7 @@ mod tests {
     }
 
     /// The highest load relative to the mean.
-    fn busiest(work: &[Work]) -> f64 {
+    fn busiest(work: &[ShardWorkload]) -> f64 {
         let rates = work.iter().map(|work| work.rate as f64);
         let mean = rates.clone().sum::<f64>() / work.len() as f64;
         rates.fold(0.0, f64::max) / mean
@@ -341,11 +341,11 @@ mod tests {
     #[test]
     fn extreme_loads_do_not_overflow() {
         let ring = Ring::new(names(3));
-        let much = Work {
+        let much = ShardWorkload {
             rate: u64::MAX,
             heavy: vec![(key(1), u64::MAX), (key(2), u64::MAX / 2)],
         };
-        let idle = Work::default();
+        let idle = ShardWorkload::default();
         for work in [[&much, &much, &much], [&much, &idle, &much]] {
             let by_name = ring.members().iter().map(|name| &**name).zip(work);
             let _ = Pins::improved(&ring, &by_name.collect());
@@ -362,8 +362,8 @@ mod tests {
         };
         let ring = ring.pinning(&away);
         assert_eq!(ring.owner_index(key(1)), Some(1 - home));
-        let mut work = [Work::default(), Work::default()];
-        work[1 - home] = Work {
+        let mut work = [ShardWorkload::default(), ShardWorkload::default()];
+        work[1 - home] = ShardWorkload {
             rate: 100,
             heavy: vec![(key(1), 40)],
         };
@@ -375,7 +375,7 @@ mod tests {
     #[test]
     fn malformed_values_are_rejected() {
         for text in ["", "x", "1 2", "1 2:x", "1 0000000000000001:-1"] {
-            assert_eq!(text.parse::<Work>(), Err(()), "{text}");
+            assert_eq!(text.parse::<ShardWorkload>(), Err(()), "{text}");
         }
         for text in ["", "x", "1\n", "1\nabc", "1\nxyz, a", "1\n a"] {
             assert_eq!(text.parse::<Pins>(), Err(()), "{text}");
@@ -391,7 +391,7 @@ mod tests {
         ) {
             let key = RingKey::from_hash;
             let heavy = heavy.into_iter().map(|(hash, rate)| (key(hash), rounded(rate)));
-            let work = Work { rate: rounded(rate), heavy: heavy.collect() };
+            let work = ShardWorkload { rate: rounded(rate), heavy: heavy.collect() };
             prop_assert_eq!(work.to_string().parse(), Ok(work));
             prop_assert!(rounded(rate) <= rate && rate - rounded(rate) <= rate / 16);
             let owners = owners.into_iter().map(|(hash, name)| (key(hash), name)).collect();

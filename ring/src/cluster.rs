@@ -15,14 +15,14 @@ use tokio::{
 };
 
 use crate::{
-    Claim, Health, Load, Pins, State, Transport, View, Work,
+    Health, KeyChecksum, Load, Pins, ShardWorkload, State, Transport, View,
     inbound::InboundFilter,
     liveness::LivenessTracker,
     member::{
         self, CERTIFICATE, CLAIM, CONFIGURATION, HANDOVER, LOAD, PEER, PINS, STATE, VERSION, WORK,
         hex,
     },
-    supervisor::{Supervisor, highest_generation},
+    supervisor::{GossipSupervisor, highest_generation},
     view::MissingMembers,
 };
 
@@ -82,7 +82,7 @@ pub enum Error {
 /// A member that has joined. Dropping it looks like a crash to peers; use [`Cluster::leave`] for a
 /// graceful exit.
 pub struct Cluster {
-    gossip: Arc<Supervisor>,
+    gossip: Arc<GossipSupervisor>,
     views: watch::Receiver<Arc<View>>,
     load_published_at: Mutex<Option<Instant>>,
     task: JoinHandle<()>,
@@ -110,7 +110,8 @@ impl Cluster {
         }
         let listen_error = |error: anyhow::Error| Error::Listen(format!("{error:#}"));
         let transport = InboundFilter::new(transport.clone(), &options.cluster);
-        let gossip = Supervisor::start(options.clone(), transport, initial_values(&options)).await;
+        let gossip =
+            GossipSupervisor::start(options.clone(), transport, initial_values(&options)).await;
         let gossip = Arc::new(gossip.map_err(listen_error)?);
         for seed in &options.join {
             gossip.gossip_with(*seed);
@@ -180,7 +181,7 @@ impl Cluster {
     }
 
     /// Publishes the throughput of this member's shard.
-    pub async fn set_work(&self, work: &Work) {
+    pub async fn set_work(&self, work: &ShardWorkload) {
         self.set(WORK, &work.to_string()).await;
     }
 
@@ -196,7 +197,7 @@ impl Cluster {
     }
 
     /// Publishes which keys of `subject` this member handles. `None` withdraws the claim.
-    pub async fn set_claim(&self, subject: &str, claim: Option<Claim>) {
+    pub async fn set_claim(&self, subject: &str, claim: Option<KeyChecksum>) {
         let key = format!("{CLAIM}{subject}");
         let update = |chitchat: &mut Chitchat| {
             let state = chitchat.self_node_state();
@@ -248,7 +249,7 @@ impl fmt::Debug for Cluster {
 }
 
 impl ViewBuilder {
-    async fn build(&mut self, gossip: &Supervisor) -> View {
+    async fn build(&mut self, gossip: &GossipSupervisor) -> View {
         let build = |chitchat: &mut Chitchat| {
             gossip.measure_digest(chitchat);
             let processes = self.liveness.update(chitchat);
@@ -264,7 +265,7 @@ impl ViewBuilder {
 
 /// Publishes each change of the view. While gossip is down, the last view stays in effect.
 async fn publish_views(
-    gossip: Arc<Supervisor>,
+    gossip: Arc<GossipSupervisor>,
     mut builder: ViewBuilder,
     views: watch::Sender<Arc<View>>,
 ) {
@@ -299,7 +300,7 @@ fn publish_pins(state: &mut NodeState, pins: &Pins) {
 ///
 /// Peers relay the last heartbeats of a process that has just crashed, so it can appear alive. It
 /// counts as a duplicate only if it also sends a message itself.
-async fn find_duplicate(gossip: &Supervisor) -> Option<SocketAddr> {
+async fn find_duplicate(gossip: &GossipSupervisor) -> Option<SocketAddr> {
     let suspects = |chitchat: &mut Chitchat| -> Vec<SocketAddr> {
         let me = chitchat.self_chitchat_id();
         let same_name = chitchat.live_nodes().filter(|id| id.node_id == me.node_id);

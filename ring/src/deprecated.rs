@@ -18,6 +18,14 @@ pub type SealedUdp = EncryptedUdp;
 #[deprecated = "renamed to `DatagramRejection`"]
 pub type Rejected = crate::DatagramRejection;
 
+/// Former name of [`ShardWorkload`](crate::ShardWorkload).
+#[deprecated = "renamed to `ShardWorkload`"]
+pub type Work = crate::ShardWorkload;
+
+/// Former name of [`KeyChecksum`](crate::KeyChecksum).
+#[deprecated = "renamed to `KeyChecksum`"]
+pub type Claim = crate::KeyChecksum;
+
 impl Ring {
     /// Equivalent to [`Ring::new`].
     #[deprecated(note = "use `Ring::new`")]

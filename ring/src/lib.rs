@@ -29,7 +29,7 @@ mod supervisor;
 mod transport;
 mod view;
 
-pub use balance::{HEAVY_MAX, HEAVY_PART, PINS_MAX, Pins, Work};
+pub use balance::{HEAVY_MAX, HEAVY_PART, PINS_MAX, Pins, ShardWorkload};
 pub use chitchat::transport::{Socket, Transport};
 pub use cluster::{Cluster, Error, LEAVE_NOTICE, NAME_BYTES_MAX, Options};
 pub use codec::{EncodedMessage, MessageCodec};
@@ -40,7 +40,7 @@ pub use crypto::{
 pub use deprecated::*;
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};
 pub use liveness::SILENCE_MAX;
-pub use member::{Claim, Load, Member, State};
+pub use member::{KeyChecksum, Load, Member, State};
 pub use ring::{Ring, RingKey, VIRTUAL_NODES};
 pub use supervisor::{GOSSIP_INTERVAL, Health};
 pub use transport::{Counts, EncryptedUdp};

@@ -38,7 +38,7 @@ struct HeartbeatHistory {
 
 /// One process, as input for a view. Times are relative to the tracker's start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Observation<'a> {
+pub(crate) struct MemberObservation<'a> {
     pub(crate) id: &'a ChitchatId,
     pub(crate) state: &'a NodeState,
     pub(crate) is_alive: bool,
@@ -57,7 +57,7 @@ impl LivenessTracker {
     }
 
     /// Records the current heartbeats and returns the status of every known process.
-    pub(crate) fn update<'a>(&mut self, chitchat: &'a Chitchat) -> Vec<Observation<'a>> {
+    pub(crate) fn update<'a>(&mut self, chitchat: &'a Chitchat) -> Vec<MemberObservation<'a>> {
         let now = Instant::now();
         self.uptime += (now - self.updated_at).min(UPDATE_GAP_MAX);
         self.updated_at = now;
@@ -82,7 +82,7 @@ impl LivenessTracker {
             let is_live = live.contains(id);
             history.was_alive |= is_live;
             let is_recent = uptime < history.last_heartbeat + SILENCE_MAX;
-            Observation {
+            MemberObservation {
                 id,
                 state,
                 is_alive: is_live || (history.was_alive && is_recent),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, str::FromStr};
 
 use chitchat::{ChitchatId, NodeState};
 
-use crate::{Pins, RingKey, Work};
+use crate::{Pins, RingKey, ShardWorkload};
 
 /// A cluster member and its published state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,17 +28,17 @@ pub struct Member {
     /// Its backlog and memory use.
     pub load: Load,
     /// The throughput of its shard.
-    pub work: Work,
+    pub work: ShardWorkload,
     /// The pins that it has published, if any.
     pub pins: Pins,
     /// The keys that it works on, by component.
-    pub claims: BTreeMap<String, Claim>,
+    pub claims: BTreeMap<String, KeyChecksum>,
 }
 
 /// A checksum of a set of keys, small enough to gossip. Different sets collide with a probability
 /// of 2⁻⁶⁴.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Claim {
+pub struct KeyChecksum {
     /// The number of keys.
     pub keys: u64,
     /// The sum of their ring positions, modulo 2⁶⁴.
@@ -145,7 +145,7 @@ pub(crate) fn handover(node: &NodeState) -> Option<&str> {
 
 // === impl Claim ===
 
-impl Claim {
+impl KeyChecksum {
     /// The claim for these keys.
     pub fn of(keys: impl IntoIterator<Item = RingKey>) -> Self {
         keys.into_iter().fold(Self::default(), |claim, key| {
@@ -166,13 +166,13 @@ impl Claim {
     }
 }
 
-impl fmt::Display for Claim {
+impl fmt::Display for KeyChecksum {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} {:x}", self.keys, self.sum)
     }
 }
 
-impl FromStr for Claim {
+impl FromStr for KeyChecksum {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -292,12 +292,12 @@ mod tests {
     #[test]
     fn claims_sum_to_the_full_set() {
         let keys: Vec<RingKey> = (0..10_u8).map(|number| RingKey::of(&[number])).collect();
-        let all = Claim::of(keys.iter().copied());
+        let all = KeyChecksum::of(keys.iter().copied());
         let (some, others) = keys.split_at(4);
-        let parts = [some, others].map(|keys| Claim::of(keys.iter().copied()));
+        let parts = [some, others].map(|keys| KeyChecksum::of(keys.iter().copied()));
         assert_eq!(parts[0].and(parts[1]), all);
         // One duplicate and one missing key are detected although the count matches.
-        let wrong = Claim::of(keys[1..].iter().chain(&keys[1..2]).copied());
+        let wrong = KeyChecksum::of(keys[1..].iter().chain(&keys[1..2]).copied());
         assert!(wrong.keys == all.keys && wrong != all);
         let mut state = NodeState::for_test();
         state.set(format!("{CLAIM}a.b"), all);

@@ -56,7 +56,7 @@ pub struct Health {
 }
 
 /// Owns the current chitchat instance.
-pub(crate) struct Supervisor {
+pub(crate) struct GossipSupervisor {
     options: Options,
     transport: InboundFilter,
     /// Write-locked during a restart, so that no update goes to the instance being replaced.
@@ -70,7 +70,7 @@ struct GossipStatus {
     is_digest_large: bool,
 }
 
-impl Supervisor {
+impl GossipSupervisor {
     /// Starts gossiping, with `values` as this member's initial state.
     pub(crate) async fn start(
         options: Options,

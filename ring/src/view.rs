@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use chitchat::ChitchatId;
 use tokio::time::Instant;
 
-use crate::{Claim, Member, Pins, Ring, State, liveness::Observation, member};
+use crate::{KeyChecksum, Member, Pins, Ring, State, liveness::MemberObservation, member};
 
 /// The largest supported cluster. Every gossip message lists all members, so traffic grows with the
 /// square of the size, and a message needs more datagrams to arrive.
@@ -49,7 +49,7 @@ impl View {
     /// Builds the view of `me`, and updates `missing`.
     pub(crate) fn new(
         me: &ChitchatId,
-        mut processes: Vec<Observation<'_>>,
+        mut processes: Vec<MemberObservation<'_>>,
         missing: &mut MissingMembers,
     ) -> Self {
         let mut view = Self {
@@ -99,7 +99,7 @@ impl View {
 
     /// Replaces the report of an earlier process with the same name, once this one has published its
     /// own. The report of a process that crashed is out of date.
-    fn update_handover(&mut self, process: &Observation<'_>) {
+    fn update_handover(&mut self, process: &MemberObservation<'_>) {
         let Some(report) = member::handover(process.state) else {
             return;
         };
@@ -114,8 +114,8 @@ impl View {
 
     /// Adds one member, given the live generations of its name in ascending order. The newest wins,
     /// unless it is still joining: it will be refused if an older one is really alive.
-    fn insert(&mut self, me: &ChitchatId, generations: &[Observation<'_>]) {
-        let mut running: Vec<&Observation<'_>> = Vec::new();
+    fn insert(&mut self, me: &ChitchatId, generations: &[MemberObservation<'_>]) {
+        let mut running: Vec<&MemberObservation<'_>> = Vec::new();
         for newer in generations {
             // An older process at the same address must have ended.
             running
@@ -235,11 +235,11 @@ impl View {
     }
 
     /// The sum of all members' claims for `subject`.
-    pub fn claimed(&self, subject: &str) -> Claim {
+    pub fn claimed(&self, subject: &str) -> KeyChecksum {
         let claims = self
             .members()
             .filter_map(|member| member.claims.get(subject));
-        claims.fold(Claim::default(), |sum, claim| sum.and(*claim))
+        claims.fold(KeyChecksum::default(), |sum, claim| sum.and(*claim))
     }
 
     /// The configuration hashes of the active members, if there is more than one.
@@ -280,8 +280,8 @@ mod tests {
     }
 
     /// A process that has been known for a long time.
-    fn observe((id, state): &Node, is_alive: bool) -> Observation<'_> {
-        Observation {
+    fn observe((id, state): &Node, is_alive: bool) -> MemberObservation<'_> {
+        MemberObservation {
             id,
             state,
             is_alive,
@@ -427,7 +427,7 @@ mod tests {
     fn recently_crashed_process_is_not_a_conflict() {
         let nodes = [node("b", 2, State::Active), node("b", 3, State::Active)];
         let conflicts = |first_seen| {
-            let processes = nodes.iter().map(|node| Observation {
+            let processes = nodes.iter().map(|node| MemberObservation {
                 first_seen,
                 ..observe(node, true)
             });
@@ -441,7 +441,7 @@ mod tests {
     #[test]
     fn member_that_was_never_alive_is_not_missing() {
         let (me, new) = (node("a", 1, State::Active), node("b", 1, State::Joining));
-        let new = Observation {
+        let new = MemberObservation {
             was_alive: false,
             ..observe(&new, false)
         };

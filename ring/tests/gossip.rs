@@ -9,7 +9,8 @@ use std::{
 };
 
 use ring::{
-    Claim, Cluster, EncryptedUdp, Encryptor, Error, Key, KeyRing, Options, RingKey, State, View,
+    Cluster, EncryptedUdp, Encryptor, Error, Key, KeyChecksum, KeyRing, Options, RingKey, State,
+    View,
 };
 use tokio::net::UdpSocket;
 
@@ -196,7 +197,7 @@ async fn state_larger_than_a_datagram_is_replicated() {
         .await
         .unwrap();
     for component in 0..200_u8 {
-        let claim = Claim::of([RingKey::of(&[component])]);
+        let claim = KeyChecksum::of([RingKey::of(&[component])]);
         a.set_claim(&component.to_string(), Some(claim)).await;
     }
     a.set_claim("0", None).await;

@@ -80,7 +80,7 @@ fn bench_log(criterion: &mut Criterion) {
                 }
             }
         });
-        let before = Usage::now();
+        let before = ResourceUsage::now();
         let set = QueueSet::from(&queue);
         group.throughput(Throughput::Bytes(size as u64));
         group.bench_function(BenchmarkId::from_parameter(size), |bencher| {
@@ -120,12 +120,12 @@ fn bench_file(criterion: &mut Criterion) {
 }
 
 /// The CPU time and disk writes of the process so far.
-struct Usage {
+struct ResourceUsage {
     cpu: Duration,
     written: u64,
 }
 
-impl Usage {
+impl ResourceUsage {
     fn now() -> Self {
         let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
         let cpu = Duration::new(cpu.tv_sec as u64, cpu.tv_nsec as u32);

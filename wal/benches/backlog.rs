@@ -44,14 +44,14 @@ fn main() {
         .status()
         .expect("the filling process should start");
     assert!(filled.success(), "failed to fill the WAL");
-    say(&format!("filled: {:.0} MB/s", rate(gigabytes, began)));
+    print_line(&format!("filled: {:.0} MB/s", rate(gigabytes, began)));
     // Dropping the page cache needs root. Without it, the output reports that the cache may be
     // warm.
     let cold = Command::new("sync").status().is_ok()
         && std::fs::write("/proc/sys/vm/drop_caches", "3").is_ok();
     let began = Instant::now();
     let log = Wal::open(Options::new(&path)).expect("the WAL should open");
-    say(&format!(
+    print_line(&format!(
         "opened after a crash in {:?}, with {} records pending",
         began.elapsed(),
         log.recovery().owed.records
@@ -90,7 +90,7 @@ fn fill(path: &Path, records: usize) {
         }
     });
     let stats = log.stats();
-    say(&format!(
+    print_line(&format!(
         "groups of {:.1} MB, fsync p50 {:?} p99 {:?}, {:.2} bytes on disk per pending byte",
         stats.bytes as f64 / stats.groups as f64 / 1e6,
         stats.sync.quantile(0.5),
@@ -117,7 +117,7 @@ fn drain(log: &Wal, gigabytes: f64, cold: bool) {
         }
     });
     let how = if cold { "cold" } else { "perhaps warm" };
-    say(&format!(
+    print_line(&format!(
         "drained, {how}: {:.0} MB/s, peak WAL memory {:.0} MB of {:.0}, peak RSS {} kB",
         rate(gigabytes, began),
         memory as f64 / 1e6,
@@ -150,7 +150,7 @@ fn peak() -> u64 {
     number.unwrap_or(0)
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // A closed stdout is not an error for a benchmark.
     let _ = writeln!(std::io::stdout(), "{line}");
 }

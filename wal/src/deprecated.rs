@@ -18,6 +18,14 @@ pub type Damage = Corruption;
 #[deprecated(note = "renamed to `PersistentCounter`")]
 pub type Tally = PersistentCounter;
 
+impl crate::Reader {
+    /// Alias of [`Reader::persist_watermark`](Self::persist_watermark).
+    #[deprecated(note = "renamed to `persist_watermark`")]
+    pub async fn note(&mut self) {
+        self.persist_watermark().await;
+    }
+}
+
 impl Queue {
     /// Alias of [`Queue::ack`].
     #[deprecated(note = "renamed to `ack`")]

@@ -27,20 +27,22 @@ pub(crate) mod window;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
-use crate::format::metadata::{Clock, FORMAT, Head, MetadataKey, encode_members, encode_tally};
+use crate::format::metadata::{
+    FORMAT, IdAllocator, MetadataKey, StreamHead, encode_members, encode_tally,
+};
 use crate::index::counters::PersistentCounters;
 use crate::index::counts::Counts;
 use crate::index::pool::Pool;
 use crate::index::state::QueueState;
 use crate::options::QueueLimits;
 use crate::recovery::corruption::Corruption;
-use crate::recovery::load::Loaded;
+use crate::recovery::load::LoadedMetadata;
 
 /// A stream: its member queues, its last record, and how much of it has been deleted.
 #[derive(Debug, Default)]
-pub(crate) struct Stream {
+pub(crate) struct StreamState {
     pub(crate) members: Vec<u32>,
-    pub(crate) head: Head,
+    pub(crate) head: StreamHead,
     /// Records below this sequence number are deleted.
     pub(crate) trimmed: u64,
     /// The value of `trimmed` when its files were last reclaimed.
@@ -50,10 +52,10 @@ pub(crate) struct Stream {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Index {
-    pub(crate) clock: Clock,
+pub(crate) struct WalIndex {
+    pub(crate) clock: IdAllocator,
     pub(crate) queues: BTreeMap<u32, QueueState>,
-    pub(crate) streams: BTreeMap<u32, Stream>,
+    pub(crate) streams: BTreeMap<u32, StreamState>,
     /// The destinations that have a share even without a queue.
     pub(crate) reserved_shares: Vec<Weak<Pool>>,
     names: HashMap<Arc<str>, u32>,
@@ -75,7 +77,7 @@ pub(crate) struct Index {
     pub(crate) discarded: Vec<u32>,
 }
 
-impl Index {
+impl WalIndex {
     /// Adds a loaded or new queue.
     pub(crate) fn add_queue(&mut self, id: u32, state: QueueState) {
         self.names.insert(state.name.clone(), id);
@@ -97,7 +99,7 @@ impl Index {
     }
 
     /// Adds a loaded or new stream.
-    pub(crate) fn add_stream(&mut self, id: u32, stream: Stream) {
+    pub(crate) fn add_stream(&mut self, id: u32, stream: StreamState) {
         for member in &stream.members {
             if let Some(queue) = self.queues.get_mut(member) {
                 queue.join(id);
@@ -116,9 +118,9 @@ impl Index {
         self.clock.stream += 1;
         self.add_stream(
             id,
-            Stream {
+            StreamState {
                 members: members.to_vec(),
-                ..Stream::default()
+                ..StreamState::default()
             },
         );
         id
@@ -164,7 +166,7 @@ impl Index {
     }
 
     /// The queue that shares this queue's budget.
-    pub(crate) fn beside(&self, queue: &QueueState) -> Option<(u32, &QueueState)> {
+    pub(crate) fn stream_sibling(&self, queue: &QueueState) -> Option<(u32, &QueueState)> {
         let id = queue.beside?;
         Some((id, self.queues.get(&id)?))
     }
@@ -183,7 +185,7 @@ impl Index {
             return Vec::new();
         };
         let mut ids = vec![(self.oldest_ms(queue).unwrap_or(u64::MAX), id)];
-        if let Some((other, state)) = self.beside(queue) {
+        if let Some((other, state)) = self.stream_sibling(queue) {
             ids.push((self.oldest_ms(state).unwrap_or(u64::MAX), other));
         }
         ids.sort_unstable();
@@ -198,7 +200,7 @@ impl Index {
     }
 
     /// The bytes of a stream that are pending for at least one queue.
-    pub(crate) fn stream_bytes(&self, id: u32, stream: &Stream) -> u64 {
+    pub(crate) fn stream_bytes(&self, id: u32, stream: &StreamState) -> u64 {
         let members = stream
             .members
             .iter()
@@ -264,7 +266,7 @@ impl Index {
     pub(crate) fn stream_notes(
         &self,
         id: u32,
-        head: Head,
+        head: StreamHead,
         notes: &mut Vec<(MetadataKey, Vec<u8>)>,
     ) {
         if let Some(stream) = self.streams.get(&id).filter(|stream| !stream.defined) {
@@ -313,7 +315,7 @@ impl Index {
     }
 
     /// Builds the index from the metadata on disk.
-    pub(crate) fn load(loaded: Loaded) -> Self {
+    pub(crate) fn load(loaded: LoadedMetadata) -> Self {
         let mut index = Self {
             clock: loaded.clock,
             visible: loaded.clock.sequence,
@@ -379,7 +381,7 @@ impl Index {
 
     /// Merges the state on disk into the index after a failed write. The index is authoritative for
     /// acknowledgements, and the disk for commits and for which queues and streams exist.
-    pub(crate) fn reconcile(&mut self, loaded: Loaded) {
+    pub(crate) fn reconcile(&mut self, loaded: LoadedMetadata) {
         let mut returned = Vec::new();
         for (id, (name, progress)) in loaded.queues {
             if let Some(queue) = self.queues.get_mut(&id) {
@@ -406,7 +408,7 @@ impl Index {
         for (id, stream) in old {
             if stream.head.sequence >= loaded.clock.sequence {
                 let defined = false;
-                self.add_stream(id, Stream { defined, ..stream });
+                self.add_stream(id, StreamState { defined, ..stream });
             }
         }
         for (id, progress) in returned {

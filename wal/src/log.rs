@@ -29,24 +29,24 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::error::{CommitError, Error, OpenError};
-use crate::format::record::{Draft, HEADER, LARGE, Record};
+use crate::format::record::{HEADER, LARGE, Record, UnsequencedRecord};
 use crate::format::segment;
 use crate::index::dedup::{Committed, RequestKey};
-use crate::index::dispatch::Reading;
+use crate::index::dispatch::ReadRange;
 use crate::index::pool::Pool;
-use crate::log::cleaner::Cleaner;
+use crate::log::cleaner::CleanerThread;
 use crate::log::counter::PersistentCounter;
-use crate::log::group::Submission;
-use crate::log::queue::{Admission, Position, Queue, QueueSet};
+use crate::log::group::CommitSubmission;
+use crate::log::queue::{AdmissionMode, Position, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
-use crate::log::shared::Shared;
+use crate::log::shared::SharedState;
 use crate::log::stats::{QueueStats, WalStats};
-use crate::log::writer::{Job, Writer};
+use crate::log::writer::{WalWriter, WriterJob};
 use crate::options::{COMMIT_BYTES_MAX, Options, QueueLimits};
-use crate::recovery::{self, Opened, Recovery};
-use crate::store::Store;
+use crate::recovery::{self, RecoveredWal, Recovery};
+use crate::store::RocksStore;
 use crate::store::disk;
-use crate::store::lock::Lock;
+use crate::store::lock::DirectoryLock;
 
 /// Maximum length of a queue name in bytes. The name is also a metric label.
 pub const NAME_BYTES_MAX: usize = 512;
@@ -67,29 +67,29 @@ pub struct Append {
 /// dropped.
 #[derive(Clone)]
 pub struct Wal {
-    inner: Arc<Inner>,
+    inner: Arc<WalInner>,
 }
 
-struct Inner {
-    shared: Arc<Shared>,
+struct WalInner {
+    shared: Arc<SharedState>,
     recovery: Recovery,
     /// The sequence number of the first record of this run.
     first_sequence: u64,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<WalThreads>>,
 }
 
 /// The threads and the lock of an open WAL.
-struct Running {
+struct WalThreads {
     writer: JoinHandle<()>,
-    cleaner: Cleaner,
-    lock: Lock,
+    cleaner: CleanerThread,
+    lock: DirectoryLock,
 }
 
 impl Wal {
     /// Opens or creates a WAL. This blocks, for a time that does not depend on the size of the
     /// backlog.
     pub fn open(options: Options) -> Result<Self, OpenError> {
-        let Opened {
+        let RecoveredWal {
             store,
             appender,
             index,
@@ -103,28 +103,28 @@ impl Wal {
         recovery::restrict_access(&path);
         let first_sequence = index.visible;
         let (inbox, jobs) = mpsc::channel();
-        let shared = Arc::new(Shared::new(options, index, store, handed, inbox));
+        let shared = Arc::new(SharedState::new(options, index, store, handed, inbox));
         let failed = |error: std::io::Error| OpenError::Failed {
             path: path.clone(),
             reason: format!("cannot start a thread: {error}"),
         };
         for damage in &recovery.damage {
-            shared.metrics.note(damage.clone());
+            shared.metrics.record_corruption(damage.clone());
         }
         shared.metrics.remember(&once);
-        let writer = Writer::new(shared.clone(), jobs, appender, mark, once);
+        let writer = WalWriter::new(shared.clone(), jobs, appender, mark, once);
         let writer = std::thread::Builder::new()
             .name("wal-write".to_owned())
             .spawn(move || writer.run())
             .map_err(failed)?;
-        let cleaner = Cleaner::start(&shared).map_err(failed)?;
-        let running = Mutex::new(Some(Running {
+        let cleaner = CleanerThread::start(&shared).map_err(failed)?;
+        let running = Mutex::new(Some(WalThreads {
             writer,
             cleaner,
             lock,
         }));
         Ok(Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(WalInner {
                 shared,
                 recovery,
                 first_sequence,
@@ -167,7 +167,7 @@ impl Wal {
             Some(id) => id,
             None => {
                 let name = name.to_owned();
-                self.ask(|reply| Job::Create {
+                self.submit_job(|reply| WriterJob::Create {
                     name,
                     limits,
                     reply,
@@ -187,7 +187,7 @@ impl Wal {
             id,
             name,
             wake,
-            admission: Admission::Normal,
+            admission: AdmissionMode::Normal,
         })
     }
 
@@ -212,7 +212,7 @@ impl Wal {
             id,
             name: queue.name.clone(),
             wake: queue.wake.clone(),
-            admission: Admission::Normal,
+            admission: AdmissionMode::Normal,
         })
     }
 
@@ -242,7 +242,7 @@ impl Wal {
     fn remove(&self, name: &str, if_unused: bool) -> Result<Option<QueueStats>, Error> {
         let id = self.inner.shared.index().queue_id(name);
         let id = id.ok_or_else(|| no_queue(name))?;
-        self.ask(|reply| Job::Remove {
+        self.submit_job(|reply| WriterJob::Remove {
             id,
             if_unused,
             reply,
@@ -314,7 +314,7 @@ impl Wal {
         tallies: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<> {
         let key = key.filter(|_| self.remembers_requests());
-        answer(self.submit_drafts(Draft::sharing, key, appends, tallies))
+        answer(self.submit_drafts(UnsequencedRecord::sharing, key, appends, tallies))
     }
 
     pub(crate) fn submit(
@@ -323,12 +323,12 @@ impl Wal {
         appends: Vec<Append>,
         tallies: Vec<(PersistentCounter, u64)>,
     ) -> Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError> {
-        self.submit_drafts(Draft::new, key, appends, tallies)
+        self.submit_drafts(UnsequencedRecord::new, key, appends, tallies)
     }
 
     fn submit_drafts(
         &self,
-        draft: fn(&Record) -> Draft,
+        draft: fn(&Record) -> UnsequencedRecord,
         key: Option<RequestKey>,
         appends: Vec<Append>,
         tallies: Vec<(PersistentCounter, u64)>,
@@ -357,7 +357,7 @@ impl Wal {
             });
         }
         let limit = shared.options.waiting_bytes_max;
-        let Some(waiting) = MemoryReservation::take(&shared.waiting, bytes, limit) else {
+        let Some(waiting) = MemoryReservation::acquire(&shared.waiting, bytes, limit) else {
             let reason =
                 format!("{limit} bytes are already waiting to be written; the disk is too slow");
             return Err(CommitError::Unavailable(reason));
@@ -370,7 +370,7 @@ impl Wal {
         shared.in_progress.fetch_add(1, Ordering::AcqRel);
         // If the writer is gone, the reply channel is dropped with the job, which the caller
         // detects.
-        let _ = shared.inbox.send(Job::Commit(Submission {
+        let _ = shared.inbox.send(WriterJob::Commit(CommitSubmission {
             appends,
             tallies,
             key,
@@ -409,7 +409,7 @@ impl Wal {
     /// opened.
     pub fn problems(&self) -> Vec<String> {
         let metrics = &self.inner.shared.metrics;
-        let damage = metrics.damage().into_iter();
+        let damage = metrics.corruptions().into_iter();
         let damage = damage.map(|damage| format!("WAL corruption was detected: {damage}"));
         metrics.health().into_iter().chain(damage).collect()
     }
@@ -422,14 +422,15 @@ impl Wal {
         let (owed_bytes, tail_bytes) = (index.live_bytes(), index.tails_bytes as u64);
         drop(index);
         let (store, path) = (shared.store(), &shared.options.path);
-        let memory = |of: fn(&Store) -> u64| store.as_deref().map_or(0, of);
+        let memory = |of: fn(&RocksStore) -> u64| store.as_deref().map_or(0, of);
         WalStats {
             disk_bytes: directory_bytes(&recovery::store_path(path))
                 + directory_bytes(&path.join(segment::FOLDER)),
             owed_bytes,
             room_bytes: self.room_bytes(owed_bytes),
-            memtable_bytes: memory(Store::memtable_bytes) + memory(|store| store.buffer().bytes()),
-            table_bytes: memory(Store::table_bytes),
+            memtable_bytes: memory(RocksStore::memtable_bytes)
+                + memory(|store| store.buffer().bytes()),
+            table_bytes: memory(RocksStore::table_bytes),
             tail_bytes,
             chunk_bytes: shared.chunks.load(Ordering::Relaxed) as u64,
             waiting_bytes: shared.waiting.load(Ordering::Relaxed) as u64,
@@ -444,7 +445,7 @@ impl Wal {
             sync: metrics.latency(),
             reopened: metrics.reopened.load(Ordering::Relaxed),
             damaged: metrics.damaged.load(Ordering::Relaxed),
-            damage: metrics.damage(),
+            damage: metrics.corruptions(),
             disk_reads: metrics.disk_reads.load(Ordering::Relaxed),
             health: metrics.health(),
         }
@@ -458,15 +459,15 @@ impl Wal {
         budget.into_iter().chain(disk::room(options)).min()
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &SharedState {
         &self.inner.shared
     }
 
     /// A read of all pending records, in chunks of `bytes`.
-    pub(crate) fn pending_reading(&self, bytes: usize) -> Reading {
+    pub(crate) fn pending_reading(&self, bytes: usize) -> ReadRange {
         let index = self.inner.shared.index();
         let next = index.queues.values().map(|queue| queue.next);
-        Reading {
+        ReadRange {
             streams: index.streams.keys().copied().collect(),
             from: next.min().unwrap_or(index.visible),
             to: index.visible,
@@ -506,22 +507,26 @@ impl Wal {
     /// Moves everything to RocksDB's log file.
     #[cfg(test)]
     pub(crate) fn checkpoint(&self) {
-        self.ask(|reply| Job::Checkpoint { reply }).unwrap();
+        self.submit_job(|reply| WriterJob::Checkpoint { reply })
+            .unwrap();
     }
 
     /// Writes all progress, fsyncs and closes the WAL. This blocks. Remaining handles return
     /// [`Error::Closed`].
     pub fn close(self) {
-        self.inner.stop(Job::Close);
+        self.inner.stop(WriterJob::Close);
     }
 
     /// Closes the WAL without writing the latest progress, which leaves its files as a killed
     /// process does. This blocks.
     pub fn abort(self) {
-        self.inner.stop(Job::Abort);
+        self.inner.stop(WriterJob::Abort);
     }
 
-    fn ask<T>(&self, job: impl FnOnce(mpsc::SyncSender<T>) -> Job) -> Result<T, Error> {
+    fn submit_job<T>(
+        &self,
+        job: impl FnOnce(mpsc::SyncSender<T>) -> WriterJob,
+    ) -> Result<T, Error> {
         let (reply, answer) = mpsc::sync_channel(1);
         self.inner
             .shared
@@ -532,14 +537,14 @@ impl Wal {
     }
 }
 
-impl Inner {
-    fn stop(&self, last_job: Job) {
+impl WalInner {
+    fn stop(&self, last_job: WriterJob) {
         let running = self
             .running
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let Some(Running {
+        let Some(WalThreads {
             writer,
             cleaner,
             lock,
@@ -558,9 +563,9 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
+impl Drop for WalInner {
     fn drop(&mut self) {
-        self.stop(Job::Close);
+        self.stop(WriterJob::Close);
     }
 }
 

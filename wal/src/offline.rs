@@ -20,10 +20,10 @@ use crate::format::metadata::FORMAT;
 use crate::format::record::Record;
 use crate::format::segment;
 use crate::format::version;
-use crate::index::Index;
+use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::dedup::Committed;
-use crate::index::dispatch::Reading;
+use crate::index::dispatch::ReadRange;
 use crate::log::fetch;
 use crate::log::stats::{self, QueueStats};
 use crate::options::{Options, READ_CHUNK_BYTES};
@@ -31,11 +31,11 @@ use crate::recovery;
 use crate::recovery::corruption::Corruption;
 use crate::recovery::load;
 use crate::recovery::quarantine;
-use crate::recovery::replay::{self, Replayed};
+use crate::recovery::replay::{self, ReplayResult};
 use crate::recovery::salvage;
-use crate::store::high_watermark::{HighWatermark, Marked};
-use crate::store::lock::{self, Lock, LockError};
-use crate::store::{Store, StoreError};
+use crate::store::high_watermark::{HighWatermark, WatermarkValue};
+use crate::store::lock::{self, DirectoryLock, LockError};
+use crate::store::{RocksStore, StoreError};
 
 /// An error of an offline operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,22 +163,22 @@ pub struct Exported {
 }
 
 /// A WAL opened read-only.
-struct Opened {
+struct ReadOnlyWal {
     path: PathBuf,
-    store: Store,
-    index: Index,
-    replayed: Replayed,
+    store: RocksStore,
+    index: WalIndex,
+    replayed: ReplayResult,
     /// The high watermark, if it is readable.
-    marked: Option<Marked>,
+    marked: Option<WatermarkValue>,
     /// Acknowledged sequences missing from the end.
     missing: u64,
     format: u32,
     request_keys: u64,
-    _lock: Lock,
+    _lock: DirectoryLock,
 }
 
 /// Locks the WAL after checking that it exists, is not in use and has a supported format.
-fn claim(path: &Path) -> Result<Lock, OfflineError> {
+fn claim(path: &Path) -> Result<DirectoryLock, OfflineError> {
     let store = recovery::store_path(path);
     if !store.is_dir() && !path.join(segment::FOLDER).is_dir() {
         return Err(OfflineError::NoLog {
@@ -188,7 +188,7 @@ fn claim(path: &Path) -> Result<Lock, OfflineError> {
     let locked = || OpenError::Locked {
         path: path.to_owned(),
     };
-    let lock = Lock::take_quietly(path).map_err(|error| match error {
+    let lock = DirectoryLock::take_quietly(path).map_err(|error| match error {
         LockError::Taken => OfflineError::Open(locked()),
         LockError::Failed(error) => failed("cannot lock the WAL", &error),
     })?;
@@ -199,7 +199,7 @@ fn claim(path: &Path) -> Result<Lock, OfflineError> {
     Ok(lock)
 }
 
-impl Opened {
+impl ReadOnlyWal {
     fn new(path: &Path) -> Result<Self, OfflineError> {
         let lock = claim(path)?;
         let damaged = |error: StoreError| OfflineError::Damaged {
@@ -212,7 +212,8 @@ impl Opened {
             let reason = "a corrupt log file prevents RocksDB from opening the store";
             return Err(damaged(StoreError::other(reason)));
         }
-        let store = Store::open_to_read(&recovery::store_path(path), &options).map_err(damaged)?;
+        let store =
+            RocksStore::open_to_read(&recovery::store_path(path), &options).map_err(damaged)?;
         let refused = |error: StoreError| OpenError::Failed {
             path: path.to_owned(),
             reason: error.message,
@@ -229,7 +230,7 @@ impl Opened {
         Ok(Self {
             path: path.to_owned(),
             format: loaded.format.unwrap_or(FORMAT),
-            index: Index::load(loaded),
+            index: WalIndex::load(loaded),
             // Eight bytes for the time, sixteen for each key.
             request_keys: keys.iter().map(|(_, note)| note.len() as u64 / 16).sum(),
             store,
@@ -284,7 +285,7 @@ impl Opened {
             for stream in queue.below.keys() {
                 let first = self.store.first(*stream, queue.next).ok().flatten();
                 let first = first.and_then(|(place, value)| {
-                    crate::format::record::Stored::open(place, value).ok()
+                    crate::format::record::StoredRecord::open(place, value).ok()
                 });
                 let first = first.map(|stored| stored.accepted_ms);
                 queue.unread_ms = [queue.unread_ms, first].into_iter().flatten().min();
@@ -311,7 +312,7 @@ impl Opened {
 /// # Errors
 /// The WAL does not exist, is in use, has a newer format, or must be repaired.
 pub fn list(path: &Path) -> Result<Contents, OfflineError> {
-    Ok(Opened::new(path)?.contents())
+    Ok(ReadOnlyWal::new(path)?.contents())
 }
 
 /// Visits a queue's pending records, oldest first. They remain pending.
@@ -323,13 +324,13 @@ pub fn export(
     queue: &str,
     mut visit: impl FnMut(ExportedRecord) -> io::Result<()>,
 ) -> Result<Exported, OfflineError> {
-    let opened = Opened::new(path)?;
+    let opened = ReadOnlyWal::new(path)?;
     let none = || OfflineError::NoQueue {
         queue: queue.to_owned(),
     };
     let id = opened.index.queue_id(queue).ok_or_else(none)?;
     let state = opened.index.queues.get(&id).ok_or_else(none)?;
-    let mut reading = Reading {
+    let mut reading = ReadRange {
         streams: state.below.keys().copied().collect(),
         from: state.next,
         to: opened.index.visible,

@@ -29,21 +29,21 @@ use tokio::time::Instant;
 use crate::error::OpenError;
 use crate::format::frame::Changes;
 use crate::format::metadata::{FORMAT, MetadataKey};
-use crate::format::record::{RecordKey, Stored};
+use crate::format::record::{RecordKey, StoredRecord};
 use crate::format::version;
-use crate::index::Index;
+use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::dedup::Deduplicator;
-use crate::log::appender::Appender;
+use crate::log::appender::SegmentAppender;
 use crate::options::Options;
 use crate::recovery::corruption::Corruption;
-use crate::recovery::replay::Replayed;
-use crate::recovery::salvage::Salvage;
+use crate::recovery::replay::ReplayResult;
+use crate::recovery::salvage::SalvagedData;
 use crate::store::disk::sync_directory;
 use crate::store::high_watermark::HighWatermark;
-use crate::store::lock::{Lock, LockError};
+use crate::store::lock::{DirectoryLock, LockError};
 use crate::store::read_watermark::ReadWatermark;
-use crate::store::{RecoveryMode, Store, StoreError};
+use crate::store::{RecoveryMode, RocksStore, StoreError};
 
 /// The result of recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -85,15 +85,15 @@ impl Recovery {
 }
 
 /// An opened WAL.
-pub(crate) struct Opened {
-    pub(crate) store: Store,
-    pub(crate) appender: Appender,
-    pub(crate) index: Index,
+pub(crate) struct RecoveredWal {
+    pub(crate) store: RocksStore,
+    pub(crate) appender: SegmentAppender,
+    pub(crate) index: WalIndex,
     pub(crate) mark: HighWatermark,
     pub(crate) once: Deduplicator,
     pub(crate) handed: ReadWatermark,
     pub(crate) recovery: Recovery,
-    pub(crate) lock: Lock,
+    pub(crate) lock: DirectoryLock,
 }
 
 /// The RocksDB directory.
@@ -106,7 +106,7 @@ pub(crate) fn mark_path(path: &Path) -> PathBuf {
     path.join("mark")
 }
 
-pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
+pub(crate) fn open(options: &Options) -> Result<RecoveredWal, OpenError> {
     let began = Instant::now();
     let path = &options.path;
     let failed = |doing: &'static str| {
@@ -116,7 +116,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         }
     };
     create_directory(path).map_err(failed("cannot create the directory"))?;
-    let lock = Lock::take(path).map_err(|error| match error {
+    let lock = DirectoryLock::acquire(path).map_err(|error| match error {
         LockError::Taken => OpenError::Locked { path: path.clone() },
         LockError::Failed(error) => failed("cannot lock the directory")(error),
     })?;
@@ -177,7 +177,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     } else {
         quarantine::forget(path, &aside);
     }
-    let appender = Appender::begin(options, &store, &replayed).map_err(refused)?;
+    let appender = SegmentAppender::begin(options, &store, &replayed).map_err(refused)?;
     let handed = ReadWatermark::open(path).map_err(failed("cannot open the read watermark"))?;
     for (id, queue) in &mut index.queues {
         queue.was_handed(handed.of(*id).min(index.clock.sequence));
@@ -189,7 +189,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     let once = Deduplicator::of(&store, options);
     recovery.took = began.elapsed();
     report(&recovery, recovery.missing > 0 || replayed.before.is_some());
-    Ok(Opened {
+    Ok(RecoveredWal {
         store,
         appender,
         index,
@@ -203,27 +203,27 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
 
 /// Loads the metadata, which may be incomplete, and the format version of an existing WAL.
 fn load_book(
-    store: &Store,
+    store: &RocksStore,
     path: &Path,
     mark: &HighWatermark,
     has_gaps: bool,
     damage: &mut Vec<Corruption>,
-) -> Result<(Index, Option<u32>), StoreError> {
+) -> Result<(WalIndex, Option<u32>), StoreError> {
     if has_gaps {
         let marked = mark.was_found().then(|| mark.marked().sequence);
         return Ok((rebuild::load(store, path, marked, damage)?, Some(FORMAT)));
     }
     let loaded = load::load(store, mark.marked().sequence)?;
     let format = loaded.format;
-    Ok((Index::load(loaded), format))
+    Ok((WalIndex::load(loaded), format))
 }
 
 /// Compares the end of the WAL with the high watermark.
 fn check_end(
     mark: &HighWatermark,
     aside: &Path,
-    replayed: &Replayed,
-    index: &mut Index,
+    replayed: &ReplayResult,
+    index: &mut WalIndex,
     recovery: &mut Recovery,
 ) {
     if !mark.was_found() {
@@ -247,7 +247,7 @@ fn check_end(
     // Only locate the corruption. The records are examined by a repair.
     let found = salvage::read(aside, |_| false).unwrap_or_else(|error| {
         tracing::warn!(%error, path = %aside.display(), "cannot inspect the log files");
-        Salvage::default()
+        SalvagedData::default()
     });
     let first = found.damage.into_iter().chain(found.torn).next();
     let place = first.unwrap_or_else(|| replayed.cut());
@@ -296,7 +296,7 @@ fn open_store(
     options: &Options,
     mark: &HighWatermark,
     recovery: &mut Recovery,
-) -> Result<Store, OpenError> {
+) -> Result<RocksStore, OpenError> {
     let path = store_path(&options.path);
     let refused = |error| refused(options, error);
     // Without its CURRENT file, RocksDB treats the directory as empty and deletes its contents.
@@ -305,7 +305,7 @@ fn open_store(
         if headless {
             break;
         }
-        match Store::open(&path, options, care).and_then(probe) {
+        match RocksStore::open(&path, options, care).and_then(probe) {
             Ok(store) => {
                 recovery.unreadable_files = care == RecoveryMode::Tolerant;
                 return Ok(store);
@@ -333,7 +333,7 @@ fn open_store(
 
 /// Runs RocksDB's repair. It would mistake bulk files for metadata, because they do not name their
 /// column family, so all files are linked elsewhere first and the bulk files are ingested again.
-fn repair(path: &Path, options: &Options) -> Result<Store, String> {
+fn repair(path: &Path, options: &Options) -> Result<RocksStore, String> {
     let aside = path.with_extension("rescue");
     let link = || -> io::Result<()> {
         crate::recovery::quarantine::create_private(&aside)?;
@@ -355,8 +355,8 @@ fn repair(path: &Path, options: &Options) -> Result<Store, String> {
     };
     let words = |error: io::Error| format!("cannot link the data files for the repair: {error}");
     unlink().and_then(|()| link()).map_err(words)?;
-    let repaired = Store::repair(path, options)
-        .and_then(|()| Store::open(path, options, RecoveryMode::Tolerant))
+    let repaired = RocksStore::repair(path, options)
+        .and_then(|()| RocksStore::open(path, options, RecoveryMode::Tolerant))
         .map_err(|error| error.message)?;
     let mut files: Vec<PathBuf> = fs::read_dir(&aside)
         .map_err(words)?
@@ -383,8 +383,8 @@ fn refused(options: &Options, error: StoreError) -> OpenError {
 /// Verifies the last record of each stream with pending data and reads the age of the first.
 /// Returns the number of streams that fail verification.
 fn inspect(
-    store: &Store,
-    index: &mut Index,
+    store: &RocksStore,
+    index: &mut WalIndex,
     damage: &mut Vec<Corruption>,
 ) -> Result<u64, StoreError> {
     let mut broken = 0;
@@ -410,7 +410,7 @@ fn inspect(
             }
             other => other?,
         };
-        let last = last.and_then(|value| Stored::open(place, value).ok());
+        let last = last.and_then(|value| StoredRecord::open(place, value).ok());
         let whole = last.is_some_and(|last| last.total == stream.head.total);
         if !whole {
             broken += 1;
@@ -428,7 +428,7 @@ fn inspect(
                 Err(error) if error.damage => None,
                 other => other?,
             };
-            let first = first.and_then(|(place, value)| Stored::open(place, value).ok());
+            let first = first.and_then(|(place, value)| StoredRecord::open(place, value).ok());
             let first = first.map(|stored| stored.accepted_ms);
             queue.unread_ms = [queue.unread_ms, first].into_iter().flatten().min();
         }
@@ -478,7 +478,7 @@ fn has_data(path: &Path, mark: &HighWatermark) -> bool {
 }
 
 /// Checks that the store's metadata parses and that its files are readable.
-fn probe(store: Store) -> Result<Store, StoreError> {
+fn probe(store: RocksStore) -> Result<RocksStore, StoreError> {
     load::parse(store.notes()?)?;
     store.probe()
 }

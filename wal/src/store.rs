@@ -33,12 +33,12 @@ use tokio::time::Instant;
 
 use crate::format::frame::Changes;
 use crate::format::metadata::{KEYS, MetadataKey};
-use crate::format::record::{RecordKey, Stored};
+use crate::format::record::{RecordKey, StoredRecord};
 use crate::options::Options;
 use crate::recovery::corruption::Corruption;
-use crate::store::buffer::Buffer;
-use crate::store::scan::Scan;
-use crate::store::tuning::Memory;
+use crate::store::buffer::WriteBuffer;
+use crate::store::scan::RecordScan;
+use crate::store::tuning::StoreMemory;
 
 /// The column family for records written in batches.
 const RECORDS: &str = "records";
@@ -99,24 +99,24 @@ impl From<rocksdb::Error> for StoreError {
 }
 
 /// An open RocksDB.
-pub(crate) struct Store {
+pub(crate) struct RocksStore {
     db: DB,
     /// Where bulk files are written before ingestion.
     outbox: PathBuf,
     /// Whether any bulk files exist.
     has_bulk: AtomicBool,
-    memory: Memory,
-    buffer: Mutex<Buffer>,
+    memory: StoreMemory,
+    buffer: Mutex<WriteBuffer>,
     checkpointing: Mutex<()>,
 }
 
-impl Store {
+impl RocksStore {
     pub(crate) fn open(
         path: &Path,
         options: &Options,
         care: RecoveryMode,
     ) -> Result<Self, StoreError> {
-        let memory = Memory::new(options);
+        let memory = StoreMemory::new(options);
         let families = families(options, &memory.cache);
         let db = DB::open_cf_descriptors(&tuning::database(&memory, care), path, families)?;
         let outbox = path.with_extension("outbox");
@@ -131,7 +131,7 @@ impl Store {
 
     /// Opens a store read-only.
     pub(crate) fn open_to_read(path: &Path, options: &Options) -> Result<Self, StoreError> {
-        let memory = Memory::new(options);
+        let memory = StoreMemory::new(options);
         let families = families(options, &memory.cache);
         let mut database = tuning::database(&memory, RecoveryMode::Tolerant);
         database.create_if_missing(false);
@@ -140,7 +140,7 @@ impl Store {
         Self::new(db, path.with_extension("outbox"), memory)
     }
 
-    fn new(db: DB, outbox: PathBuf, memory: Memory) -> Result<Self, StoreError> {
+    fn new(db: DB, outbox: PathBuf, memory: StoreMemory) -> Result<Self, StoreError> {
         let store = Self {
             db,
             outbox,
@@ -156,7 +156,7 @@ impl Store {
 
     /// Runs RocksDB's repair on a store that cannot be opened.
     pub(crate) fn repair(path: &Path, options: &Options) -> Result<(), StoreError> {
-        let memory = Memory::new(options);
+        let memory = StoreMemory::new(options);
         Ok(DB::repair(
             &tuning::database(&memory, RecoveryMode::Tolerant),
             path,
@@ -164,7 +164,7 @@ impl Store {
     }
 
     /// Locks the write buffer. The lock is held for microseconds.
-    pub(crate) fn buffer(&self) -> MutexGuard<'_, Buffer> {
+    pub(crate) fn buffer(&self) -> MutexGuard<'_, WriteBuffer> {
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -273,7 +273,7 @@ impl Store {
 
     /// Ingests the sorted records of one stream as a bulk file. They are valid only once their
     /// metadata has been written too.
-    pub(crate) fn ingest(&self, records: &[Stored]) -> Result<(), StoreError> {
+    pub(crate) fn ingest(&self, records: &[StoredRecord]) -> Result<(), StoreError> {
         let Some(first) = records.first() else {
             return Ok(());
         };
@@ -285,7 +285,7 @@ impl Store {
         self.ingest_as(&path, records).inspect_err(remove)
     }
 
-    fn ingest_as(&self, path: &Path, records: &[Stored]) -> Result<(), StoreError> {
+    fn ingest_as(&self, path: &Path, records: &[StoredRecord]) -> Result<(), StoreError> {
         let options = tuning::bulk();
         let mut file = SstFileWriter::create(&options);
         file.open(path)?;
@@ -324,7 +324,7 @@ impl Store {
     pub(crate) fn probe(self) -> Result<Self, StoreError> {
         for family in [self.notes_family(), self.records()] {
             let end = RecordKey::new(u32::MAX, u64::MAX);
-            Scan::new(&self.db, family, end, None, 0).place()?;
+            RecordScan::new(&self.db, family, end, None, 0).place()?;
         }
         Ok(self)
     }
@@ -362,11 +362,17 @@ impl Store {
 
     /// Iterators over a stream's records with `from <= sequence < to`, one per column family. They
     /// are not merged here, so that corruption in one does not hide the other.
-    pub(crate) fn scan(&self, stream: u32, from: u64, to: u64, ahead: usize) -> Vec<Scan<'_>> {
+    pub(crate) fn scan(
+        &self,
+        stream: u32,
+        from: u64,
+        to: u64,
+        ahead: usize,
+    ) -> Vec<RecordScan<'_>> {
         let (from, to) = (RecordKey::new(stream, from), RecordKey::new(stream, to));
         let families = self.families().into_iter();
         families
-            .map(|family| Scan::new(&self.db, family, from, Some(to), ahead))
+            .map(|family| RecordScan::new(&self.db, family, from, Some(to), ahead))
             .collect()
     }
 
@@ -378,7 +384,7 @@ impl Store {
     ) -> Result<Option<(RecordKey, Bytes)>, StoreError> {
         let mut first = self.buffered(RecordKey::new(stream, from));
         for family in self.families() {
-            let scan = Scan::new(&self.db, family, RecordKey::new(stream, from), None, 0);
+            let scan = RecordScan::new(&self.db, family, RecordKey::new(stream, from), None, 0);
             let found = scan.current()?.filter(|(place, _)| place.stream == stream);
             first = first
                 .into_iter()
@@ -425,7 +431,7 @@ impl Store {
     ) -> Result<Option<(RecordKey, Bytes)>, StoreError> {
         let mut last: Option<(RecordKey, Bytes)> = None;
         for family in self.families() {
-            let found = Scan::last(&self.db, family, stream, to).current()?;
+            let found = RecordScan::last(&self.db, family, stream, to).current()?;
             last = last
                 .into_iter()
                 .chain(found)
@@ -439,7 +445,7 @@ impl Store {
         let ends = self.bulk_ends()?.into_iter().map(|end| end.stream);
         let mut streams: BTreeSet<u32> = ends.collect();
         for family in self.families() {
-            let mut scan = Scan::new(&self.db, family, RecordKey::new(0, 0), None, 0);
+            let mut scan = RecordScan::new(&self.db, family, RecordKey::new(0, 0), None, 0);
             loop {
                 match scan.place() {
                     Ok(None) => break,

@@ -29,7 +29,7 @@ pub use self::{
     account::{LedgerAccount, QueueBacklog},
     forecast::FillForecast,
     history::{HistorySample, INTERVAL, SignalTotals},
-    pause::{Halted, ManualPause, PauseError},
+    pause::{ManualPause, PauseError, PausedQueues},
     rates::DeliveryRate,
     retryable_failure::RetryableFailure,
 };
@@ -39,7 +39,7 @@ use self::{
 };
 use crate::{
     batch::{QueueKey, Signal, Tenant, dead_letters_of},
-    telemetry::Metrics,
+    telemetry::MetricsRegistry,
 };
 
 /// The most tenants that get their own label value. Clients choose tenant names, so the rest are
@@ -54,7 +54,7 @@ pub const DEAD_LETTERED: &str = "dead_lettered:";
 
 /// The outcome of items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Outcome {
+pub enum ItemOutcome {
     /// Accepted for delivery.
     Accepted,
     /// A duplicate of an accepted request, which the client retried after missing the response.
@@ -67,7 +67,7 @@ pub enum Outcome {
     Dropped(&'static str),
 }
 
-impl Outcome {
+impl ItemOutcome {
     /// The values of the labels `outcome` and `reason`.
     fn words(self) -> (&'static str, &'static str) {
         match self {
@@ -105,7 +105,7 @@ struct LedgerKey {
     component: Arc<str>,
     signal: Signal,
     tenant: Tenant,
-    outcome: Outcome,
+    outcome: ItemOutcome,
 }
 
 impl LedgerKey {
@@ -140,7 +140,7 @@ struct QueueLabels {
 
 impl Ledger {
     /// Creates a ledger and registers it with `metrics`.
-    pub fn new(metrics: &Metrics) -> Self {
+    pub fn new(metrics: &MetricsRegistry) -> Self {
         let ledger = Self::default();
         metrics.collect(Box::new(ledger.clone()));
         ledger
@@ -157,7 +157,7 @@ impl Ledger {
         component: &Arc<str>,
         signal: impl Into<Signal>,
         tenant: &Tenant,
-        outcome: Outcome,
+        outcome: ItemOutcome,
         items: u64,
     ) {
         if let Some(tally) = self.tally(component, signal, tenant, outcome)
@@ -177,7 +177,7 @@ impl Ledger {
         items: u64,
     ) {
         let signal = signal.into();
-        for outcome in [Outcome::Accepted, Outcome::Dropped(reason)] {
+        for outcome in [ItemOutcome::Accepted, ItemOutcome::Dropped(reason)] {
             self.count(component, signal, tenant, outcome, items);
         }
     }
@@ -188,7 +188,7 @@ impl Ledger {
         component: &Arc<str>,
         signal: impl Into<Signal>,
         tenant: &Tenant,
-        outcome: Outcome,
+        outcome: ItemOutcome,
     ) -> Option<wal::PersistentCounter> {
         let tenant = self.named(tenant);
         let key = LedgerKey {
@@ -513,7 +513,7 @@ mod tests {
         let (ledger, component) = (ledger(&folder), Arc::from("otelcol.receiver.otlp.x"));
         for number in 0..TENANTS_MAX + 5 {
             let tenant = Tenant::new(&format!("t{number}")).unwrap();
-            ledger.count(&component, Signal::Logs, &tenant, Outcome::Accepted, 2);
+            ledger.count(&component, Signal::Logs, &tenant, ItemOutcome::Accepted, 2);
         }
         let rows = ledger.shared.rows(&BTreeMap::new());
         assert_eq!(rows.len(), TENANTS_MAX + 1);
@@ -534,7 +534,7 @@ mod tests {
                 &component,
                 Signal::Traces,
                 &tenant,
-                Outcome::Refused("memory"),
+                ItemOutcome::Refused("memory"),
                 5,
             );
             let rows = ledger.shared.rows(&BTreeMap::new());
@@ -562,7 +562,7 @@ mod tests {
     async fn time_to_full_follows_the_queue_limit() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let metrics = Metrics::default();
+        let metrics = MetricsRegistry::default();
         Ledger::new(&metrics).follow(log.clone());
         let limits = wal::QueueLimits {
             items: Some(100),

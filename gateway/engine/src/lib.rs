@@ -15,7 +15,7 @@ pub mod relabel;
 pub mod services;
 mod storage;
 pub mod telemetry;
-pub mod trail;
+pub mod trace_tracker;
 
 /// Makes an async function return a boxed future. Use it on functions that other crates call:
 /// otherwise each crate that awaits the function compiles it again, with everything it awaits.

@@ -12,23 +12,23 @@ use std::{
 
 pub use queue_registry::{QueueGuard, QueueLock, QueueRegistry};
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
-pub use shutdown::Shutdown;
+pub use shutdown::ShutdownState;
 
 use crate::{
     batch::MemoryBudget,
     cluster::ClusterNode,
     ledger::Ledger,
-    net::{AdminAuth, Listeners},
+    net::{AdminAuth, ListenerRegistry},
     storage,
-    telemetry::{LiveDebugging, Logs, Metrics, MetricsEndpoints},
-    trail::TraceTracker,
+    telemetry::{LiveDebugging, LogHandle, MetricsEndpoints, MetricsRegistry},
+    trace_tracker::TraceTracker,
 };
 
 /// Handles to the process-wide services. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Services {
     shared: Arc<ServicesInner>,
-    metrics: Metrics,
+    metrics: MetricsRegistry,
 }
 
 #[derive(Debug)]
@@ -37,24 +37,24 @@ struct ServicesInner {
     tier: OnceLock<ClusterNode>,
     storage: OnceLock<PathBuf>,
     memory: MemoryBudget,
-    listeners: Listeners,
+    listeners: ListenerRegistry,
     gate: AdminAuth,
     beside: RemoteGraph,
     ledger: Ledger,
     queues: QueueRegistry,
-    shutdown: Shutdown,
+    shutdown: ShutdownState,
     live_debugging: LiveDebugging,
     metrics_endpoints: MetricsEndpoints,
     /// The process's registry, even if `Services::metrics` is a discarded one.
-    metrics: Metrics,
-    logs: Logs,
+    metrics: MetricsRegistry,
+    logs: LogHandle,
     trail: TraceTracker,
 }
 
 impl Services {
     /// Creates the services. The WAL is opened later, and never during validation.
-    pub fn new(memory: MemoryBudget, logs: Logs) -> Self {
-        let metrics = Metrics::default();
+    pub fn new(memory: MemoryBudget, logs: LogHandle) -> Self {
+        let metrics = MetricsRegistry::default();
         metrics.collect(logs.lines().collector());
         metrics.collect(logs.spans().collector());
         let shared = ServicesInner {
@@ -62,12 +62,12 @@ impl Services {
             tier: OnceLock::new(),
             storage: OnceLock::new(),
             memory,
-            listeners: Listeners::new(&metrics),
+            listeners: ListenerRegistry::new(&metrics),
             gate: AdminAuth::default(),
             beside: RemoteGraph::default(),
             ledger: Ledger::new(&metrics),
             queues: QueueRegistry::default(),
-            shutdown: Shutdown::default(),
+            shutdown: ShutdownState::default(),
             live_debugging: LiveDebugging::default(),
             metrics_endpoints: MetricsEndpoints::default(),
             metrics: metrics.clone(),
@@ -95,7 +95,7 @@ impl Services {
     pub fn unmeasured(&self) -> Self {
         Self {
             shared: self.shared.clone(),
-            metrics: Metrics::default(),
+            metrics: MetricsRegistry::default(),
         }
     }
 
@@ -158,7 +158,7 @@ impl Services {
     }
 
     /// The listening sockets, which stay open across reloads.
-    pub fn listeners(&self) -> &Listeners {
+    pub fn listeners(&self) -> &ListenerRegistry {
         &self.shared.listeners
     }
 
@@ -168,7 +168,7 @@ impl Services {
     }
 
     /// Runs the configuration that `remotecfg` fetches.
-    pub fn beside(&self) -> &RemoteGraph {
+    pub fn remote_graph(&self) -> &RemoteGraph {
         &self.shared.beside
     }
 
@@ -183,7 +183,7 @@ impl Services {
     }
 
     /// The drain state of the process.
-    pub fn shutdown(&self) -> &Shutdown {
+    pub fn shutdown(&self) -> &ShutdownState {
         &self.shared.shutdown
     }
 
@@ -203,17 +203,17 @@ impl Services {
     }
 
     /// The process's own logs.
-    pub fn logs(&self) -> &Logs {
+    pub fn logs(&self) -> &LogHandle {
         &self.shared.logs
     }
 
     /// The registry behind `/metrics`.
-    pub fn process_metrics(&self) -> &Metrics {
+    pub fn process_metrics(&self) -> &MetricsRegistry {
         &self.shared.metrics
     }
 
     /// The registry for a component's own metrics.
-    pub fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &MetricsRegistry {
         &self.metrics
     }
 }

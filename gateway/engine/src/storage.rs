@@ -9,10 +9,10 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use crate::telemetry::Metrics;
+use crate::telemetry::MetricsRegistry;
 
 /// Registers the metrics of a WAL.
-pub(crate) fn register_metrics(log: &wal::Wal, metrics: &Metrics) {
+pub(crate) fn register_metrics(log: &wal::Wal, metrics: &MetricsRegistry) {
     metrics.collect(Box::new(WalCollector(log.clone())));
 }
 
@@ -172,7 +172,7 @@ mod tests {
     fn exposes_all_wal_metrics() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let metrics = Metrics::default();
+        let metrics = MetricsRegistry::default();
         register_metrics(&log, &metrics);
         let text = metrics.encode().unwrap();
         for row in [

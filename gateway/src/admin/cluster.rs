@@ -9,10 +9,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::{app::App, cluster::Peer};
+use crate::{app::App, cluster::PeerStatus};
 
 /// `GET /api/v0/web/peers`: an array, empty if there is no cluster.
-pub(super) async fn peers(State(app): State<Arc<App>>) -> Json<Vec<Peer>> {
+pub(super) async fn peers(State(app): State<Arc<App>>) -> Json<Vec<PeerStatus>> {
     let standing = app.services().tier().standing();
     Json(standing.map(|standing| standing.peers).unwrap_or_default())
 }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::{
     app::App,
     batch::component_of,
-    delivery::{DeadLetters, Moved, Selection},
+    delivery::{DeadLetterSelection, DeadLetters, MovedTotals},
 };
 
 /// Query parameters that select dead letters.
@@ -36,10 +36,10 @@ pub(super) struct DeadLetterQuery {
 }
 
 impl DeadLetterQuery {
-    fn selection(&self) -> Result<Selection, String> {
+    fn selection(&self) -> Result<DeadLetterSelection, String> {
         let signal = self.signal.as_deref().map(str::parse).transpose();
         let ids = self.id.as_deref().unwrap_or_default().split(',');
-        Ok(Selection {
+        Ok(DeadLetterSelection {
             component: self.component.clone(),
             signal: signal
                 .map_err(|_| "signal must be logs, metrics, profiles or traces".to_owned())?,
@@ -49,9 +49,9 @@ impl DeadLetterQuery {
     }
 
     /// Returns the selection for an irreversible action, which must not be empty by accident.
-    pub(super) fn explicit_selection(&self) -> Result<Selection, String> {
+    pub(super) fn explicit_selection(&self) -> Result<DeadLetterSelection, String> {
         match self.selection()? {
-            selection if selection == Selection::default() && !self.all => Err(
+            selection if selection == DeadLetterSelection::default() && !self.all => Err(
                 "select dead letters by component, signal, tenant or id, or set all=true"
                     .to_owned(),
             ),
@@ -97,7 +97,7 @@ pub(super) async fn replay(
 ) -> Response {
     match choice.explicit_selection() {
         Ok(selection) => match requeue(&app, &selection).await {
-            Ok((Moved { letters, items }, Some(warning))) => {
+            Ok((MovedTotals { letters, items }, Some(warning))) => {
                 Json(json!({ "letters": letters, "items": items, "warning": warning }))
                     .into_response()
             }
@@ -111,8 +111,8 @@ pub(super) async fn replay(
 /// longer configured, because its data then stays queued.
 pub(super) async fn requeue(
     app: &App,
-    selection: &Selection,
-) -> Result<(Moved, Option<String>), String> {
+    selection: &DeadLetterSelection,
+) -> Result<(MovedTotals, Option<String>), String> {
     let (store, queues) = (letters(app), app.services().queues());
     let before = store.items();
     let moved = store.replay(selection).await;
@@ -154,9 +154,9 @@ fn letters(app: &App) -> DeadLetters {
     DeadLetters::new(app.services().log().clone())
 }
 
-fn answer(moved: Result<Moved, String>) -> Response {
+fn answer(moved: Result<MovedTotals, String>) -> Response {
     match moved {
-        Ok(Moved { letters, items }) => {
+        Ok(MovedTotals { letters, items }) => {
             Json(json!({ "letters": letters, "items": items })).into_response()
         }
         Err(reason) => later(&reason),

@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::redact;
 use crate::{
     app::App,
-    delivery::search::{self, DeadLettered, Found, PendingSpans},
+    delivery::search::{self, DeadLettered, PendingSpans, QueueSearchResult},
     graph::NodeView,
-    trail::{SamplingDecision, SpanObservation, TraceHistory, TraceId},
+    trace_tracker::{SamplingDecision, SpanObservation, TraceHistory, TraceId},
 };
 
 /// One fact about a trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Finding {
+pub(super) struct TraceFinding {
     /// The component concerned, or empty.
     pub(super) component: String,
     pub(super) what: FindingKind,
@@ -40,7 +40,7 @@ pub(super) enum FindingKind {
 }
 
 /// Returns all findings, in chronological order where that is known.
-pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Finding> {
+pub(super) async fn of(app: &App, id: &TraceId) -> Vec<TraceFinding> {
     let services = app.services();
     let log = services.log().clone();
     let (trace, dead_lettered, views) = tokio::join!(
@@ -49,7 +49,7 @@ pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Finding> {
         app.components()
     );
     let id = *id;
-    let owed = tokio::task::spawn_blocking(move || search::owed(&log, &id)).await;
+    let owed = tokio::task::spawn_blocking(move || search::search_queues(&log, &id)).await;
     let owed = owed.unwrap_or_else(|error| Err(error.to_string()));
     let setbacks = services.ledger().accounts().into_iter();
     let setbacks = setbacks.filter_map(|account| {
@@ -66,12 +66,12 @@ pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Finding> {
 
 fn describe(
     trace: TraceHistory,
-    owed: Result<Found, String>,
+    owed: Result<QueueSearchResult, String>,
     dead_lettered: Result<Vec<DeadLettered>, String>,
     views: &[NodeView],
     setbacks: &[(String, String)],
-) -> Vec<Finding> {
-    let remark = |text: String| Finding {
+) -> Vec<TraceFinding> {
+    let remark = |text: String| TraceFinding {
         component: String::new(),
         what: FindingKind::Remark,
         text,
@@ -90,7 +90,7 @@ fn describe(
     }
     let owed = owed.unwrap_or_else(|error| {
         findings.push(remark(format!("Failed to search the queues: {error}.")));
-        Found::default()
+        QueueSearchResult::default()
     });
     let dead_lettered = dead_lettered.unwrap_or_else(|error| {
         findings.push(remark(format!(
@@ -129,7 +129,12 @@ fn describe(
     findings
 }
 
-fn observation(seen: &SpanObservation, hands_on: bool, decides: bool, is_settled: bool) -> Finding {
+fn observation(
+    seen: &SpanObservation,
+    hands_on: bool,
+    decides: bool,
+    is_settled: bool,
+) -> TraceFinding {
     let SpanObservation {
         component,
         at,
@@ -163,7 +168,7 @@ fn observation(seen: &SpanObservation, hands_on: bool, decides: bool, is_settled
         ),
         (None, taken, _) => (FindingKind::Passed, format!("received {}", spans(taken))),
     };
-    Finding {
+    TraceFinding {
         component: component.to_string(),
         what,
         text,
@@ -171,7 +176,7 @@ fn observation(seen: &SpanObservation, hands_on: bool, decides: bool, is_settled
     }
 }
 
-fn decision((component, said): &(std::sync::Arc<str>, Option<SamplingDecision>)) -> Finding {
+fn decision((component, said): &(std::sync::Arc<str>, Option<SamplingDecision>)) -> TraceFinding {
     let (what, text) = match said {
         Some(SamplingDecision::Waits(text)) => (FindingKind::Waits, text.clone()),
         Some(SamplingDecision::Kept(text)) => (FindingKind::Passed, text.clone()),
@@ -181,7 +186,7 @@ fn decision((component, said): &(std::sync::Arc<str>, Option<SamplingDecision>))
             "did not report its decision: it is blocked by its outputs".to_owned(),
         ),
     };
-    Finding {
+    TraceFinding {
         component: component.to_string(),
         what,
         text,
@@ -189,7 +194,7 @@ fn decision((component, said): &(std::sync::Arc<str>, Option<SamplingDecision>))
     }
 }
 
-fn waiting(owing: PendingSpans, setbacks: &[(String, String)]) -> Finding {
+fn waiting(owing: PendingSpans, setbacks: &[(String, String)]) -> TraceFinding {
     let why = setbacks
         .iter()
         .find(|(component, _)| *component == owing.component);
@@ -197,7 +202,7 @@ fn waiting(owing: PendingSpans, setbacks: &[(String, String)]) -> Finding {
         Some((_, message)) => format!("has {} queued: {message}", spans(owing.spans as u32)),
         None => format!("has {} queued", spans(owing.spans as u32)),
     };
-    Finding {
+    TraceFinding {
         component: owing.component,
         what: FindingKind::Waits,
         text,
@@ -205,14 +210,14 @@ fn waiting(owing: PendingSpans, setbacks: &[(String, String)]) -> Finding {
     }
 }
 
-fn letter(letter: DeadLettered) -> Finding {
+fn letter(letter: DeadLettered) -> TraceFinding {
     let DeadLettered {
         component,
         spans: count,
         words,
         at,
     } = letter;
-    Finding {
+    TraceFinding {
         component,
         what: FindingKind::Lost,
         text: format!(
@@ -320,7 +325,7 @@ mod tests {
             spans: 3,
             since: UNIX_EPOCH,
         };
-        let owed = Found {
+        let owed = QueueSearchResult {
             owing: vec![owing("b#x"), owing("s")],
             is_whole: true,
         };

@@ -94,7 +94,7 @@ pub(super) async fn stream_component(
         );
         return refuse(StatusCode::BAD_REQUEST, reason);
     };
-    let Some(place) = SubscriberSlot::take() else {
+    let Some(place) = SubscriberSlot::acquire() else {
         let reason = format!(
             "the limit of {SUBSCRIBERS_MAX} live debugging sessions is reached; close one first\n"
         );
@@ -197,7 +197,7 @@ impl DecodingThrottle {
 struct SubscriberSlot;
 
 impl SubscriberSlot {
-    fn take() -> Option<Self> {
+    fn acquire() -> Option<Self> {
         let more = |count: usize| (count < SUBSCRIBERS_MAX).then_some(count + 1);
         SUBSCRIBERS
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)

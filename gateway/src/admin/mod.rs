@@ -51,7 +51,7 @@ use crate::{
 
 /// Settings of the admin server.
 #[derive(Clone, Copy, Debug)]
-pub struct Options<'a> {
+pub struct AdminOptions<'a> {
     /// The listen address.
     pub listen: SocketAddr,
     /// The path prefix of the web UI: empty, or starting with a slash. Probes, metrics and Corten's
@@ -64,8 +64,8 @@ pub struct Options<'a> {
 }
 
 /// Returns all routes of the admin server.
-pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
-    let Options {
+pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
+    let AdminOptions {
         listen,
         prefix,
         has_support,

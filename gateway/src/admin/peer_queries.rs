@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::findings;
 use crate::{
     app::App,
-    batch::{Metadata, Refusal, Reservation, Tenant},
-    cluster::{Open, PeerAck, PeerFuture, PeerHandler, PeerRequest},
-    trail::TraceId,
+    batch::{MemoryReservation, Refusal, RequestMetadata, Tenant},
+    cluster::{HandlerGuard, PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    trace_tracker::TraceId,
 };
 
 /// The name of the peer handler for queries. It is not a valid component ID.
@@ -29,7 +29,7 @@ const HANDLER: &str = "?";
 pub(super) enum PeerQuery {
     /// Requests a member's counts for a tenant, as a [`TenantCounts`].
     Tenant(String),
-    /// Requests a member's [`findings::Finding`]s for a hexadecimal trace ID.
+    /// Requests a member's [`findings::TraceFinding`]s for a hexadecimal trace ID.
     Trace(String),
 }
 
@@ -61,8 +61,8 @@ pub(super) struct PeerResponses<T> {
 }
 
 /// Responds to queries from other members until the returned guard is dropped.
-pub(super) fn open(app: &Arc<App>) -> Open {
-    let handler = Arc::new(Handler(Arc::downgrade(app)));
+pub(super) fn open(app: &Arc<App>) -> HandlerGuard {
+    let handler = Arc::new(PeerQueryHandler(Arc::downgrade(app)));
     app.services().tier().register_handler(HANDLER, handler)
 }
 
@@ -93,16 +93,16 @@ pub(super) async fn query_all<T: DeserializeOwned>(
 }
 
 async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
-    let parcel = PeerRequest {
+    let peer_request = PeerRequest {
         component: HANDLER.to_owned(),
         signal: protos::Signal::Logs,
         tenant: Tenant::default(),
-        metadata: Metadata::default(),
+        metadata: RequestMetadata::default(),
         client: None,
         ring: None,
         body: serde_json::to_vec(question).ok()?.into(),
     };
-    match app.services().tier().send(member, parcel).await {
+    match app.services().tier().send(member, peer_request).await {
         Ok(taken) => taken.message,
         Err(why) => {
             tracing::debug!(member, "member did not respond to a query: {why:?}");
@@ -143,9 +143,9 @@ fn holding(app: &App, tenant: &str) -> TenantCounts {
 }
 
 /// Handles queries from other members.
-struct Handler(Weak<App>);
+struct PeerQueryHandler(Weak<App>);
 
-impl Handler {
+impl PeerQueryHandler {
     async fn read(&self, question: &Bytes) -> Result<PeerAck, Refusal> {
         let question = serde_json::from_slice(question)
             .map_err(|error| Refusal::invalid("question", format!("unsupported query: {error}")))?;
@@ -159,9 +159,13 @@ impl Handler {
     }
 }
 
-impl PeerHandler for Handler {
-    fn take(&self, parcel: PeerRequest, _: Option<Arc<Reservation>>) -> PeerFuture<'_> {
-        Box::pin(async move { self.read(&parcel.body).await })
+impl PeerHandler for PeerQueryHandler {
+    fn handle(
+        &self,
+        peer_request: PeerRequest,
+        _: Option<Arc<MemoryReservation>>,
+    ) -> PeerFuture<'_> {
+        Box::pin(async move { self.read(&peer_request.body).await })
     }
 }
 

@@ -24,7 +24,7 @@ use zip::{ZipWriter, write::SimpleFileOptions};
 use super::{components, redact};
 use crate::{
     app::App,
-    delivery::{DeadLetters, Selection},
+    delivery::{DeadLetterSelection, DeadLetters},
 };
 
 /// The directory inside the zip file.
@@ -111,7 +111,7 @@ fn flags() -> String {
 async fn dead_letters(app: &App) -> Json {
     let letters = DeadLetters::new(app.services().log().clone());
     let kept = letters
-        .list(&Selection::default())
+        .list(&DeadLetterSelection::default())
         .await
         .unwrap_or_default();
     let mut shown = Vec::new();

@@ -5,7 +5,7 @@ use syntax::{
     ast::{Body, Statement},
 };
 
-use crate::{graph::Definition, registry::VOCABULARY};
+use crate::{graph::Definition, registry::REGISTRY};
 
 /// Each line holds a component name, a block path and that block's attribute names.
 const TABLE: &str = include_str!("arguments.txt");
@@ -76,7 +76,7 @@ fn descend(schema: &'static Schema, path: &[&str]) -> Option<&'static Schema> {
 
 /// For unknown names that exist in Alloy, replaces the spelling suggestion with a note that they
 /// are not supported yet.
-pub fn note(files: &[SourceFile], diagnostics: Diagnostics) -> Diagnostics {
+pub fn annotate(files: &[SourceFile], diagnostics: Diagnostics) -> Diagnostics {
     if diagnostics.is_empty() {
         return diagnostics;
     }
@@ -101,7 +101,7 @@ fn components<'f>(source: &'f SourceFile, body: &Body, places: &mut Vec<(&'f Sou
         let name = block.name.dotted();
         if NESTING.contains(&name.as_str()) {
             components(source, &block.body, places);
-        } else if let Some(definition) = VOCABULARY.definition(&name) {
+        } else if let Some(definition) = REGISTRY.definition(&name) {
             let rows: Vec<AlloyBlock> = rows(&name).collect();
             let unknown = unknown(
                 &block.body,
@@ -161,7 +161,7 @@ mod tests {
             .map(|line| {
                 let mut words = line.split(' ');
                 let (name, path) = (words.next().unwrap(), words.next().unwrap());
-                assert!(VOCABULARY.known(name).is_some(), "{line}");
+                assert!(REGISTRY.known(name).is_some(), "{line}");
                 (name, path.strip_prefix('-').unwrap_or(path))
             })
             .collect();
@@ -177,7 +177,7 @@ mod tests {
             #[expect(dead_code, reason = "only the field name is used")]
             filename: Option<String>,
         }
-        let file = VOCABULARY.definition("local.file").unwrap();
+        let file = REGISTRY.definition("local.file").unwrap();
         assert_eq!(missing(file), Some(Vec::new()));
         let schema = <Arguments as syntax::Arguments>::schema();
         let text = "filename = 1\nis_secret = true\nnonsense = 2\nblock { }\n";
@@ -187,7 +187,7 @@ mod tests {
         let found = unknown(&parsed.body, schema, &rows, &mut Vec::new());
         let found: Vec<_> = found.iter().map(|span| source.slice(*span)).collect();
         assert_eq!(found, ["is_secret"]);
-        let otlp = VOCABULARY.definition("otelcol.exporter.otlp").unwrap();
+        let otlp = REGISTRY.definition("otelcol.exporter.otlp").unwrap();
         let arguments = (otlp.arguments)();
         assert!(descend(arguments, &["client", "tls", "tpm"]).is_some());
         assert!(descend(arguments, &["client", "endpoint"]).is_none());

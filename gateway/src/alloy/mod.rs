@@ -5,6 +5,6 @@ mod blocks;
 mod differences;
 mod report;
 
-pub use arguments::{missing, note};
+pub use arguments::{annotate, missing};
 pub(crate) use blocks::BLOCKS;
 pub use report::{ComponentReport, report};

@@ -5,7 +5,7 @@ use std::fmt;
 use syntax::{Diagnostics, SourceFile, ast};
 
 use super::{arguments::NESTING, differences::known_difference};
-use crate::registry::VOCABULARY;
+use crate::registry::REGISTRY;
 
 /// A configured component and its compatibility status.
 #[derive(Debug, PartialEq)]
@@ -124,13 +124,13 @@ fn body(
         });
         let mut said: Vec<_> = inside.map(|finding| finding.message.clone()).collect();
         said.extend(known_difference(&name).map(str::to_owned));
-        let fate = if VOCABULARY.has(&name) {
+        let fate = if REGISTRY.has(&name) {
             match (said.is_empty(), about(BETTER, &name)) {
                 (false, _) => Compatibility::Different(said),
                 (true, Some(words)) => Compatibility::Better(words),
                 (true, None) => Compatibility::Same,
             }
-        } else if VOCABULARY.known(&name).is_some() {
+        } else if REGISTRY.known(&name).is_some() {
             Compatibility::Missing(about(INSTEAD, &name).unwrap_or("remove it"))
         } else {
             // A custom component, or an unknown name that is reported separately.

@@ -57,7 +57,7 @@ impl App {
         let ledger = self.services.ledger();
         let handing_on = views.iter().filter(|view| view.hands_on);
         let handing_on: HashSet<&str> = handing_on.map(|view| &*view.id).collect();
-        ledger.note(|component| handing_on.contains(component));
+        ledger.record(|component| handing_on.contains(component));
         self.rates(&views, &ledger.accounts());
         let known: HashSet<&str> = views.iter().map(|view| &*view.id).collect();
         self.flow.retain(|id: &Arc<str>| known.contains(&**id));

@@ -14,9 +14,9 @@ use rustix::{
 
 /// Collects the process metrics. Holds the start time in seconds since the Unix epoch.
 #[derive(Debug)]
-pub(super) struct Process(f64);
+pub(super) struct ProcessCollector(f64);
 
-impl Process {
+impl ProcessCollector {
     pub(super) fn new() -> Self {
         Self(
             SystemTime::UNIX_EPOCH
@@ -27,7 +27,7 @@ impl Process {
     }
 }
 
-impl Collector for Process {
+impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let used = clock_gettime(ClockId::ProcessCPUTime);
         let row = encoder.encode_descriptor(

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{ArgAction, Args, Subcommand, builder::BoolishValueParser};
 
 use super::duration;
-use crate::net::Address;
+use crate::net::ListenAddress;
 
 /// Clustering flags.
 #[derive(Clone, Debug, Args)]
@@ -144,6 +144,6 @@ pub enum ClusterCommand {
 
 /// Parses `host:port`. An empty host means all interfaces.
 fn address(text: &str) -> Result<String, String> {
-    Address::new("tcp", text).map_err(|error| error.to_string())?;
+    ListenAddress::new("tcp", text).map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }

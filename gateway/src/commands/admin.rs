@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use serde_json::Value;
 
 use crate::net::{
-    client::{Client, PooledBody, Settings},
+    client::{ClientSettings, PooledBody, PooledClient},
     dial,
 };
 
@@ -20,7 +20,7 @@ const ERROR_BYTES_MAX: usize = 4096;
 
 /// A client for one node's admin server.
 pub(super) struct AdminClient<'s> {
-    client: Client,
+    client: PooledClient,
     server: &'s str,
     timeout: Duration,
 }
@@ -28,8 +28,8 @@ pub(super) struct AdminClient<'s> {
 impl<'s> AdminClient<'s> {
     /// Creates a client for this URL without connecting.
     pub(super) fn at(server: &'s str) -> Self {
-        let client = Client::new(Settings {
-            dial: dial::Settings::default(),
+        let client = PooledClient::new(ClientSettings {
+            dial: dial::DialSettings::default(),
             idle_per_host: 1,
             idle_timeout: None,
             ping_interval: None,

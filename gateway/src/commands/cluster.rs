@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     cli::{ClusterCommand, ClusterCommandOptions, ClusterOptions, StatusOptions},
-    cluster::{Keys, Options, Seeds, Wait},
-    net::Address,
+    cluster::{ClusterKeys, JoinAddresses, MinimumSize, NodeOptions},
+    net::ListenAddress,
 };
 
 /// Generates a key or prints the cluster's status.
@@ -156,8 +156,8 @@ fn problems(cluster_status: &Value) -> Vec<String> {
 /// If a flag is missing or invalid.
 pub(super) fn membership(
     flags: &ClusterOptions,
-    admin: &Address,
-) -> Result<Option<Options>, String> {
+    admin: &ListenAddress,
+) -> Result<Option<NodeOptions>, String> {
     if !flags.enabled {
         return Ok(None);
     }
@@ -165,8 +165,8 @@ pub(super) fn membership(
         return Err("--cluster.rejoin-interval must be longer than 0s".to_owned());
     }
     let keys = match (&flags.key_file, flags.insecure) {
-        (Some(path), _) => Keys::File(path.clone()),
-        (None, true) => Keys::Public,
+        (Some(path), _) => ClusterKeys::File(path.clone()),
+        (None, true) => ClusterKeys::Public,
         (None, false) => {
             return Err(
                 "--cluster.enabled requires a shared key: create one with `corten cluster key \
@@ -192,18 +192,18 @@ pub(super) fn membership(
             listen.port()
         ));
     }
-    let seeds = Seeds::parse(flags.join.iter().map(String::as_str), listen.port());
-    Ok(Some(Options {
+    let seeds = JoinAddresses::parse(flags.join.iter().map(String::as_str), listen.port());
+    Ok(Some(NodeOptions {
         cluster: flags.name.clone(),
         name,
         listen,
         advertise,
-        peer_listen: Address::Tcp(peer.to_string()),
+        peer_listen: ListenAddress::Tcp(peer.to_string()),
         peer_advertise: SocketAddr::new(advertise.ip(), peer.port()),
         seeds: seeds.map_err(|error| format!("--cluster.join-addresses: {error}"))?,
         join_peers_max: flags.join_peers_max,
         rejoin_interval: flags.rejoin_interval,
-        wait: Wait {
+        wait: MinimumSize {
             size: flags.wait_size,
             timeout: flags.wait_timeout,
         },
@@ -229,11 +229,11 @@ fn hostname() -> Result<String, String> {
         .ok_or_else(|| "cannot determine the host name; set --cluster.node-name".to_owned())
 }
 
-fn listen(flags: &ClusterOptions, admin: &Address) -> Result<SocketAddr, String> {
+fn listen(flags: &ClusterOptions, admin: &ListenAddress) -> Result<SocketAddr, String> {
     const FLAG: &str = "--cluster.listen-addr";
     match (&flags.gossip_listen, admin) {
         (Some(text), _) => socket(FLAG, text),
-        (None, Address::Tcp(text)) => {
+        (None, ListenAddress::Tcp(text)) => {
             let port = text.rsplit_once(':').map_or("0", |(_, port)| port);
             socket(FLAG, &format!(":{port}"))
         }
@@ -317,7 +317,7 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
 
-    fn read(flags: &[&str]) -> Result<Option<Options>, String> {
+    fn read(flags: &[&str]) -> Result<Option<NodeOptions>, String> {
         let arguments = ["corten", "run"].iter().chain(flags).map(OsString::from);
         let cli = Cli::read(arguments).map_err(|error| error.to_string())?;
         let Command::Run(options) = cli.command else {
@@ -339,7 +339,10 @@ mod tests {
             "--cluster.insecure-gossip",
             "--cluster.advertise-address=10.0.0.1",
         ];
-        assert!(matches!(read(&open).unwrap().unwrap().keys, Keys::Public));
+        assert!(matches!(
+            read(&open).unwrap().unwrap().keys,
+            ClusterKeys::Public
+        ));
     }
 
     #[test]
@@ -399,7 +402,10 @@ mod tests {
         ] {
             let options = options(listen, advertise).unwrap().unwrap();
             assert_eq!(options.listen.to_string(), format!("{host}:7946"));
-            assert_eq!(options.peer_listen, Address::Tcp(format!("{host}:7947")));
+            assert_eq!(
+                options.peer_listen,
+                ListenAddress::Tcp(format!("{host}:7947"))
+            );
             assert_eq!(options.peer_advertise.ip(), options.advertise.ip());
         }
         let error = options("127.0.0.1:7946", "fd00::1").unwrap_err();

@@ -10,7 +10,7 @@ use std::{
 use ::convert::{Diagnostic, DiagnosticLevel};
 use syntax::SourceFile;
 
-use super::{fail, sources::Sources, write_out};
+use super::{fail, sources::ConfigSources, write_out};
 use crate::{cli::ConvertOptions, graph::Stability, registry};
 
 /// Converts a file. Exits 0 only if a configuration was written.
@@ -26,7 +26,7 @@ fn run(options: &ConvertOptions) -> Result<(), String> {
         let folder = options.file.display();
         return Err(format!("{folder} is a directory; specify a file"));
     }
-    let files = Sources::new(Some(options.file.clone())).read()?;
+    let files = ConfigSources::new(Some(options.file.clone())).read()?;
     let flags: Vec<_> = options.extra_args.split_whitespace().collect();
     let mut conversion = ::convert::convert(
         options.source_format.into(),
@@ -54,14 +54,14 @@ fn run(options: &ConvertOptions) -> Result<(), String> {
 
 /// Whether Corten implements this component.
 pub(super) fn exists(component: &str) -> bool {
-    registry::VOCABULARY.has(component)
+    registry::REGISTRY.has(component)
 }
 
 /// Returns a warning if the configuration requires `--stability.level`.
 fn needed_flag(text: &str) -> Option<Diagnostic> {
     let (file, _) = syntax::parse(&SourceFile::new("", text));
     let blocks = file.body.blocks().map(|block| block.name.dotted());
-    let definitions = blocks.filter_map(|name| registry::VOCABULARY.definition(&name));
+    let definitions = blocks.filter_map(|name| registry::REGISTRY.definition(&name));
     let least = definitions.min_by_key(|definition| definition.stability)?;
     let (name, level) = (least.name, least.stability.as_str());
     (least.stability < Stability::GenerallyAvailable).then(|| Diagnostic {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use super::{fail, write_out};
 use crate::{
     cli::{DeadLetterFilter, DeadLettersCommand},
-    delivery::{DeadLetter, DeadLetters, Kept, Selection},
+    delivery::{DeadLetter, DeadLetterSelection, DeadLetterStats, DeadLetters},
 };
 
 /// Lists, exports, replays or removes dead letters.
@@ -28,7 +28,7 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
     | DeadLettersCommand::Export(options)
     | DeadLettersCommand::Replay(options)
     | DeadLettersCommand::Remove(options)) = command;
-    let selection = Selection {
+    let selection = DeadLetterSelection {
         component: options.component.clone(),
         signal: options.signal,
         tenant: options.tenant.clone(),
@@ -38,7 +38,7 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
         command,
         DeadLettersCommand::Replay(_) | DeadLettersCommand::Remove(_)
     );
-    if changes && selection == Selection::default() && !options.all {
+    if changes && selection == DeadLetterSelection::default() && !options.all {
         return Err(
             "select dead letters with --component, --signal, --tenant or --id, or pass --all"
                 .to_owned(),
@@ -81,9 +81,9 @@ fn open(options: &DeadLetterFilter) -> Result<wal::Wal, String> {
     })
 }
 
-fn lines(kept: &[Kept], show: fn(&str, &DeadLetter) -> String) -> String {
+fn lines(kept: &[DeadLetterStats], show: fn(&str, &DeadLetter) -> String) -> String {
     let mut text = String::new();
-    for Kept { component, letters } in kept {
+    for DeadLetterStats { component, letters } in kept {
         for letter in letters {
             text.push_str(&show(component, letter));
             text.push('\n');

@@ -19,7 +19,7 @@ pub fn demo(options: DemoOptions) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
-    let mut demo = loadtest::demo::Options::new(gateway);
+    let mut demo = loadtest::demo::DemoOptions::new(gateway);
     demo.duration = options.duration;
     demo.keep = options.keep;
     if let Some(rate) = options.rate {

@@ -13,7 +13,7 @@ use super::{fail, write_out};
 use crate::{
     cli::{self, DocsOptions},
     reference,
-    registry::{TABLE, VOCABULARY},
+    registry::{REGISTRY, TABLE},
 };
 
 /// Prints a page, or writes all pages to a directory.
@@ -50,11 +50,11 @@ fn page(name: &str) -> Result<String, String> {
     if let Some(at) = pages.iter().position(|(other, _)| *other == file) {
         return Ok(pages.swap_remove(at).1);
     }
-    if VOCABULARY.has(name) {
+    if REGISTRY.has(name) {
         let what = "is part of the language and has no reference page; see docs/process/modules.md";
         return Err(format!("{name} {what}"));
     }
-    if let Some(known) = VOCABULARY.known(name) {
+    if let Some(known) = REGISTRY.known(name) {
         return Err(match known.reason {
             Some(reason) => format!("{name} exists in Alloy but is not supported: {reason}"),
             None => format!("{name} exists in Alloy; Corten does not have it yet"),

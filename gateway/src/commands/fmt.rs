@@ -10,7 +10,7 @@ use std::{
 
 use syntax::SourceFile;
 
-use super::{fail, sources::Sources};
+use super::{fail, sources::ConfigSources};
 use crate::cli::FmtOptions;
 
 /// Prints, rewrites or checks the formatted files.
@@ -24,13 +24,15 @@ pub fn fmt(options: &FmtOptions) -> ExitCode {
         if options.write && path == Path::new("-") {
             return fail("--write cannot be used with standard input");
         }
-        let done = Sources::new(Some(path.clone())).read().and_then(|files| {
-            let done = files.iter().map(|file| format(options, file));
-            done.fold(Ok(true), |all, one| {
-                let (all, one) = (all?, one?);
-                Ok::<_, String>(all && one)
-            })
-        });
+        let done = ConfigSources::new(Some(path.clone()))
+            .read()
+            .and_then(|files| {
+                let done = files.iter().map(|file| format(options, file));
+                done.fold(Ok(true), |all, one| {
+                    let (all, one) = (all?, one?);
+                    Ok::<_, String>(all && one)
+                })
+            });
         match done {
             Ok(is_same) => is_well &= is_same,
             Err(reason) => {

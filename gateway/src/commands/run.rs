@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     cluster::membership, ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings,
-    sources::Sources,
+    sources::ConfigSources,
 };
 use crate::{
     admin,
@@ -28,9 +28,9 @@ use crate::{
     batch::MemoryBudget,
     cli::RunOptions,
     cluster::ClusterNode,
-    net::server::{Limits, Server, Versions},
+    net::server::{HttpVersions, ServerConfig, ServerLimits},
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 
 /// How long shutdown waits for in-flight admin requests.
@@ -57,12 +57,12 @@ const CLOSE_GRACE: Duration = Duration::from_secs(5);
 /// Runs until SIGTERM or SIGINT, and reloads on SIGHUP. A second SIGTERM or SIGINT exits without
 /// waiting for components. `warnings` come from command-line parsing.
 pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
-    let sources = Sources::new(options.path.clone())
+    let sources = ConfigSources::new(options.path.clone())
         .with_format(&options.config)
         .may_start_empty();
     // Peek before logging starts, so that the load does not repeat the warnings.
     let settings = log_settings::initial(&sources.peek());
-    let logs = Logs::start();
+    let logs = LogHandle::start();
     logs.apply(settings);
     let config = options
         .path
@@ -103,9 +103,13 @@ fn raise_open_file_limit() {
     }
 }
 
-async fn gateway(options: RunOptions, sources: Sources, logs: Logs) -> Result<(), String> {
+async fn gateway(
+    options: RunOptions,
+    sources: ConfigSources,
+    logs: LogHandle,
+) -> Result<(), String> {
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
-    let mut signals = Signals::install()?;
+    let mut signals = SignalStreams::install()?;
     let memory = MemoryBudget::new(options.memory_budget);
     tokio::spawn(huge_pages::enable_under_load(memory.clone()));
     let services = Services::new(memory, logs);
@@ -140,9 +144,9 @@ async fn gateway(options: RunOptions, sources: Sources, logs: Logs) -> Result<()
 /// Runs the configuration until a shutdown signal arrives. On success, the WAL is closed on return.
 async fn serve(
     options: RunOptions,
-    sources: Sources,
+    sources: ConfigSources,
     services: Services,
-    signals: &mut Signals,
+    signals: &mut SignalStreams,
 ) -> Result<(), String> {
     let format_hint = sources.format_hint();
     let stability = options.config.stability.into();
@@ -167,7 +171,7 @@ async fn serve(
     let address = listener
         .local_address()
         .ok_or("the admin server requires a TCP address (--server.http.listen-addr)")?;
-    let pages = admin::Options {
+    let pages = admin::AdminOptions {
         listen: address,
         prefix: &options.prefix,
         has_support: !options.no_support,
@@ -175,9 +179,9 @@ async fn serve(
     };
     let router = admin::router(app.clone(), pages);
     let stop_admin = CancellationToken::new();
-    let server = Server {
-        limits: Limits::default(),
-        versions: Versions::All,
+    let server = ServerConfig {
+        limits: ServerLimits::default(),
+        versions: HttpVersions::All,
         tls: app.services().gate().encryption(),
     };
     let admin = tokio::spawn(server.serve(listener, router, stop_admin.clone()));
@@ -289,13 +293,13 @@ async fn open_wal(options: &RunOptions) -> Result<wal::Wal, String> {
 }
 
 /// The process's signal streams. A signal that arrives between polls is not lost.
-struct Signals {
+struct SignalStreams {
     hangup: Signal,
     terminate: Signal,
     interrupt: Signal,
 }
 
-impl Signals {
+impl SignalStreams {
     fn install() -> Result<Self, String> {
         let listen =
             |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));

@@ -25,7 +25,7 @@ const BYTES_READ_MAX: u64 = 4 << 20;
 
 /// A configuration source that can be reread on reload. Standard input is read once and cached.
 #[derive(Debug)]
-pub(super) struct Sources {
+pub(super) struct ConfigSources {
     path: Option<PathBuf>,
     input: Mutex<Option<SourceFile>>,
     /// The format and conversion flags, if any.
@@ -34,7 +34,7 @@ pub(super) struct Sources {
     may_start_empty: AtomicBool,
 }
 
-impl Sources {
+impl ConfigSources {
     /// Reads from `path`, or uses the built-in default if it is `None`.
     pub(super) fn new(path: Option<PathBuf>) -> Self {
         Self {
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn standard_input_is_read_once() {
-        let sources = Sources::new(Some("-".into()));
+        let sources = ConfigSources::new(Some("-".into()));
         for input in ["logging { }", ""] {
             let file = sources.read_once(input.as_bytes()).unwrap();
             assert_eq!(file.text(), "logging { }");
@@ -222,7 +222,7 @@ mod tests {
             bypass_conversion_errors: false,
             extra_args: String::new(),
         };
-        let sources = |path: &Path| Sources::new(Some(path.to_owned())).with_format(&options);
+        let sources = |path: &Path| ConfigSources::new(Some(path.to_owned())).with_format(&options);
         let files = sources(&path).read().unwrap();
         assert!(
             files[0].text().contains("loki.write"),
@@ -246,14 +246,16 @@ mod tests {
         for name in ["b.alloy", "a.alloy", "c.txt"] {
             fs::write(folder.path().join(name), "").unwrap();
         }
-        let files = Sources::new(Some(folder.path().to_owned())).read().unwrap();
+        let files = ConfigSources::new(Some(folder.path().to_owned()))
+            .read()
+            .unwrap();
         let names: Vec<_> = files
             .iter()
             .map(|file| file.name().rsplit('/').next())
             .collect();
         assert_eq!(names, [Some("a.alloy"), Some("b.alloy")]);
         let empty = tempfile::tempdir().unwrap();
-        let sources = || Sources::new(Some(empty.path().to_owned()));
+        let sources = || ConfigSources::new(Some(empty.path().to_owned()));
         assert!(sources().read().is_err());
         // The directory may be empty at startup, but not after it has had files.
         let may_start_empty = sources().may_start_empty();

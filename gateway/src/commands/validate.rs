@@ -9,7 +9,7 @@ use std::{
 
 use syntax::{Diagnostic, Diagnostics, SourceFile};
 
-use super::{fail, sources::Sources};
+use super::{fail, sources::ConfigSources};
 use crate::{
     alloy, app,
     cli::{OutputFormat, ValidateOptions},
@@ -25,7 +25,7 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         // Use standard error, so that standard output contains only diagnostics.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
-    let sources = Sources::new(Some(options.path.clone())).with_format(&options.config);
+    let sources = ConfigSources::new(Some(options.path.clone())).with_format(&options.config);
     let files = match sources.read() {
         Ok(files) => files,
         Err(reason) => return fail(reason),

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     graph::{Definition, LabelRequirement, STRUCTURAL, standard_library},
     reference,
-    registry::{TABLE, VOCABULARY},
+    registry::{REGISTRY, TABLE},
 };
 
 /// Returns the LSP completion items at an offset.
@@ -235,7 +235,7 @@ fn references(unit: &ConfigurationFiles, context: &CursorContext, wanted: &str) 
             let export = |block: &Block| format!("{id}.{}", scope::label(block));
             suggestions
                 .extend(exports.map(|block| reference(export(block), "export", String::new())));
-        } else if let Some(definition) = VOCABULARY.definition(&name) {
+        } else if let Some(definition) = REGISTRY.definition(&name) {
             let fits = |field: &&Field| {
                 if wanted.starts_with("capsule(") {
                     field.type_name == wanted

@@ -3,7 +3,7 @@
 
 use syntax::{FieldKind, Schema, SourceFile, Span, Token, TokenKind, lex};
 
-use crate::{graph::structural, registry::VOCABULARY};
+use crate::{graph::structural, registry::REGISTRY};
 
 /// The block in a `foreach` that holds the repeated components.
 pub(super) const TEMPLATE: &str = "template";
@@ -141,7 +141,7 @@ impl CursorContext {
     pub(super) fn schema(&self) -> Option<&'static Schema> {
         let (_, inside) = self.split();
         let owner = inside.first()?;
-        let mut schema = match VOCABULARY.definition(&owner.name) {
+        let mut schema = match REGISTRY.definition(&owner.name) {
             Some(definition) => (definition.arguments)(),
             None => structural(&owner.name)?,
         };

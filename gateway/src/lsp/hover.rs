@@ -4,7 +4,7 @@ use lsp_types::{Hover, HoverContents, MarkupContent, MarkupKind};
 use syntax::Field;
 
 use super::{context::CursorContext, definition::resolve, documents::ConfigurationFiles, position};
-use crate::{graph::Definition, reference, registry::VOCABULARY};
+use crate::{graph::Definition, reference, registry::REGISTRY};
 
 /// Returns the hover text at an offset.
 pub(super) fn at(unit: &ConfigurationFiles, offset: u32) -> Option<Hover> {
@@ -26,15 +26,15 @@ pub(super) fn at(unit: &ConfigurationFiles, offset: u32) -> Option<Hover> {
 
 /// Returns a component's reference page up to its nested blocks.
 fn top_level(name: &str) -> Option<String> {
-    if let Some(definition) = VOCABULARY.definition(name) {
+    if let Some(definition) = REGISTRY.definition(name) {
         let page = reference::component(definition);
         let end = page
             .find("\n## Blocks")
             .or_else(|| page.find("\n## Exports"));
         return Some(page[..end.unwrap_or(page.len())].to_owned());
     }
-    let known = VOCABULARY.known(name)?;
-    if VOCABULARY.has(name) {
+    let known = REGISTRY.known(name)?;
+    if REGISTRY.has(name) {
         return Some(format!("`{name}` is part of the language."));
     }
     let stability = known.stability();
@@ -51,7 +51,7 @@ pub(super) fn field(field: &Field) -> String {
 /// Describes the component and export that a path refers to.
 fn reference_to(unit: &ConfigurationFiles, context: &CursorContext, path: &str) -> Option<String> {
     let (_, block, rest) = resolve(unit, context, path)?;
-    let definition = VOCABULARY.definition(&block.name.dotted())?;
+    let definition = REGISTRY.definition(&block.name.dotted())?;
     let export = rest
         .split('.')
         .next()

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use super::{MARK, file_name, markdown};
-use crate::registry::{TABLE, VOCABULARY};
+use crate::registry::{REGISTRY, TABLE};
 
 /// Renders the index page.
 pub(super) fn page() -> String {
@@ -28,7 +28,7 @@ pub(super) fn page() -> String {
         let _ = writeln!(out, "- {space}: {}", names.join(", "));
     }
     out.push_str("\n| Intentionally omitted | Reason |\n|---|---|\n");
-    for known in VOCABULARY.alloy {
+    for known in REGISTRY.alloy {
         if let Some(reason) = known.reason {
             let _ = writeln!(out, "| `{}` | {reason} |", known.name);
         }
@@ -40,8 +40,8 @@ pub(super) fn page() -> String {
 /// Returns the unsupported Alloy blocks, grouped by namespace.
 fn missing() -> BTreeMap<&'static str, Vec<String>> {
     let mut missing: BTreeMap<_, Vec<String>> = BTreeMap::new();
-    for known in VOCABULARY.alloy {
-        if !VOCABULARY.has(known.name) {
+    for known in REGISTRY.alloy {
+        if !REGISTRY.has(known.name) {
             let space = known.name.split_once('.').map(|(first, _)| first);
             let space = space.unwrap_or("configuration blocks");
             missing

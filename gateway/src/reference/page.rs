@@ -8,7 +8,7 @@ use super::{MARK, markdown, usage};
 use crate::{
     alloy,
     graph::{AlloyComponent, Definition, LabelRequirement},
-    registry::VOCABULARY,
+    registry::REGISTRY,
 };
 
 /// Renders the page.
@@ -37,7 +37,7 @@ pub fn component(definition: &Definition) -> String {
 /// Describes the stability level in Corten and Alloy, and whether the block takes a label.
 fn stability_note(definition: &Definition) -> String {
     let mut text = format!("Stability: {}.", definition.stability.as_str());
-    match VOCABULARY
+    match REGISTRY
         .known(definition.name)
         .map(AlloyComponent::stability)
     {

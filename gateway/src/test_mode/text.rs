@@ -21,7 +21,8 @@ use serde_json::{Value, json};
 
 use super::TelemetryFamily;
 use crate::batch::{
-    Content, Entry, Labels, Loki, Otlp, Payload, Profile, Prometheus, PyroscopePayload, Stream,
+    LabeledProfile, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload, Payload,
+    ProfileContent, PrometheusPayload, PyroscopePayload,
 };
 
 /// Maps the top-level field of an OTLP request to its signal.
@@ -54,7 +55,7 @@ pub(crate) fn payloads(family: TelemetryFamily, texts: &[String]) -> Result<Vec<
         TelemetryFamily::Loki => {
             let lines = texts.iter().map(|text| TestLine::read(text).entry());
             let lines = lines.map(|(labels, entry)| (Arc::new(labels), entry));
-            Ok(vec![Payload::Loki(Loki::gather(lines))])
+            Ok(vec![Payload::Loki(LokiPayload::gather(lines))])
         }
         TelemetryFamily::Prometheus => {
             let series = samples(texts, clock::milliseconds())?;
@@ -79,9 +80,9 @@ pub(crate) fn payloads(family: TelemetryFamily, texts: &[String]) -> Result<Vec<
         }
         TelemetryFamily::Pyroscope => {
             let profiles = texts.iter().map(|text| match labels(text) {
-                Some((labels, "")) => Ok(Profile {
+                Some((labels, "")) => Ok(LabeledProfile {
                     labels,
-                    content: Content::Pprof {
+                    content: ProfileContent::Pprof {
                         id: String::new(),
                         bytes: Bytes::new(),
                     },
@@ -98,7 +99,7 @@ pub(crate) fn payloads(family: TelemetryFamily, texts: &[String]) -> Result<Vec<
 
 fn otlp(signal: protos::Signal, body: Bytes) -> Payload {
     let items = count_items(signal, &body);
-    Payload::Otlp(Otlp::plain(signal, items, body))
+    Payload::Otlp(OtlpPayload::plain(signal, items, body))
 }
 
 /// Encodes the text as protobuf, if it is an OTLP JSON request.
@@ -120,7 +121,7 @@ fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, String> {
 }
 
 /// Parses samples in the exposition format. Samples without a timestamp get `now`.
-fn samples(texts: &[String], now: i64) -> Result<Prometheus, String> {
+fn samples(texts: &[String], now: i64) -> Result<PrometheusPayload, String> {
     let options = exposition::Options::default();
     let mut parser = exposition::Parser::new(exposition::Format::Text, options);
     for text in texts {
@@ -153,13 +154,13 @@ fn samples(texts: &[String], now: i64) -> Result<Prometheus, String> {
         }
     }
     let (body, written) = writer.take();
-    Ok(Prometheus::new(body.into(), written))
+    Ok(PrometheusPayload::new(body.into(), written))
 }
 
 /// The streams of a push request.
-pub(crate) fn streams(request: &[u8]) -> Loki {
+pub(crate) fn streams(request: &[u8]) -> LokiPayload {
     let streams = protos::loki::streams(request).map(|stream| {
-        let entries = stream.entries().map(|entry| Entry {
+        let entries = stream.entries().map(|entry| LokiEntry {
             timestamp_nanoseconds: entry.timestamp_nanoseconds(),
             line: loki::text(entry.line()),
             metadata: entry
@@ -167,12 +168,12 @@ pub(crate) fn streams(request: &[u8]) -> Loki {
                 .map(|(name, value)| (loki::text(name), loki::text(value)))
                 .collect(),
         });
-        Stream {
+        LokiStream {
             labels: read_labels(&loki::text(stream.labels())).unwrap_or_default(),
             entries: entries.collect(),
         }
     });
-    Loki::new(streams.collect())
+    LokiPayload::new(streams.collect())
 }
 
 /// A log line with optional timestamp, labels and metadata.
@@ -220,10 +221,10 @@ impl<'t> TestLine<'t> {
     }
 
     /// Converts the line to a Loki entry.
-    fn entry(self) -> (Labels, Entry) {
+    fn entry(self) -> (Labels, LokiEntry) {
         let metadata = self.metadata.iter().flat_map(Labels::iter);
         let metadata = metadata.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: self.nanoseconds(),
             line: self.text.to_owned(),
             metadata: metadata.collect(),
@@ -300,7 +301,7 @@ pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<OutputCom
         let bodies: Vec<Bytes> = bodies.map(|(_, body)| body).collect();
         let came = came.iter().filter_map(|payload| payload.otlp().ok());
         let came = came.filter(|otlp| otlp.signal() == signal);
-        let came: Result<Vec<Bytes>, _> = came.map(Otlp::bytes).collect();
+        let came: Result<Vec<Bytes>, _> = came.map(OtlpPayload::bytes).collect();
         let came = came.map_err(|error| error.to_string())?;
         return Ok(OutputComparison::Request {
             signal,
@@ -400,7 +401,7 @@ impl DisplayedFields {
         self.write(time, &own, &metadata, line.text)
     }
 
-    fn came(self, labels: &Labels, entry: &Entry) -> String {
+    fn came(self, labels: &Labels, entry: &LokiEntry) -> String {
         let time = Timestamp::from_nanosecond(entry.timestamp_nanoseconds.into());
         let time = time.ok().map(|time| time.to_string());
         let metadata: Labels = entry.metadata.iter().cloned().collect();
@@ -468,7 +469,7 @@ pub(crate) fn items(payload: &Payload, shown: DisplayedFields) -> Vec<String> {
 }
 
 /// Log records as lines, and metrics and spans as JSON.
-fn otlp_items(otlp: &Otlp, shown: DisplayedFields) -> Option<Vec<String>> {
+fn otlp_items(otlp: &OtlpPayload, shown: DisplayedFields) -> Option<Vec<String>> {
     let request = json::from_protobuf(otlp.signal(), &otlp.bytes().ok()?).ok()?;
     let request: Value = serde_json::from_str(&request).ok()?;
     let [resources, scopes, items] = match otlp.signal() {
@@ -491,7 +492,7 @@ fn otlp_items(otlp: &Otlp, shown: DisplayedFields) -> Option<Vec<String>> {
                         let name = attribute["key"].as_str().unwrap_or_default().to_owned();
                         (name, any(&attribute["value"]))
                     });
-                    let entry = Entry {
+                    let entry = LokiEntry {
                         timestamp_nanoseconds: nanoseconds(&item["timeUnixNano"]),
                         line: any(&item["body"]),
                         metadata: Vec::new(),

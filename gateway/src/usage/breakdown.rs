@@ -262,12 +262,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::batch::{Context, Entry, Labels, Loki, Otlp, Stream};
+    use crate::batch::{BatchContext, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload};
 
     /// Returns a lookup for a group's items, bytes and distinct values in a payload.
     fn sums(payload: Payload) -> impl Fn(UsageDimension, &str) -> (f64, f64, usize) {
         let sums = measure(&Batch {
-            context: Context::default(),
+            context: BatchContext::default(),
             payload,
         });
         move |kind, name| {
@@ -290,7 +290,7 @@ mod tests {
         let (text, signal) = (request.to_string(), protos::Signal::Traces);
         let budget = protos::Budget::for_bodies(text.len() as u64);
         let body = protos::json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
-        let sum = sums(Payload::Otlp(Otlp::plain(signal, 3, body.into())));
+        let sum = sums(Payload::Otlp(OtlpPayload::plain(signal, 3, body.into())));
         assert_eq!(sum(UsageDimension::Label, "route"), (3.0, 21.0, 2));
         assert_eq!(sum(UsageDimension::Resource, "pod"), (3.0, 4.0, 1));
         assert_eq!(
@@ -308,7 +308,7 @@ mod tests {
         let budget = protos::Budget::for_bodies(text.len() as u64);
         let body =
             protos::json::to_protobuf(protos::Signal::Metrics, text.as_bytes(), &budget).unwrap();
-        let sum = sums(Payload::Otlp(Otlp::plain(
+        let sum = sums(Payload::Otlp(OtlpPayload::plain(
             protos::Signal::Metrics,
             3,
             body.into(),
@@ -318,17 +318,17 @@ mod tests {
 
     #[test]
     fn log_lines_are_grouped_by_service_and_label() {
-        let stream = |labels: &[(&str, &str)], lines: &[&str]| Stream {
+        let stream = |labels: &[(&str, &str)], lines: &[&str]| LokiStream {
             labels: Labels::from_iter(labels.iter().copied()),
             entries: lines
                 .iter()
-                .map(|line| Entry {
+                .map(|line| LokiEntry {
                     line: (*line).to_owned(),
-                    ..Entry::default()
+                    ..LokiEntry::default()
                 })
                 .collect(),
         };
-        let loki = Loki::new(vec![
+        let loki = LokiPayload::new(vec![
             stream(&[("app", "shop"), ("pod", "a")], &["12345", "1"]),
             stream(&[("app", "shop"), ("pod", "b")], &["123"]),
             stream(&[("pod", "c")], &["1"]),

@@ -24,7 +24,7 @@ pub use window::{GroupTotals, UsageTotals};
 use self::window::UsageWindow;
 use crate::{
     batch::Signal,
-    graph::{Port, Tap},
+    graph::{ComponentPort, Tap},
 };
 
 /// Length of a sampling round.
@@ -41,7 +41,7 @@ type Items = [u64; Signal::ALL.len()];
 
 /// Usage over the last hour.
 #[derive(Debug, Default)]
-pub struct Usage {
+pub struct UsageTracker {
     hour: Mutex<UsageWindow>,
     /// Each destination's item counters when it was last sampled.
     reckoned: Mutex<HashMap<Arc<str>, Items>>,
@@ -56,7 +56,7 @@ pub struct UsageSample {
 
 impl UsageSample {
     /// Samples the next batches that a destination receives, for at most one round.
-    pub async fn of(port: &Port) -> Self {
+    pub async fn of(port: &ComponentPort) -> Self {
         let (mut sample, mut tap) = (Self::default(), port.tap());
         // A timeout only means that the destination received few batches.
         let _ = timeout(ROUND, sample.fill(&mut tap)).await;
@@ -87,7 +87,7 @@ impl UsageSample {
     }
 }
 
-impl Usage {
+impl UsageTracker {
     /// Scales a sample to everything that its destination received since the previous sample. Items
     /// of a signal that is missing from the sample carry over to the next round.
     pub fn reckon(&self, destination: &Arc<str>, taken: Items, sample: &UsageSample) {
@@ -133,21 +133,21 @@ mod tests {
     use tokio::sync::broadcast;
 
     use super::*;
-    use crate::batch::{Batch, Context, Entry, Labels, Loki, Payload, Stream};
+    use crate::batch::{Batch, BatchContext, Labels, LokiEntry, LokiPayload, LokiStream, Payload};
 
     #[tokio::test]
     async fn sample_size_depends_on_batch_size() {
         for (length, expected) in [(10, BATCHES_MAX as u64), (10 << 20, BATCHES_MIN as u64)] {
-            let stream = Stream {
+            let stream = LokiStream {
                 labels: Labels::default(),
-                entries: vec![Entry {
+                entries: vec![LokiEntry {
                     line: "x".repeat(length),
-                    ..Entry::default()
+                    ..LokiEntry::default()
                 }],
             };
             let batch = Batch {
-                context: Context::default(),
-                payload: Payload::Loki(Loki::new(vec![stream])),
+                context: BatchContext::default(),
+                payload: Payload::Loki(LokiPayload::new(vec![stream])),
             };
             let (taken, mut tap) = broadcast::channel(1024);
             for _ in 0..1000 {
@@ -161,7 +161,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn sample_is_scaled_to_destination_total() {
-        let (usage, destination) = (Usage::default(), Arc::from("loki.write.a"));
+        let (usage, destination) = (UsageTracker::default(), Arc::from("loki.write.a"));
         let logs = Signal::Logs as usize;
         let key = |name: &str| UsageKey {
             signal: Signal::Logs,

@@ -11,12 +11,12 @@ use corten::{
     batch::MemoryBudget,
     graph::Stability,
     net::{
-        Address,
-        server::{Limits, Server, Versions},
+        ListenAddress,
+        server::{HttpVersions, ServerConfig, ServerLimits},
         tls::ClientTls,
     },
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use syntax::SourceFile;
 use tokio::{
@@ -41,7 +41,7 @@ impl Gateway {
     }
 
     async fn unconfigured_in(folder: tempfile::TempDir) -> Self {
-        let services = Services::new(MemoryBudget::new(64 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
         let log = wal::Options::new(folder.path().join("log"));
         services.open(wal::Wal::open(log).unwrap());
         services.keep_in(folder.path().to_owned());
@@ -54,17 +54,17 @@ impl Gateway {
             )])
         };
         let app = Arc::new(App::new(services, Stability::Experimental, Box::new(read)));
-        let anywhere = Address::new("tcp", "127.0.0.1:0").unwrap();
+        let anywhere = ListenAddress::new("tcp", "127.0.0.1:0").unwrap();
         let listener = app.services().listeners().open(&anywhere).await.unwrap();
         let admin = listener.local_address().unwrap();
-        let server = Server {
-            limits: Limits::default(),
-            versions: Versions::All,
+        let server = ServerConfig {
+            limits: ServerLimits::default(),
+            versions: HttpVersions::All,
             tls: app.services().gate().encryption(),
         };
         let router = admin::router(
             app.clone(),
-            admin::Options {
+            admin::AdminOptions {
                 listen: admin,
                 prefix: "",
                 has_support: true,

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use loadtest::{
-    client::{Answer, Client, Protocol, Target},
+    client::{ClientTarget, OtlpClient, OtlpProtocol, SendOutcome},
     ports,
 };
 use test_support::until;
@@ -30,11 +30,11 @@ async fn owner(node: &TestNode, trace: u64) -> String {
 }
 
 async fn send(to: SocketAddr, trace: u64, number: u64) {
-    let target = Target::new(Protocol::Grpc, to.to_string()).as_tenant(Some("team-a"));
-    let client = Client::new(target);
+    let target = ClientTarget::new(OtlpProtocol::Grpc, to.to_string()).as_tenant(Some("team-a"));
+    let client = OtlpClient::new(target);
     while !matches!(
         client.send(&traces::request(trace, number)).await,
-        Answer::Acked { .. }
+        SendOutcome::Acked { .. }
     ) {
         sleep(PAUSE).await;
     }

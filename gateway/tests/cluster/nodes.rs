@@ -4,7 +4,7 @@ use std::{ffi::OsString, net::SocketAddr, path::Path};
 
 use loadtest::{
     fetch, ports,
-    process::{Command, Process, Ready},
+    process::{ChildProcess, ProcessCommand, ReadinessCheck},
 };
 use serde_json::Value;
 use test_support::{TIMEOUT, corten, program, until};
@@ -23,7 +23,7 @@ pub(crate) struct TestCluster {
 
 /// A running node.
 pub(crate) struct TestNode {
-    pub(crate) process: Process,
+    pub(crate) process: ChildProcess,
     pub(crate) admin: SocketAddr,
     pub(crate) log: std::path::PathBuf,
 }
@@ -87,7 +87,7 @@ impl TestCluster {
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         environment.push(("NODE".to_owned(), name.into()));
         let log = directory.join(format!("log-{index}"));
-        let process = Process::start(Command {
+        let process = ChildProcess::start(ProcessCommand {
             program: program().into(),
             arguments: arguments.into_iter().map(Into::into).collect(),
             environment,
@@ -113,7 +113,7 @@ impl TestCluster {
 
 impl TestNode {
     pub(crate) async fn ready(&mut self) {
-        let ready = Ready::Http {
+        let ready = ReadinessCheck::Http {
             address: self.admin.to_string(),
             path: "/-/ready".to_owned(),
         };

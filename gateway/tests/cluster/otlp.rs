@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use loadtest::{
-    Check, Oracle, Signal,
-    backend::{Backend, Options},
-    client::{Protocol, Target},
-    generate::{Generator, Profile},
-    load::{Gauge, Load},
+    CheckLevel, DeliveryOracle, Signal,
+    backend::{BackendOptions, MockBackend},
+    client::{ClientTarget, OtlpProtocol},
+    generate::{RequestGenerator, RequestProfile},
+    load::{LoadConfig, LoadCounters},
     ports,
 };
 use test_support::until;
@@ -51,7 +51,7 @@ otelcol.exporter.otlphttp "out" {
 const NODES: usize = 3;
 
 /// Waits until each of these clients has had ten more requests of 50 items acknowledged.
-async fn after_progress(gauges: &[Arc<Gauge>]) {
+async fn after_progress(gauges: &[Arc<LoadCounters>]) {
     for gauge in gauges {
         let goal = gauge.sent().acked + 500;
         until("a client makes progress", async || {
@@ -73,11 +73,11 @@ async fn forwarded(nodes: &[TestNode]) -> Vec<f64> {
 async fn otlp_is_routed_to_owners_and_survives_a_kill() {
     let free = ports::free(NODES + 1).unwrap();
     let (backend, grpc) = free.split_first().unwrap();
-    let oracle = Oracle::new(7, &["http"]);
-    let _backend = Backend::start(Options {
-        protocol: Protocol::Http,
+    let oracle = DeliveryOracle::new(7, &["http"]);
+    let _backend = MockBackend::start(BackendOptions {
+        protocol: OtlpProtocol::Http,
         address: *backend,
-        check: Check::Verify,
+        check: CheckLevel::Verify,
         destination: oracle.destination("http"),
     })
     .await
@@ -101,18 +101,24 @@ async fn otlp_is_routed_to_owners_and_survives_a_kill() {
     let mut loads = JoinSet::new();
     let mut gauges = Vec::new();
     for (index, signal) in (0..NODES).flat_map(|index| Signal::ALL.map(|signal| (index, signal))) {
-        let profile = Profile {
+        let profile = RequestProfile {
             seed: index as u64,
-            ..Profile::new(signal, 50)
+            ..RequestProfile::new(signal, 50)
         };
-        let generator = Arc::new(Generator::new(profile));
-        let load = Load {
+        let generator = Arc::new(RequestGenerator::new(profile));
+        let load = LoadConfig {
             pace: Some(500.0),
             in_flight: 2,
-            ..Load::new(Target::new(Protocol::Grpc, grpc[index].to_string()))
+            ..LoadConfig::new(ClientTarget::new(
+                OtlpProtocol::Grpc,
+                grpc[index].to_string(),
+            ))
         };
-        let (oracle, gauge, stopped) =
-            (oracle.clone(), Arc::new(Gauge::default()), stopped.clone());
+        let (oracle, gauge, stopped) = (
+            oracle.clone(),
+            Arc::new(LoadCounters::default()),
+            stopped.clone(),
+        );
         gauges.push(gauge.clone());
         loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stopped).await });
     }

@@ -10,8 +10,8 @@ use std::{
 
 use axum::{Router, body::Bytes, routing::post};
 use loadtest::{
-    Encoding, Signal,
-    client::{Answer, Client, Prepared, Protocol, Target},
+    BodyEncoding, Signal,
+    client::{ClientTarget, OtlpClient, OtlpProtocol, PreparedBody, SendOutcome},
     ports,
 };
 use protos::otlp::{
@@ -114,7 +114,7 @@ pub(crate) async fn backend(address: SocketAddr, tasks: &mut JoinSet<()>) -> Arr
 }
 
 /// A request with one span of a trace.
-pub(crate) fn request(trace: u64, number: u64) -> Prepared {
+pub(crate) fn request(trace: u64, number: u64) -> PreparedBody {
     let has_error = trace.is_multiple_of(ERRORS) && trace % SPANS == number;
     // An all-zero ID is invalid.
     let mut trace_id = (trace + 1).to_le_bytes().to_vec();
@@ -137,16 +137,16 @@ pub(crate) fn request(trace: u64, number: u64) -> Prepared {
         ..ResourceSpans::default()
     }];
     let body = ExportTraceServiceRequest { resource_spans }.encode_to_vec();
-    Prepared::encoded(Signal::Traces, Encoding::Identity, &body).unwrap()
+    PreparedBody::encoded(Signal::Traces, BodyEncoding::Identity, &body).unwrap()
 }
 
 /// Retries a span until a node accepts it.
-async fn send(clients: &[Client], trace: u64, number: u64) {
+async fn send(clients: &[OtlpClient], trace: u64, number: u64) {
     let request = request(trace, number);
     for node in trace + number.. {
         let client = &clients[node as usize % clients.len()];
         match client.send(&request).await {
-            Answer::Acked { .. } => return,
+            SendOutcome::Acked { .. } => return,
             _ => sleep(PAUSE).await,
         }
     }
@@ -158,9 +158,10 @@ async fn load(
     started: watch::Sender<u64>,
     stop: CancellationToken,
 ) -> u64 {
-    let client =
-        |address: SocketAddr| Client::new(Target::new(Protocol::Grpc, address.to_string()));
-    let clients: Arc<Vec<Client>> = Arc::new(addresses.into_iter().map(client).collect());
+    let client = |address: SocketAddr| {
+        OtlpClient::new(ClientTarget::new(OtlpProtocol::Grpc, address.to_string()))
+    };
+    let clients: Arc<Vec<OtlpClient>> = Arc::new(addresses.into_iter().map(client).collect());
     let (mut sending, mut traces) = (JoinSet::new(), 0);
     while !stop.is_cancelled() {
         let (clients, trace) = (clients.clone(), traces);

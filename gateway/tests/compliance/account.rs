@@ -13,8 +13,9 @@ use bytes::Bytes;
 use common::clock;
 use corten::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Content, Context, Entry, Labels, Loki, Otlp, Payload,
-        Profile, Prometheus, PyroscopePayload, Refusal, Staged, Stream,
+        Batch, BatchContext, ConsumeFuture, Consumer, LabeledProfile, Labels, LokiEntry,
+        LokiPayload, LokiStream, OtlpPayload, Payload, ProfileContent, PrometheusPayload,
+        PyroscopePayload, Refusal, StagedWrites,
     },
     delivery::Intake,
     graph::ComponentContext,
@@ -48,7 +49,7 @@ impl Consumer for MockSink {
             }
             *self.family.lock().unwrap() = Some(discriminant(&batch.payload));
             self.items.fetch_add(batch.items(), Relaxed);
-            Ok(Staged::nothing())
+            Ok(StagedWrites::nothing())
         })
     }
 }
@@ -118,7 +119,7 @@ async fn submit(
         own.map(|account| account.accepted).sum()
     };
     let batch = Batch {
-        context: Context::default(),
+        context: BatchContext::default(),
         payload,
     };
     let (signal, family, items) = (batch.signal(), discriminant(&batch.payload), batch.items());
@@ -154,19 +155,19 @@ fn samples() -> Vec<(&'static str, Payload)> {
             .into_iter()
             .collect()
     };
-    let streams = ["dev", "prod"].map(|env| Stream {
+    let streams = ["dev", "prod"].map(|env| LokiStream {
         labels: labels(env),
         entries: ["debug", "info"]
-            .map(|level| Entry {
+            .map(|level| LokiEntry {
                 timestamp_nanoseconds: now as i64,
                 line: json!({ "level": level }).to_string(),
                 metadata: Vec::new(),
             })
             .into(),
     });
-    let profiles = ["dev", "prod"].map(|env| Profile {
+    let profiles = ["dev", "prod"].map(|env| LabeledProfile {
         labels: labels(env),
-        content: Content::Ingest {
+        content: ProfileContent::Ingest {
             query: "format=folded".to_owned(),
             content_type: "text/plain".to_owned(),
             body: Bytes::from_static(b"main;work 1"),
@@ -202,15 +203,15 @@ fn samples() -> Vec<(&'static str, Payload)> {
         let text = request.to_string();
         let budget = Budget::for_bodies(text.len() as u64);
         let body = json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
-        let otlp = Otlp::plain(signal, count_items(signal, &body), body.into());
+        let otlp = OtlpPayload::plain(signal, count_items(signal, &body), body.into());
         ("otelcol.Consumer", otlp.into())
     };
     let resource = json!({ "attributes": attributes("service.name", "shop") });
     vec![
-        ("LogsReceiver", Loki::new(streams.into()).into()),
+        ("LogsReceiver", LokiPayload::new(streams.into()).into()),
         (
             "MetricsReceiver",
-            Payload::Prometheus(Prometheus::new(body.into(), written)),
+            Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
         ),
         (
             "ProfilesReceiver",
@@ -234,10 +235,10 @@ fn samples() -> Vec<(&'static str, Payload)> {
 fn empty() -> Vec<Payload> {
     let (body, written) = SeriesWriter::new().take();
     let mut empty = vec![
-        Loki::new(Vec::new()).into(),
-        Payload::Prometheus(Prometheus::new(body.into(), written)),
+        LokiPayload::new(Vec::new()).into(),
+        Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
         Payload::Pyroscope(PyroscopePayload::new(Vec::new())),
     ];
-    empty.extend(Signal::ALL.map(|signal| Otlp::plain(signal, 0, Bytes::new()).into()));
+    empty.extend(Signal::ALL.map(|signal| OtlpPayload::plain(signal, 0, Bytes::new()).into()));
     empty
 }

@@ -4,10 +4,10 @@ use std::{fs, path::Path, time::Duration};
 
 use corten::{
     batch::MemoryBudget,
-    graph::{Engine, Reloaded, Stability},
-    registry::VOCABULARY,
+    graph::{Engine, ReloadSummary, Stability},
+    registry::REGISTRY,
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -27,19 +27,19 @@ impl TestNode {
     pub(crate) fn new() -> Self {
         // Use tmpfs, because fsyncs for thousands of WALs would dominate the run time.
         let folder = tempfile::tempdir_in("/run").unwrap();
-        let services = Services::new(MemoryBudget::new(64 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
         let log = wal::Options::new(folder.path().join("log"));
         services.open(wal::Wal::open(log).unwrap());
         services.keep_in(folder.path().to_owned());
         Self {
-            engine: Engine::new(*VOCABULARY, Stability::Experimental, services.clone()),
+            engine: Engine::new(*REGISTRY, Stability::Experimental, services.clone()),
             services,
             _folder: folder,
         }
     }
 
     /// Runs an example, and waits until its components have started or failed to.
-    pub(crate) async fn load(&self, example: &ReferenceExample) -> Result<Reloaded, String> {
+    pub(crate) async fn load(&self, example: &ReferenceExample) -> Result<ReloadSummary, String> {
         let loaded = self.engine.load(&example.files()).await;
         let loaded = loaded.map_err(|found| {
             // Omit the source lines, which may contain a secret.

@@ -6,7 +6,7 @@ use convert::{ConversionResult, Format};
 use corten::{
     app,
     graph::Stability,
-    registry::{TABLE, VOCABULARY},
+    registry::{REGISTRY, TABLE},
 };
 use syntax::{Severity, SourceFile};
 
@@ -61,7 +61,7 @@ fn converted() -> impl Iterator<Item = (&'static str, ConversionResult)> {
             env!("CARGO_MANIFEST_DIR")
         );
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
-        let exists = |component: &str| VOCABULARY.has(component);
+        let exists = |component: &str| REGISTRY.has(component);
         (*name, convert::convert(*format, &text, &[], exists))
     })
 }
@@ -108,6 +108,6 @@ fn converter_covers_every_shared_component() {
             );
         }
     }
-    let forgotten = used.iter().find(|component| !VOCABULARY.has(component));
+    let forgotten = used.iter().find(|component| !REGISTRY.has(component));
     assert_eq!(forgotten, None, "the converter emits an unknown component");
 }

@@ -17,7 +17,7 @@ use corten::{
         Component, ComponentContext, ComponentError, Definition, Engine, HealthState, Stability,
     },
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use syntax::SourceFile;
 use test_support::eventually;
@@ -88,7 +88,7 @@ pub(crate) struct TestGraph {
 impl TestGraph {
     /// Runs a configuration.
     pub(crate) async fn run(text: &str) -> Self {
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let engine = Arc::new(Engine::new(TABLE, STABLE, services.clone()));
         let mut tasks = JoinSet::new();
         let followed = engine.clone();
@@ -112,7 +112,7 @@ impl TestGraph {
 
     /// Returns the errors of an invalid configuration.
     pub(crate) async fn refuse(text: &str) -> String {
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let engine = Engine::new(TABLE, STABLE, services);
         let loaded = engine.load(&[SourceFile::new("test.alloy", text)]).await;
         loaded.expect_err(text).render()

@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use loadtest::{
-    Encoding, Signal,
-    client::{Answer, Client, Prepared, Protocol, Target},
+    BodyEncoding, Signal,
+    client::{ClientTarget, OtlpClient, OtlpProtocol, PreparedBody, SendOutcome},
     ports,
 };
 use protos::otlp::{
@@ -56,7 +56,7 @@ otelcol.exporter.loadbalancing "out" {{
 }
 
 /// Two spans of each trace, in one request.
-fn request() -> Prepared {
+fn request() -> PreparedBody {
     let span = |number: u64| Span {
         trace_id: [(number / 2).to_be_bytes(); 2].concat(),
         span_id: number.to_be_bytes().to_vec(),
@@ -72,7 +72,7 @@ fn request() -> Prepared {
         ..ResourceSpans::default()
     }];
     let body = ExportTraceServiceRequest { resource_spans }.encode_to_vec();
-    Prepared::encoded(Signal::Traces, Encoding::Identity, &body).unwrap()
+    PreparedBody::encoded(Signal::Traces, BodyEncoding::Identity, &body).unwrap()
 }
 
 /// The numbers of the spans that a backend has received.
@@ -101,8 +101,8 @@ async fn traces_stay_together_and_move_from_removed_backend() {
     let [first, second] = [&one, &two].map(|backend| backend.address.to_string());
     let text = configuration(&receiver, &[first.clone(), second.clone(), gone]);
     let gateway = Gateway::start(folder.path(), &text, &[]).await.unwrap();
-    let client = Client::new(Target::new(Protocol::Grpc, receiver.clone()));
-    eventually(async || matches!(client.send(&request()).await, Answer::Acked { .. })).await;
+    let client = OtlpClient::new(ClientTarget::new(OtlpProtocol::Grpc, receiver.clone()));
+    eventually(async || matches!(client.send(&request()).await, SendOutcome::Acked { .. })).await;
     until("both backends have their share", async || {
         !spans(&one).is_empty() && !spans(&two).is_empty()
     })
@@ -153,8 +153,8 @@ async fn full_backend_queue_refuses_instead_of_dropping() {
     let text = configuration(&receiver, &[well.address.to_string(), gone]);
     let text = text.replace("client {", "queue { queue_size = 1 }\nclient {");
     let _gateway = Gateway::start(folder.path(), &text, &[]).await.unwrap();
-    let client = Client::new(Target::new(Protocol::Grpc, receiver));
-    let is_taken = async || matches!(client.send(&request()).await, Answer::Acked { .. });
+    let client = OtlpClient::new(ClientTarget::new(OtlpProtocol::Grpc, receiver));
+    let is_taken = async || matches!(client.send(&request()).await, SendOutcome::Acked { .. });
     eventually(async || is_taken().await).await;
     until("the healthy backend has its share", async || {
         !spans(&well).is_empty()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use corten::{
     batch::Codec,
-    delivery::{Destination, Verdict},
+    delivery::{DeliveryVerdict, Destination},
 };
 use http::Version;
 use otelcol::exporter::otlp;
@@ -50,7 +50,10 @@ async fn frame_is_sent_unchanged() {
         let backend = MockBackend::start(grpc_ok).await;
         let exporter = exporter(&backend, "headers = { \"X-Scope-OrgID\" = \"team\" }");
         let request = request(Signal::Traces, codec);
-        assert_eq!(exporter.send(request.clone()).await, Verdict::Delivered);
+        assert_eq!(
+            exporter.send(request.clone()).await,
+            DeliveryVerdict::Delivered
+        );
         let seen = backend.only();
         let compressed = codec != Codec::Identity;
         assert_eq!(
@@ -100,7 +103,7 @@ async fn each_signal_has_its_service() {
 }
 
 /// The verdicts for a status sent in trailers, and in a trailers-only response.
-async fn verdicts(status: Status) -> [Verdict; 2] {
+async fn verdicts(status: Status) -> [DeliveryVerdict; 2] {
     let trailers = status.clone();
     let with_trailers = MockBackend::start(move |_| grpc(None, &trailers)).await;
     let only_headers =
@@ -145,7 +148,7 @@ async fn status_determines_verdict() {
         .retry_after(Duration::from_millis(1500))
         .encode();
     for verdict in verdicts(Status::with_details(Code::ResourceExhausted, "", details)).await {
-        let Verdict::Retry { after, .. } = verdict else {
+        let DeliveryVerdict::Retry { after, .. } = verdict else {
             panic!("{verdict:?}")
         };
         assert_eq!(after, Some(Duration::from_millis(1500)));
@@ -174,7 +177,7 @@ async fn partial_success_is_counted_even_if_compressed() {
             .await;
         assert_eq!(
             verdict,
-            Verdict::Partial {
+            DeliveryVerdict::Partial {
                 rejected: 2,
                 message: "too old".to_owned()
             }
@@ -252,7 +255,7 @@ async fn busy_connection_opens_a_second_one() {
     let exporter = exporter(&backend, "");
     let attempts = (0..10).map(|_| exporter.send(request(Signal::Logs, Codec::Gzip)));
     for verdict in futures::future::join_all(attempts).await {
-        assert_eq!(verdict, Verdict::Delivered);
+        assert_eq!(verdict, DeliveryVerdict::Delivered);
     }
     assert_eq!((backend.seen().len(), backend.connections()), (10, 2));
 }
@@ -263,7 +266,7 @@ async fn authority_can_differ_from_address() {
     let exporter = exporter(&backend, "authority = \"tempo.internal\"");
     assert_eq!(
         exporter.send(request(Signal::Logs, Codec::Gzip)).await,
-        Verdict::Delivered
+        DeliveryVerdict::Delivered
     );
     assert_eq!(backend.only().uri.authority().unwrap(), "tempo.internal");
 }
@@ -360,7 +363,7 @@ fn defaults_never_drop_acknowledged_data() {
     assert_eq!((queue.consumers, queue.block_on_overflow), (10, false));
     assert_eq!(queue.size, corten::delivery::QueueSize::Unbounded);
     assert!(queue.merging.is_none());
-    assert_eq!(queue.budget, corten::delivery::Budget::default());
+    assert_eq!(queue.budget, corten::delivery::QueueBudget::default());
     assert_eq!(queue.catch_up, corten::delivery::CatchUp::Auto);
     for text in ["enabled = false", "wait_for_result = true"] {
         let text = format!("client {{ endpoint = \"a:1\" }}\nsending_queue {{ {text} }}");
@@ -465,6 +468,6 @@ async fn zero_timeout_sends_no_deadline() {
         .unwrap()
         .send(request(Signal::Logs, Codec::Gzip))
         .await;
-    assert_eq!(verdict, Verdict::Delivered);
+    assert_eq!(verdict, DeliveryVerdict::Delivered);
     assert_eq!(backend.only().header("grpc-timeout"), "");
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corten::{
-    batch::{Codec, Frame},
-    delivery::{Destination, Request, Verdict},
+    batch::{Codec, OtlpFrame},
+    delivery::{DeliveryVerdict, Destination, ExportRequest},
 };
 use http::Version;
 use otelcol::exporter::otlphttp;
@@ -50,7 +50,10 @@ async fn frame_is_sent_unchanged() {
         let client = format!("compression = \"{compression}\"\n headers = {{ a = \"b\" }}");
         let exporter = exporter(&backend, &client, "");
         let request = request(Signal::Metrics, codec);
-        assert_eq!(exporter.send(request.clone()).await, Verdict::Delivered);
+        assert_eq!(
+            exporter.send(request.clone()).await,
+            DeliveryVerdict::Delivered
+        );
         let seen = backend.only();
         assert_eq!(seen.body, request.frame.bytes, "{compression}");
         assert_eq!(
@@ -101,7 +104,7 @@ async fn invalid_endpoint_affects_only_signals_without_own_url() {
     assert!(arguments(&format!("client {{ endpoint = \"\" }}\n{own}")).is_ok());
     let exporter = arguments(&format!("client {{ endpoint = \"ignore\" }}\n{own}")).unwrap();
     let sent = exporter.send(request(Signal::Metrics, Codec::Gzip)).await;
-    assert_eq!(sent, Verdict::Delivered);
+    assert_eq!(sent, DeliveryVerdict::Delivered);
     assert_eq!(backend.only().uri.to_string(), "/m");
     // Data without a valid URL stays queued.
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
@@ -138,7 +141,7 @@ async fn status_determines_verdict() {
             .send(request(Signal::Logs, Codec::Gzip))
             .await;
         assert_eq!(word(&verdict), expected, "{status}: {verdict:?}");
-        if let Verdict::Retry { after, .. } = verdict {
+        if let DeliveryVerdict::Retry { after, .. } = verdict {
             let expected = (status == 429).then_some(Duration::from_secs(7));
             assert_eq!(after, expected, "{status}");
         }
@@ -164,7 +167,7 @@ async fn a_partial_success_is_counted() {
             .await;
         assert_eq!(
             verdict,
-            Verdict::Partial {
+            DeliveryVerdict::Partial {
                 rejected: 2,
                 message: "too old".to_owned()
             }
@@ -192,7 +195,7 @@ async fn oversized_response_is_truncated() {
     let verdict = exporter(&backend, "", "")
         .send(request(Signal::Logs, Codec::Gzip))
         .await;
-    assert_eq!(verdict, Verdict::Delivered);
+    assert_eq!(verdict, DeliveryVerdict::Delivered);
     let backend = MockBackend::start(move |_| http(503, &[], body.clone())).await;
     let verdict = exporter(&backend, "", "")
         .send(request(Signal::Logs, Codec::Gzip))
@@ -201,7 +204,7 @@ async fn oversized_response_is_truncated() {
 }
 
 /// The verdict when a server reads the request and responds with these bytes.
-async fn raw(answer: &'static [u8]) -> Verdict {
+async fn raw(answer: &'static [u8]) -> DeliveryVerdict {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -261,7 +264,7 @@ async fn timeout_is_retried() {
 }
 
 /// A valid request with one log record.
-fn log_request(body: &str) -> Request {
+fn log_request(body: &str) -> ExportRequest {
     use protos::otlp::{
         ExportLogsServiceRequest,
         common::v1::{AnyValue, any_value::Value},
@@ -286,12 +289,12 @@ fn log_request(body: &str) -> Request {
     .encode_to_vec()
     .into();
     let plain_length = bytes.len() as u64;
-    let frame = Frame {
+    let frame = OtlpFrame {
         codec: Codec::Identity,
         bytes,
         plain_length,
     };
-    Request {
+    ExportRequest {
         frame,
         items: 1,
         ..request(Signal::Logs, Codec::Identity)
@@ -305,7 +308,10 @@ async fn json_encoding_converts_stored_protobuf() {
         let backend = MockBackend::start(ok).await;
         let exporter = exporter(&backend, "", "encoding = \"json\"");
         let text = "a".repeat(length);
-        assert_eq!(exporter.send(log_request(&text)).await, Verdict::Delivered);
+        assert_eq!(
+            exporter.send(log_request(&text)).await,
+            DeliveryVerdict::Delivered
+        );
         let seen = backend.only();
         assert_eq!(seen.header("content-type"), "application/json");
         assert_eq!(seen.header("content-encoding"), "gzip");
@@ -379,7 +385,7 @@ async fn connection_reuse_and_limits_follow_arguments() {
         assert_eq!(backend.connections(), one_by_one, "{client}");
         let attempts = (0..5).map(|_| exporter.send(request(Signal::Logs, Codec::Gzip)));
         for verdict in futures::future::join_all(attempts).await {
-            assert_eq!(verdict, Verdict::Delivered);
+            assert_eq!(verdict, DeliveryVerdict::Delivered);
         }
         assert_eq!(backend.connections(), at_once, "{client}");
     }
@@ -393,7 +399,7 @@ async fn buffer_sizes_do_not_change_the_body() {
     let exporter = exporter(&backend, client, "");
     for _ in 0..2 {
         let verdict = exporter.send(request(Signal::Logs, Codec::Identity)).await;
-        assert_eq!(verdict, Verdict::Delivered);
+        assert_eq!(verdict, DeliveryVerdict::Delivered);
     }
     assert!(backend.seen().iter().all(|seen| seen.body == PAYLOAD));
 }
@@ -410,7 +416,7 @@ async fn plain_requests_are_sent_to_the_proxy() {
         .unwrap()
         .send(request(Signal::Logs, Codec::Gzip))
         .await;
-    assert_eq!(verdict, Verdict::Delivered);
+    assert_eq!(verdict, DeliveryVerdict::Delivered);
     let seen = proxy.only();
     assert_eq!(seen.uri, "http://backend.invalid:4318/v1/logs");
     assert_eq!(seen.header("proxy-authorization"), "Basic bWU6cGFzcw==");

@@ -12,8 +12,8 @@ mod secure;
 use std::sync::Arc;
 
 use corten::{
-    batch::{Codec, Frame, Metadata, Tenant},
-    delivery::{Request, Verdict},
+    batch::{Codec, OtlpFrame, RequestMetadata, Tenant},
+    delivery::{DeliveryVerdict, ExportRequest},
 };
 use protos::Signal;
 use syntax::{
@@ -43,19 +43,19 @@ const PAYLOAD: &[u8] = b"not a request, and nobody needs to know: \x00\x01\x02\x
     long enough to be worth compressing, long enough to be worth compressing";
 
 /// A request for the backend, in this codec.
-fn request(signal: Signal, codec: Codec) -> Request {
-    let frame = Frame {
+fn request(signal: Signal, codec: Codec) -> ExportRequest {
+    let frame = OtlpFrame {
         codec,
         bytes: codec.compress(PAYLOAD),
         plain_length: PAYLOAD.len() as u64,
     };
-    Request {
+    ExportRequest {
         signal: signal.into(),
         frame,
         preceding: Vec::new(),
         items: 3,
         tenant: Tenant::default(),
-        metadata: Metadata::default(),
+        metadata: RequestMetadata::default(),
         accepted_at: std::time::SystemTime::now(),
         again: false,
         attempt: 0,
@@ -63,34 +63,34 @@ fn request(signal: Signal, codec: Codec) -> Request {
 }
 
 /// A short name for a verdict.
-fn word(verdict: &Verdict) -> &'static str {
+fn word(verdict: &DeliveryVerdict) -> &'static str {
     match verdict {
-        Verdict::Delivered => "delivered",
-        Verdict::Partial { .. } => "partial",
-        Verdict::Dropped { reason, .. } => reason,
-        Verdict::Retry { .. } | Verdict::Unanswered { .. } => "retry",
-        Verdict::Throttled { .. } => "throttled",
-        Verdict::Failed { .. } => "failed",
-        Verdict::TooLarge { .. } => "too large",
-        Verdict::Refused(refused) => refused.reason,
-        Verdict::Pause { .. } => "pause",
-        Verdict::Unready { .. } => "unready",
+        DeliveryVerdict::Delivered => "delivered",
+        DeliveryVerdict::Partial { .. } => "partial",
+        DeliveryVerdict::Dropped { reason, .. } => reason,
+        DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. } => "retry",
+        DeliveryVerdict::Throttled { .. } => "throttled",
+        DeliveryVerdict::Failed { .. } => "failed",
+        DeliveryVerdict::TooLarge { .. } => "too large",
+        DeliveryVerdict::Refused(refused) => refused.reason,
+        DeliveryVerdict::Pause { .. } => "pause",
+        DeliveryVerdict::Unready { .. } => "unready",
     }
 }
 
 /// The error message of a verdict.
-fn message(verdict: &Verdict) -> &str {
+fn message(verdict: &DeliveryVerdict) -> &str {
     match verdict {
-        Verdict::Delivered => "",
-        Verdict::Partial { message, .. }
-        | Verdict::Dropped { message, .. }
-        | Verdict::Unanswered { message, .. }
-        | Verdict::Unready { message }
-        | Verdict::Retry { message, .. }
-        | Verdict::Throttled { message, .. }
-        | Verdict::Failed { message, .. }
-        | Verdict::TooLarge { message }
-        | Verdict::Pause { message } => message,
-        Verdict::Refused(refused) => &refused.message,
+        DeliveryVerdict::Delivered => "",
+        DeliveryVerdict::Partial { message, .. }
+        | DeliveryVerdict::Dropped { message, .. }
+        | DeliveryVerdict::Unanswered { message, .. }
+        | DeliveryVerdict::Unready { message }
+        | DeliveryVerdict::Retry { message, .. }
+        | DeliveryVerdict::Throttled { message, .. }
+        | DeliveryVerdict::Failed { message, .. }
+        | DeliveryVerdict::TooLarge { message }
+        | DeliveryVerdict::Pause { message } => message,
+        DeliveryVerdict::Refused(refused) => &refused.message,
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use corten::{
-    batch::{Codec, Metadata},
-    delivery::{Destination, Request, Verdict},
+    batch::{Codec, RequestMetadata},
+    delivery::{DeliveryVerdict, Destination, ExportRequest},
     net::{
         client_certificates::ClientCertificates,
         tls::{PemSource, ServerTls, TlsSettings},
@@ -76,13 +76,13 @@ fn ok(_: &ReceivedRequest) -> Answer {
     http(200, &[], "")
 }
 
-async fn send_grpc(endpoint: &str, tls: &str) -> Verdict {
+async fn send_grpc(endpoint: &str, tls: &str) -> DeliveryVerdict {
     let text = format!("client {{ endpoint = \"{endpoint}\"\n tls {{ {tls} }} }}");
     let backend = otlp::GrpcBackend::new(&decode(&text).unwrap()).unwrap();
     backend.send(request(Signal::Logs, Codec::Gzip)).await
 }
 
-async fn send_http(endpoint: &str, client: &str, tls: &str) -> Verdict {
+async fn send_http(endpoint: &str, client: &str, tls: &str) -> DeliveryVerdict {
     let text =
         format!("client {{ endpoint = \"https://{endpoint}\"\n{client}\n tls {{ {tls} }} }}");
     let backend = otlphttp::OtlpHttpBackend::new(&decode(&text).unwrap()).unwrap();
@@ -113,7 +113,7 @@ async fn only_trusted_servers_receive_data() {
             send_http(&plain_at, "", &tls).await,
         ] {
             if is_trusted {
-                assert_eq!(verdict, Verdict::Delivered, "{tls}");
+                assert_eq!(verdict, DeliveryVerdict::Delivered, "{tls}");
             } else {
                 assert_eq!(word(&verdict), "retry", "{tls}");
                 assert!(message(&verdict).contains("TLS handshake"), "{verdict:?}");
@@ -136,7 +136,10 @@ async fn server_name_defaults_to_endpoint_host() {
     let tls = trusting(&server);
     assert_eq!(word(&send_grpc(&address, &tls).await), "retry");
     let named = format!("{tls}\n server_name = \"tempo.example\"");
-    assert_eq!(send_grpc(&address, &named).await, Verdict::Delivered);
+    assert_eq!(
+        send_grpc(&address, &named).await,
+        DeliveryVerdict::Delivered
+    );
 }
 
 #[tokio::test]
@@ -147,7 +150,10 @@ async fn client_presents_its_certificate() {
     let tls = trusting(&server);
     assert_eq!(word(&send_grpc(&address, &tls).await), "retry");
     let known = format!("{tls}\n{}", client.shown());
-    assert_eq!(send_grpc(&address, &known).await, Verdict::Delivered);
+    assert_eq!(
+        send_grpc(&address, &known).await,
+        DeliveryVerdict::Delivered
+    );
     let stranger = format!("{tls}\n{}", TlsIdentity::of("client").shown());
     assert_eq!(word(&send_grpc(&address, &stranger).await), "retry");
 }
@@ -162,7 +168,7 @@ async fn http2_is_used_if_offered_and_enabled() {
     ] {
         let backend = MockBackend::secure(server.serve(None), ok).await;
         let verdict = send_http(&backend.address.to_string(), client, &trusting(&server)).await;
-        assert_eq!(verdict, Verdict::Delivered, "{client}");
+        assert_eq!(verdict, DeliveryVerdict::Delivered, "{client}");
         assert_eq!(backend.only().version, version, "{client}");
     }
 }
@@ -175,7 +181,7 @@ async fn tls_is_tunnelled_through_proxy() {
     let client = format!("proxy_url = \"http://me:pass@{}\"", proxy.address);
     let address = backend.address.to_string();
     let verdict = send_http(&address, &client, &trusting(&server)).await;
-    assert_eq!(verdict, Verdict::Delivered);
+    assert_eq!(verdict, DeliveryVerdict::Delivered);
     let heads = proxy.heads.lock().unwrap().clone();
     assert_eq!(heads.len(), 1);
     assert!(
@@ -196,7 +202,7 @@ struct HeaderForwarder {
 }
 
 impl ClientAuth for HeaderForwarder {
-    fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(&self, metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
         let value = metadata
             .values("who")
             .next()
@@ -225,9 +231,9 @@ fn scope(is_secret: bool) -> Object {
     scope
 }
 
-fn from(who: &str) -> Request {
-    let metadata = Metadata::new([("who".to_owned(), who.to_owned())]);
-    Request {
+fn from(who: &str) -> ExportRequest {
+    let metadata = RequestMetadata::new([("who".to_owned(), who.to_owned())]);
+    ExportRequest {
         metadata,
         ..request(Signal::Logs, Codec::Gzip)
     }
@@ -250,8 +256,8 @@ async fn credentials_come_from_the_handler_for_each_request() {
     let to_plain =
         otlphttp::OtlpHttpBackend::new(&decode_in(&text, &scope(true)).unwrap()).unwrap();
     for who in ["a", "b"] {
-        assert_eq!(to_grpc.send(from(who)).await, Verdict::Delivered);
-        assert_eq!(to_plain.send(from(who)).await, Verdict::Delivered);
+        assert_eq!(to_grpc.send(from(who)).await, DeliveryVerdict::Delivered);
+        assert_eq!(to_plain.send(from(who)).await, DeliveryVerdict::Delivered);
     }
     for backend in [&grpc, &plain] {
         let seen = backend.seen();

@@ -147,7 +147,7 @@ async fn sources_stop_before_downstream_custom_components() {
 #[tokio::test]
 async fn secondary_configuration_is_independent() {
     let engine = engine();
-    let beside = engine.beside("remote");
+    let beside = engine.sibling("remote");
     load(&engine, "test.sink \"m5\" { }").await;
     load(&beside, "test.sink \"m5\" { }").await;
     let both = ["test.sink.m5", "remote/test.sink.m5"];

@@ -9,14 +9,15 @@ use std::{
 use bytes::Bytes;
 use corten::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Context, MemoryBudget, Otlp, Payload, Refusal, Staged,
+        Batch, BatchContext, ConsumeFuture, Consumer, MemoryBudget, OtlpPayload, Payload, Refusal,
+        StagedWrites,
     },
     graph::{
         Component, ComponentContext, ComponentError, ConsumerHandle, Definition, Engine,
-        HealthState, Reloaded, Stability, standard_library,
+        HealthState, ReloadSummary, Stability, standard_library,
     },
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use other::{import, remote};
 use protos::Signal;
@@ -62,7 +63,7 @@ pub(crate) struct ComponentLog {
     pub(crate) ctx: Option<ComponentContext>,
 }
 
-pub(crate) fn note(id: &str, change: impl FnOnce(&mut ComponentLog)) {
+pub(crate) fn record(id: &str, change: impl FnOnce(&mut ComponentLog)) {
     let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
     change(seen.entry(id.to_owned()).or_default());
 }
@@ -110,7 +111,7 @@ impl Component for TestSink {
         if arguments.broken {
             return Err("it is broken".into());
         }
-        note(ctx.id(), |seen| {
+        record(ctx.id(), |seen| {
             seen.built += 1;
             seen.notes.push(arguments.note);
         });
@@ -132,11 +133,11 @@ impl Component for TestSink {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        note(self.ctx.id(), |seen| seen.running += 1);
+        record(self.ctx.id(), |seen| seen.running += 1);
         stop.cancelled().await;
         let told = Instant::now();
         tokio::time::sleep(self.linger).await;
-        note(self.ctx.id(), |seen| {
+        record(self.ctx.id(), |seen| {
             seen.stopped += 1;
             seen.told_at = Some(told);
         });
@@ -150,8 +151,8 @@ impl Consumer for TestSink {
             if self.refuse {
                 return Err(Refusal::unavailable("full", "full"));
             }
-            note(self.ctx.id(), |seen| seen.items += batch.items());
-            Ok(Staged::nothing())
+            record(self.ctx.id(), |seen| seen.items += batch.items());
+            Ok(StagedWrites::nothing())
         })
     }
 }
@@ -179,7 +180,7 @@ impl Component for TestSource {
     type Exports = NoExports;
 
     fn build(_: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        note(ctx.id(), |seen| seen.built += 1);
+        record(ctx.id(), |seen| seen.built += 1);
         Ok(Self { ctx })
     }
 
@@ -190,7 +191,7 @@ impl Component for TestSource {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         stop.cancelled().await;
         tokio::time::sleep(Duration::from_millis(100)).await;
-        note(self.ctx.id(), |seen| seen.stopped_at = Some(Instant::now()));
+        record(self.ctx.id(), |seen| seen.stopped_at = Some(Instant::now()));
         Ok(())
     }
 }
@@ -214,7 +215,7 @@ impl Component for FileReader {
     fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let text = std::fs::read_to_string(&arguments.file);
         let text = text.map_err(|error| format!("cannot read {}: {error}", arguments.file))?;
-        note(ctx.id(), |seen| seen.notes.push(text));
+        record(ctx.id(), |seen| seen.notes.push(text));
         Ok(Self { ctx })
     }
 
@@ -223,7 +224,7 @@ impl Component for FileReader {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        note(self.ctx.id(), |seen| seen.running += 1);
+        record(self.ctx.id(), |seen| seen.running += 1);
         stop.cancelled().await;
         Ok(())
     }
@@ -253,7 +254,7 @@ impl Component for TextExporter {
     type Exports = TextExports;
 
     fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        note(ctx.id(), |seen| seen.ctx = Some(ctx.clone()));
+        record(ctx.id(), |seen| seen.ctx = Some(ctx.clone()));
         Ok(Self {
             value: arguments.value,
         })
@@ -286,7 +287,7 @@ impl Component for ExperimentalComponent {
 }
 
 pub(crate) fn services() -> Services {
-    Services::new(MemoryBudget::new(1 << 20), Logs::start())
+    Services::new(MemoryBudget::new(1 << 20), LogHandle::start())
 }
 
 pub(crate) fn engine() -> Engine {
@@ -302,7 +303,7 @@ pub(crate) fn file(text: &str) -> [SourceFile; 1] {
     [SourceFile::new("test.alloy", text)]
 }
 
-pub(crate) async fn load(engine: &Engine, text: &str) -> Reloaded {
+pub(crate) async fn load(engine: &Engine, text: &str) -> ReloadSummary {
     match engine.load(&file(text)).await {
         Ok(reloaded) => reloaded,
         Err(diagnostics) => panic!("{}", diagnostics.render()),
@@ -353,9 +354,9 @@ pub(crate) async fn health(engine: &Engine, id: &str) -> (HealthState, String) {
 }
 
 pub(crate) fn batch(items: u64) -> Batch {
-    let payload = Payload::Otlp(Otlp::plain(Signal::Logs, items, Bytes::new()));
+    let payload = Payload::Otlp(OtlpPayload::plain(Signal::Logs, items, Bytes::new()));
     Batch {
-        context: Context::default(),
+        context: BatchContext::default(),
         payload,
     }
 }

@@ -8,13 +8,13 @@ use std::{
 };
 
 use corten::{
-    batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind, StagedWrites},
     graph::{
         Component, ComponentContext, ComponentError, ConsumerHandle, Definition, Engine,
         HealthState, Stability,
     },
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use otelcol::{
     auth::{basic, bearer, headers},
@@ -53,7 +53,7 @@ impl Gateway {
     /// Runs a receiver with these `grpc` and `http` blocks, further components, and a sink.
     pub(crate) async fn start(name: &'static str, setup: GatewaySetup<'_>) -> Self {
         let memory = MemoryBudget::new(256 << 20);
-        let services = Services::new(memory.clone(), Logs::start());
+        let services = Services::new(memory.clone(), LogHandle::start());
         let engine = Engine::new(TABLE, STABLE, services.clone());
         let gateway = Self {
             grpc: free_address(),
@@ -236,10 +236,10 @@ impl Consumer for TestSink {
                 "taken" => None,
                 "partial" => {
                     let rejection = Some("one is too old".to_owned());
-                    return Ok(Staged {
+                    return Ok(StagedWrites {
                         rejected: 1,
                         rejection,
-                        ..Staged::nothing()
+                        ..StagedWrites::nothing()
                     });
                 }
                 "unavailable" => Some(RefusalKind::Unavailable { retry_after }),
@@ -266,7 +266,7 @@ impl Consumer for TestSink {
                 .unwrap_or_default()
                 .to_owned();
             ARRIVED.lock().unwrap().entry(name).or_default().push(batch);
-            Ok(Staged::nothing())
+            Ok(StagedWrites::nothing())
         })
     }
 }

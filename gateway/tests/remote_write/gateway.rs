@@ -7,7 +7,7 @@ use std::{
 };
 
 use corten::{
-    app::App, batch::MemoryBudget, graph::Stability, services::Services, telemetry::Logs,
+    app::App, batch::MemoryBudget, graph::Stability, services::Services, telemetry::LogHandle,
 };
 use protos::{
     otlp::Message,
@@ -49,7 +49,7 @@ impl Gateway {
 
     /// Like `start`, with additional receiver arguments.
     pub(crate) async fn with(folder: &Path, remote_write: &str, receiver: &str) -> Self {
-        let services = Services::new(MemoryBudget::new(256 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(256 << 20), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
         let address = free_address();
         let text = format!(

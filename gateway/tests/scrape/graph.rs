@@ -7,10 +7,10 @@ use std::{
 
 use axum::{Router, body::Body, extract::Request, http::HeaderMap, response::Response};
 use corten::{
-    batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, StagedWrites},
     graph::{Component, ComponentContext, ComponentError, Definition, Engine, Stability},
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use otelcol::{exporter::prometheus as from_otlp, receiver::prometheus as to_otlp};
 use prometheus::{
@@ -123,7 +123,7 @@ impl Consumer for SampleSink {
                     });
                 }
             }
-            Ok(Staged::nothing())
+            Ok(StagedWrites::nothing())
         })
     }
 }
@@ -136,7 +136,7 @@ pub(crate) struct TestGraph {
 impl TestGraph {
     /// Runs a configuration.
     pub(crate) async fn run(text: &str) -> Self {
-        let services = Services::new(MemoryBudget::new(64 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
         let graph = Self {
             engine: Arc::new(Engine::new(TABLE, STABLE, services)),
         };
@@ -157,7 +157,7 @@ impl TestGraph {
 
     /// Returns the errors of an invalid configuration.
     pub(crate) async fn refuse(text: &str) -> String {
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let engine = Engine::new(TABLE, STABLE, services);
         let loaded = engine.load(&[SourceFile::new("test.alloy", text)]).await;
         loaded.expect_err(text).render()

@@ -4,9 +4,9 @@ use std::{net::SocketAddr, path::Path};
 
 use http::Method;
 use loadtest::{
-    Check,
-    backend::{Backend, Options},
-    client::Protocol,
+    CheckLevel,
+    backend::{BackendOptions, MockBackend},
+    client::OtlpProtocol,
     ports,
 };
 use serde_json::{Value, json};
@@ -19,17 +19,17 @@ const UP: &str = "otelcol.exporter.otlphttp.up";
 struct QueueFixture {
     gateway: test_support::Gateway,
     receiver: String,
-    backend: Backend,
+    backend: MockBackend,
 }
 
 impl QueueFixture {
     /// `traces_to` is the input that receives traces, and `more` holds further components.
     async fn start(folder: &Path, traces_to: &str, more: &str, flags: &[&str]) -> Self {
         let [receiver, down, up]: [SocketAddr; 3] = ports::free(3).unwrap().try_into().unwrap();
-        let backend = Backend::start(Options {
-            protocol: Protocol::Http,
+        let backend = MockBackend::start(BackendOptions {
+            protocol: OtlpProtocol::Http,
             address: up,
-            check: Check::Skim,
+            check: CheckLevel::Skim,
             destination: None,
         });
         let backend = backend.await.unwrap();

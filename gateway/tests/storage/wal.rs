@@ -12,9 +12,9 @@ use std::{
 
 use http::Method;
 use loadtest::{
-    Check,
-    backend::{Backend, Options},
-    client::Protocol,
+    CheckLevel,
+    backend::{BackendOptions, MockBackend},
+    client::OtlpProtocol,
     ports,
 };
 use serde_json::{Value, json};
@@ -300,10 +300,10 @@ async fn shutdown_drains_backlog_within_timeout() {
     let refused = std::net::TcpStream::connect(&gateway.http);
     assert!(refused.is_err(), "new connections must be refused");
 
-    let backend = Backend::start(Options {
-        protocol: Protocol::Http,
+    let backend = MockBackend::start(BackendOptions {
+        protocol: OtlpProtocol::Http,
         address: gateway.away,
-        check: Check::Skim,
+        check: CheckLevel::Skim,
         destination: None,
     });
     let backend = backend.await.unwrap();

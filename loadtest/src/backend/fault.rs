@@ -6,11 +6,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use crate::{Error, client::Protocol, rpc::code, units};
+use crate::{Error, client::OtlpProtocol, rpc::code, units};
 
 /// A backend's behaviour.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Fault {
+pub enum BackendFault {
     /// Accepts everything.
     Healthy,
     /// Its listener is closed and its connections are reset.
@@ -22,7 +22,7 @@ pub enum Fault {
     /// Responds after a delay.
     Slow(Duration),
     /// Returns an error status and stores nothing.
-    Refuse(Refusal),
+    Refuse(ErrorStatus),
     /// Resets the connection without storing the request.
     Reset,
     /// Stores the request, then resets the connection instead of responding.
@@ -38,18 +38,18 @@ pub enum Fault {
 
 /// An error status for both protocols.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Refusal {
+pub struct ErrorStatus {
     /// The HTTP status.
     pub http: u16,
     /// The gRPC status.
     pub grpc: i32,
     /// The retry delay, if any.
-    pub hint: Hint,
+    pub hint: RetryHint,
 }
 
 /// The retry delay in an error response.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Hint {
+pub enum RetryHint {
     /// No delay.
     None,
     /// A delay in seconds, sent as `Retry-After` or RetryInfo. It may be negative or excessive.
@@ -61,9 +61,9 @@ pub enum Hint {
     Text(String),
 }
 
-impl Refusal {
+impl ErrorStatus {
     /// 429 and `RESOURCE_EXHAUSTED`.
-    pub const fn throttled(hint: Hint) -> Self {
+    pub const fn throttled(hint: RetryHint) -> Self {
         Self {
             http: 429,
             grpc: code::RESOURCE_EXHAUSTED,
@@ -72,7 +72,7 @@ impl Refusal {
     }
 
     /// 503 and `UNAVAILABLE`.
-    pub const fn unavailable(hint: Hint) -> Self {
+    pub const fn unavailable(hint: RetryHint) -> Self {
         Self {
             http: 503,
             grpc: code::UNAVAILABLE,
@@ -81,7 +81,7 @@ impl Refusal {
     }
 
     /// An HTTP status with its gRPC equivalent.
-    pub const fn of_http(http: u16, hint: Hint) -> Self {
+    pub const fn of_http(http: u16, hint: RetryHint) -> Self {
         let grpc = match http {
             400 => code::INVALID_ARGUMENT,
             401 => code::UNAUTHENTICATED,
@@ -97,10 +97,10 @@ impl Refusal {
 
     /// Whether the status rejects the items permanently. Authentication and routing errors (401,
     /// 403, 404) are not about the items, so these must still be delivered.
-    pub(super) fn excuses(&self, protocol: Protocol) -> bool {
+    pub(super) fn excuses(&self, protocol: OtlpProtocol) -> bool {
         match protocol {
-            Protocol::Http => !matches!(self.http, 401 | 403 | 404 | 429 | 502..=504),
-            Protocol::Grpc => match self.grpc {
+            OtlpProtocol::Http => !matches!(self.http, 401 | 403 | 404 | 429 | 502..=504),
+            OtlpProtocol::Grpc => match self.grpc {
                 code::RESOURCE_EXHAUSTED => self.retry_seconds().is_none(),
                 code::CANCELLED
                 | code::DEADLINE_EXCEEDED
@@ -119,24 +119,24 @@ impl Refusal {
     /// The delay for RetryInfo.
     pub(super) fn retry_seconds(&self) -> Option<f64> {
         match self.hint {
-            Hint::None | Hint::Text(_) => None,
-            Hint::Seconds(seconds) => Some(seconds),
-            Hint::Date(delay) => Some(delay.as_secs_f64()),
+            RetryHint::None | RetryHint::Text(_) => None,
+            RetryHint::Seconds(seconds) => Some(seconds),
+            RetryHint::Date(delay) => Some(delay.as_secs_f64()),
         }
     }
 
     /// The value of `Retry-After`.
     pub(super) fn retry_after(&self) -> Option<String> {
         match &self.hint {
-            Hint::None => None,
-            Hint::Seconds(seconds) => Some(format!("{:.0}", seconds.ceil())),
-            Hint::Date(delay) => Some(httpdate::fmt_http_date(SystemTime::now() + *delay)),
-            Hint::Text(text) => Some(text.clone()),
+            RetryHint::None => None,
+            RetryHint::Seconds(seconds) => Some(format!("{:.0}", seconds.ceil())),
+            RetryHint::Date(delay) => Some(httpdate::fmt_http_date(SystemTime::now() + *delay)),
+            RetryHint::Text(text) => Some(text.clone()),
         }
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for BackendFault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Healthy => out.write_str("is healthy"),
@@ -159,7 +159,7 @@ impl fmt::Display for Fault {
     }
 }
 
-impl FromStr for Fault {
+impl FromStr for BackendFault {
     type Err = Error;
 
     /// Parses `down`, `slow:200ms`, `partial:3`, or a status with an optional delay: `503`,
@@ -195,10 +195,10 @@ impl FromStr for Fault {
                     return Err(unknown());
                 }
                 let hint = match delay {
-                    Some(delay) => Hint::Seconds(units::duration(delay)?.as_secs_f64()),
-                    None => Hint::None,
+                    Some(delay) => RetryHint::Seconds(units::duration(delay)?.as_secs_f64()),
+                    None => RetryHint::None,
                 };
-                Ok(Self::Refuse(Refusal::of_http(status, hint)))
+                Ok(Self::Refuse(ErrorStatus::of_http(status, hint)))
             }
         }
     }
@@ -211,13 +211,26 @@ mod tests {
     #[test]
     fn parses_faults() {
         let cases = [
-            ("down", Some(Fault::Down)),
-            ("slow:200ms", Some(Fault::Slow(Duration::from_millis(200)))),
-            ("partial:3", Some(Fault::PartialSuccess { rejected: 3 })),
-            ("503", Some(Fault::Refuse(Refusal::unavailable(Hint::None)))),
+            ("down", Some(BackendFault::Down)),
+            (
+                "slow:200ms",
+                Some(BackendFault::Slow(Duration::from_millis(200))),
+            ),
+            (
+                "partial:3",
+                Some(BackendFault::PartialSuccess { rejected: 3 }),
+            ),
+            (
+                "503",
+                Some(BackendFault::Refuse(ErrorStatus::unavailable(
+                    RetryHint::None,
+                ))),
+            ),
             (
                 "429:2s",
-                Some(Fault::Refuse(Refusal::throttled(Hint::Seconds(2.0)))),
+                Some(BackendFault::Refuse(ErrorStatus::throttled(
+                    RetryHint::Seconds(2.0),
+                ))),
             ),
             ("slow", None),
             ("200", None),
@@ -232,18 +245,22 @@ mod tests {
     #[test]
     fn only_permanent_data_errors_excuse_items() {
         let cases = [
-            (Refusal::of_http(400, Hint::None), true, true),
-            (Refusal::of_http(413, Hint::None), true, true),
-            (Refusal::of_http(401, Hint::None), false, false),
-            (Refusal::of_http(404, Hint::None), false, false),
-            (Refusal::of_http(500, Hint::None), true, true),
-            (Refusal::unavailable(Hint::None), false, false),
-            (Refusal::throttled(Hint::Seconds(1.0)), false, false),
-            (Refusal::throttled(Hint::None), false, true),
+            (ErrorStatus::of_http(400, RetryHint::None), true, true),
+            (ErrorStatus::of_http(413, RetryHint::None), true, true),
+            (ErrorStatus::of_http(401, RetryHint::None), false, false),
+            (ErrorStatus::of_http(404, RetryHint::None), false, false),
+            (ErrorStatus::of_http(500, RetryHint::None), true, true),
+            (ErrorStatus::unavailable(RetryHint::None), false, false),
+            (
+                ErrorStatus::throttled(RetryHint::Seconds(1.0)),
+                false,
+                false,
+            ),
+            (ErrorStatus::throttled(RetryHint::None), false, true),
         ];
         for (refusal, http, grpc) in cases {
-            assert_eq!(refusal.excuses(Protocol::Http), http, "{refusal:?}");
-            assert_eq!(refusal.excuses(Protocol::Grpc), grpc, "{refusal:?}");
+            assert_eq!(refusal.excuses(OtlpProtocol::Http), http, "{refusal:?}");
+            assert_eq!(refusal.excuses(OtlpProtocol::Grpc), grpc, "{refusal:?}");
         }
     }
 }

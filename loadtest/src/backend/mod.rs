@@ -25,9 +25,12 @@ use tokio::{
 };
 
 pub use counts::Counts;
-pub use fault::{Fault, Hint, Refusal};
+pub use fault::{BackendFault, ErrorStatus, RetryHint};
 
-use crate::{Error, client::Protocol, delivery::Check, error::Context, oracle::Destination};
+use crate::{
+    Error, client::OtlpProtocol, delivery::CheckLevel, error::ErrorContext,
+    oracle::DestinationHandle,
+};
 use counts::Counters;
 use storage::Storage;
 
@@ -41,20 +44,20 @@ const STREAMS_MAX: u32 = 1024;
 const RECENT_MAX: usize = 4096;
 
 /// A backend's settings.
-pub struct Options {
+pub struct BackendOptions {
     /// The transport.
-    pub protocol: Protocol,
+    pub protocol: OtlpProtocol,
     /// The listen address. Port 0 selects a free port.
     pub address: SocketAddr,
     /// How thoroughly requests are checked.
-    pub check: Check,
+    pub check: CheckLevel,
     /// The oracle's destination to report items to, if any.
-    pub destination: Option<Destination>,
+    pub destination: Option<DestinationHandle>,
 }
 
 /// A running backend. Dropping it closes its listener and connections.
-pub struct Backend {
-    shared: Arc<Shared>,
+pub struct MockBackend {
+    shared: Arc<BackendState>,
     address: SocketAddr,
     /// Whether the listener should be open. `listening` reports whether it is.
     wanted: watch::Sender<bool>,
@@ -62,9 +65,9 @@ pub struct Backend {
     task: JoinHandle<()>,
 }
 
-struct Shared {
-    options: Options,
-    plan: Mutex<Plan>,
+struct BackendState {
+    options: BackendOptions,
+    plan: Mutex<FaultPlan>,
     counters: Counters,
     storage: Mutex<Storage>,
     /// The arrival times of recent requests.
@@ -74,22 +77,22 @@ struct Shared {
 }
 
 /// The current fault, optionally limited to a number of requests.
-struct Plan {
-    fault: Fault,
+struct FaultPlan {
+    fault: BackendFault,
     remaining: Option<u64>,
 }
 
-impl Backend {
+impl MockBackend {
     /// Starts listening.
-    pub async fn start(options: Options) -> Result<Self, Error> {
+    pub async fn start(options: BackendOptions) -> Result<Self, Error> {
         let doing = || format!("listen on {}", options.address);
         let listener = TcpListener::bind(options.address).await.context(doing)?;
         let address = listener.local_addr().context(doing)?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(BackendState {
             storage: Mutex::new(Storage::new(options.protocol)),
             options,
-            plan: Mutex::new(Plan {
-                fault: Fault::Healthy,
+            plan: Mutex::new(FaultPlan {
+                fault: BackendFault::Healthy,
                 remaining: None,
             }),
             counters: Counters::default(),
@@ -137,20 +140,20 @@ impl Backend {
 
     /// Applies a fault until further notice. Returns once the listener has been opened or closed to
     /// match.
-    pub async fn inject(&self, fault: Fault) -> Result<(), Error> {
+    pub async fn inject(&self, fault: BackendFault) -> Result<(), Error> {
         self.set(fault, None).await
     }
 
     /// Applies a fault to the next `requests` requests. Connection-level faults ignore the count
     /// and last until the next injection.
-    pub async fn inject_times(&self, fault: Fault, requests: u64) -> Result<(), Error> {
+    pub async fn inject_times(&self, fault: BackendFault, requests: u64) -> Result<(), Error> {
         self.set(fault, Some(requests)).await
     }
 
-    async fn set(&self, fault: Fault, remaining: Option<u64>) -> Result<(), Error> {
-        let open = fault != Fault::Down;
-        let refuse = fault == Fault::RefuseConnections;
-        *self.shared.plan() = Plan { fault, remaining };
+    async fn set(&self, fault: BackendFault, remaining: Option<u64>) -> Result<(), Error> {
+        let open = fault != BackendFault::Down;
+        let refuse = fault == BackendFault::RefuseConnections;
+        *self.shared.plan() = FaultPlan { fault, remaining };
         if refuse || !open {
             self.shared.reset.send_replace(());
         }
@@ -163,14 +166,14 @@ impl Backend {
     }
 }
 
-impl Drop for Backend {
+impl Drop for MockBackend {
     fn drop(&mut self) {
         self.task.abort();
         self.shared.reset.send_replace(());
     }
 }
 
-impl Shared {
+impl BackendState {
     fn recent(&self) -> MutexGuard<'_, VecDeque<Instant>> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -190,16 +193,16 @@ impl Shared {
         self.storage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn plan(&self) -> MutexGuard<'_, Plan> {
+    fn plan(&self) -> MutexGuard<'_, FaultPlan> {
         self.plan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The fault for the next request.
-    fn next_fault(&self) -> Fault {
+    fn next_fault(&self) -> BackendFault {
         let mut plan = self.plan();
         match &mut plan.remaining {
             None => plan.fault.clone(),
-            Some(0) => Fault::Healthy,
+            Some(0) => BackendFault::Healthy,
             Some(remaining) => {
                 *remaining -= 1;
                 plan.fault.clone()
@@ -211,7 +214,7 @@ impl Shared {
 /// Accepts connections while the listener should be open. Ends if the address cannot be bound
 /// again, which fails a pending injection.
 async fn listen(
-    shared: Arc<Shared>,
+    shared: Arc<BackendState>,
     listener: TcpListener,
     address: SocketAddr,
     mut wanted: watch::Receiver<bool>,
@@ -237,7 +240,7 @@ async fn listen(
             }
             stream = accept(listener.as_ref()) => {
                 shared.counters.connections.add(1);
-                let refused = shared.plan().fault == Fault::RefuseConnections;
+                let refused = shared.plan().fault == BackendFault::RefuseConnections;
                 if stream.set_zero_linger().is_err() || refused {
                     shared.counters.connections_refused.add(u64::from(refused));
                     continue;
@@ -262,7 +265,7 @@ async fn accept(listener: Option<&TcpListener>) -> TcpStream {
 }
 
 /// Serves a connection until the peer or a fault ends it.
-async fn connection(shared: Arc<Shared>, stream: TcpStream) {
+async fn connection(shared: Arc<BackendState>, stream: TcpStream) {
     // Otherwise small responses wait for the peer's delayed ACK.
     drop(stream.set_nodelay(true));
     let io = TokioIo::new(stream);
@@ -278,7 +281,7 @@ async fn connection(shared: Arc<Shared>, stream: TcpStream) {
     let serving = async {
         // Connection errors are for the sender to handle.
         match shared.options.protocol {
-            Protocol::Grpc => drop(
+            OtlpProtocol::Grpc => drop(
                 hyper::server::conn::http2::Builder::new(TokioExecutor::new())
                     .initial_stream_window_size(WINDOW_BYTES)
                     .initial_connection_window_size(WINDOW_BYTES)
@@ -286,7 +289,7 @@ async fn connection(shared: Arc<Shared>, stream: TcpStream) {
                     .serve_connection(io, service)
                     .await,
             ),
-            Protocol::Http => drop(
+            OtlpProtocol::Http => drop(
                 hyper::server::conn::http1::Builder::new()
                     .serve_connection(io, service)
                     .await,

@@ -13,12 +13,12 @@ use hyper::body::Incoming;
 use prost::Message;
 use tokio::{sync::Notify, time::sleep};
 
-use super::{Fault, Hint, Refusal, Shared};
+use super::{BackendFault, BackendState, ErrorStatus, RetryHint};
 use crate::{
-    Encoding, Signal,
-    client::{Protocol, TENANT_HEADER},
+    BodyEncoding, Signal,
+    client::{OtlpProtocol, TENANT_HEADER},
     compress::BODY_BYTES_MAX,
-    delivery::Delivery,
+    delivery::DeliveredItems,
     generate::HEADROOM,
     rpc::{ExportResponse, PartialSuccess, Status, code},
 };
@@ -31,7 +31,7 @@ type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Responds to a request according to the current fault.
 pub(super) async fn serve(
-    shared: Arc<Shared>,
+    shared: Arc<BackendState>,
     abort: Arc<Notify>,
     request: Request<Incoming>,
 ) -> Response<Body> {
@@ -40,10 +40,10 @@ pub(super) async fn serve(
         let grpc = code::UNIMPLEMENTED;
         return refusal(
             protocol,
-            &Refusal {
+            &ErrorStatus {
                 http: 404,
                 grpc,
-                hint: Hint::None,
+                hint: RetryHint::None,
             },
         );
     };
@@ -53,8 +53,8 @@ pub(super) async fn serve(
         .map(String::from);
     let delivery = match receive(&shared, signal, request).await {
         Ok(delivery) => delivery,
-        Err(Unread::Gone) => std::future::pending().await,
-        Err(Unread::Bad(refused)) => {
+        Err(ReadFailure::Gone) => std::future::pending().await,
+        Err(ReadFailure::Bad(refused)) => {
             shared.counters.undecodable.add(1);
             if let Some(destination) = &shared.options.destination {
                 destination.undecodable();
@@ -65,21 +65,21 @@ pub(super) async fn serve(
     let counters = &shared.counters;
     match shared.next_fault() {
         // One more request can arrive while the backend is going down.
-        Fault::Down | Fault::RefuseConnections | Fault::Reset => {
+        BackendFault::Down | BackendFault::RefuseConnections | BackendFault::Reset => {
             abort.notify_one();
             std::future::pending().await
         }
-        Fault::Healthy => accept(&shared, signal, tenant.as_deref(), delivery, 0),
-        Fault::Slow(delay) => {
+        BackendFault::Healthy => accept(&shared, signal, tenant.as_deref(), delivery, 0),
+        BackendFault::Slow(delay) => {
             counters.slowed.add(1);
             sleep(delay).await;
             accept(&shared, signal, tenant.as_deref(), delivery, 0)
         }
-        Fault::Hang => {
+        BackendFault::Hang => {
             counters.hung.add(1);
             std::future::pending().await
         }
-        Fault::Refuse(refused) => {
+        BackendFault::Refuse(refused) => {
             counters.refused.add(1);
             if let Some(destination) = &shared.options.destination
                 && refused.excuses(protocol)
@@ -88,20 +88,20 @@ pub(super) async fn serve(
             }
             refusal(protocol, &refused)
         }
-        Fault::LoseResponse => {
+        BackendFault::LoseResponse => {
             counters.responses_lost.add(1);
             drop(accept(&shared, signal, tenant.as_deref(), delivery, 0));
             abort.notify_one();
             std::future::pending().await
         }
-        Fault::ResetMidResponse => {
+        BackendFault::ResetMidResponse => {
             counters.responses_lost.add(1);
             cut(
                 accept(&shared, signal, tenant.as_deref(), delivery, 0),
                 abort,
             )
         }
-        Fault::PartialSuccess { rejected } => {
+        BackendFault::PartialSuccess { rejected } => {
             counters.partial.add(1);
             accept(&shared, signal, tenant.as_deref(), delivery, rejected)
         }
@@ -109,22 +109,22 @@ pub(super) async fn serve(
 }
 
 /// Why a request could not be read.
-enum Unread {
+enum ReadFailure {
     /// The sender disconnected before the request was complete.
     Gone,
     /// The request is invalid, and gets this status.
-    Bad(Refusal),
+    Bad(ErrorStatus),
 }
 
 /// Reads, decompresses and checks a request's body.
 async fn receive(
-    shared: &Shared,
+    shared: &BackendState,
     signal: Signal,
     request: Request<Incoming>,
-) -> Result<Delivery, Unread> {
+) -> Result<DeliveredItems, ReadFailure> {
     let (head, body) = request.into_parts();
-    let bad = || Unread::Bad(Refusal::of_http(400, Hint::None));
-    let grpc = shared.options.protocol == Protocol::Grpc;
+    let bad = || ReadFailure::Bad(ErrorStatus::of_http(400, RetryHint::None));
+    let grpc = shared.options.protocol == OtlpProtocol::Grpc;
     let content_type = if grpc {
         "application/grpc"
     } else {
@@ -132,10 +132,10 @@ async fn receive(
     };
     if !text(&head.headers, header::CONTENT_TYPE.as_str()).starts_with(content_type) {
         let grpc = code::INVALID_ARGUMENT;
-        return Err(Unread::Bad(Refusal {
+        return Err(ReadFailure::Bad(ErrorStatus {
             http: 415,
             grpc,
-            hint: Hint::None,
+            hint: RetryHint::None,
         }));
     }
     let body = match Limited::new(body, BODY_BYTES_MAX + HEADROOM)
@@ -144,9 +144,9 @@ async fn receive(
     {
         Ok(body) => body.to_bytes(),
         Err(error) if error.is::<LengthLimitError>() => {
-            return Err(Unread::Bad(Refusal::of_http(413, Hint::None)));
+            return Err(ReadFailure::Bad(ErrorStatus::of_http(413, RetryHint::None)));
         }
-        Err(_) => return Err(Unread::Gone),
+        Err(_) => return Err(ReadFailure::Gone),
     };
     shared.note_request(body.len());
     let name = if grpc {
@@ -154,14 +154,14 @@ async fn receive(
     } else {
         "content-encoding"
     };
-    let encoding: Encoding = text(&head.headers, name).parse().map_err(|_| bad())?;
+    let encoding: BodyEncoding = text(&head.headers, name).parse().map_err(|_| bad())?;
     let (encoding, body) = if grpc {
         unframe(encoding, &body).ok_or_else(bad)?
     } else {
         (encoding, body)
     };
-    let read = |body: &[u8]| Delivery::read(signal, body, shared.options.check);
-    if encoding == Encoding::Identity {
+    let read = |body: &[u8]| DeliveredItems::read(signal, body, shared.options.check);
+    if encoding == BodyEncoding::Identity {
         return read(&body).map_err(|_| bad());
     }
     shared.counters.compressed.add(1);
@@ -169,14 +169,14 @@ async fn receive(
 }
 
 /// The body and encoding of a gRPC frame, or `None` if the bytes are not exactly one frame.
-fn unframe(encoding: Encoding, frame: &Bytes) -> Option<(Encoding, Bytes)> {
+fn unframe(encoding: BodyEncoding, frame: &Bytes) -> Option<(BodyEncoding, Bytes)> {
     let header = frame.get(..HEADROOM)?;
     let length = u32::from_be_bytes([header[1], header[2], header[3], header[4]]);
     if length as usize != frame.len() - HEADROOM {
         return None;
     }
     match header[0] {
-        0 => Some((Encoding::Identity, frame.slice(HEADROOM..))),
+        0 => Some((BodyEncoding::Identity, frame.slice(HEADROOM..))),
         1 => Some((encoding, frame.slice(HEADROOM..))),
         _ => None,
     }
@@ -192,10 +192,10 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
 /// Stores a delivery except for its last `rejected` items and those that break the rules of the
 /// storage, and builds the response.
 fn accept(
-    shared: &Shared,
+    shared: &BackendState,
     signal: Signal,
     tenant: Option<&str>,
-    mut delivery: Delivery,
+    mut delivery: DeliveredItems,
     rejected: u64,
 ) -> Response<Body> {
     let refused = delivery.split_off(rejected);
@@ -212,7 +212,7 @@ fn accept(
         destination.refuse(signal, &refused);
     }
     if let Some(message) = error {
-        let invalid = Refusal::of_http(400, Hint::None);
+        let invalid = ErrorStatus::of_http(400, RetryHint::None);
         return refusal_with(shared.options.protocol, &invalid, message);
     }
     let partial_success = (refused.items > 0).then(|| PartialSuccess {
@@ -222,10 +222,10 @@ fn accept(
     success(shared.options.protocol, &ExportResponse { partial_success })
 }
 
-fn success(protocol: Protocol, response: &ExportResponse) -> Response<Body> {
+fn success(protocol: OtlpProtocol, response: &ExportResponse) -> Response<Body> {
     match protocol {
-        Protocol::Http => answer("application/x-protobuf", full(response.encode_to_vec())),
-        Protocol::Grpc => {
+        OtlpProtocol::Http => answer("application/x-protobuf", full(response.encode_to_vec())),
+        OtlpProtocol::Grpc => {
             let mut frame = BytesMut::with_capacity(HEADROOM + response.encoded_len());
             frame.put_u8(0);
             frame.put_u32(response.encoded_len() as u32);
@@ -239,22 +239,22 @@ fn success(protocol: Protocol, response: &ExportResponse) -> Response<Body> {
     }
 }
 
-fn refusal(protocol: Protocol, refused: &Refusal) -> Response<Body> {
+fn refusal(protocol: OtlpProtocol, refused: &ErrorStatus) -> Response<Body> {
     refusal_with(protocol, refused, "refused on demand")
 }
 
-fn refusal_with(protocol: Protocol, refused: &Refusal, message: &str) -> Response<Body> {
+fn refusal_with(protocol: OtlpProtocol, refused: &ErrorStatus, message: &str) -> Response<Body> {
     let seconds = refused.retry_seconds();
     let status = Status::new(refused.grpc, message, seconds);
     match protocol {
-        Protocol::Http => {
+        OtlpProtocol::Http => {
             let mut response = answer("application/x-protobuf", full(status.encode_to_vec()));
             *response.status_mut() =
                 StatusCode::from_u16(refused.http).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             insert(&mut response, "retry-after", refused.retry_after());
             response
         }
-        Protocol::Grpc => {
+        OtlpProtocol::Grpc => {
             let mut response = answer("application/grpc", full(Vec::new()));
             insert(&mut response, "grpc-status", Some(refused.grpc.to_string()));
             insert(&mut response, "grpc-message", Some(status.message.clone()));

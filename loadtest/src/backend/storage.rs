@@ -11,14 +11,14 @@
 
 use std::collections::HashMap;
 
-use crate::{Signal, client::Protocol, delivery::Entry, number::Number};
+use crate::{Signal, client::OtlpProtocol, delivery::Entry, number::ItemNumber};
 
 /// Half of Loki's default `max_chunk_age`, in milliseconds.
 const LOKI_WINDOW: u64 = 60 * 60 * 1000;
 
 /// The newest entry of every series and stream.
 pub(super) struct Storage {
-    protocol: Protocol,
+    protocol: OtlpProtocol,
     /// Whether samples are accepted in any order, as with `out_of_order_time_window`.
     pub(super) accepts_late_samples: bool,
     /// By tenant and series.
@@ -28,7 +28,7 @@ pub(super) struct Storage {
 /// The result of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Appended {
-    pub(super) stored: Vec<Number>,
+    pub(super) stored: Vec<ItemNumber>,
     /// The number of entries that broke a rule.
     pub(super) rejected: u64,
     /// The backend's error for the first of them.
@@ -36,7 +36,7 @@ pub(super) struct Appended {
 }
 
 impl Storage {
-    pub(super) fn new(protocol: Protocol) -> Self {
+    pub(super) fn new(protocol: OtlpProtocol) -> Self {
         Self {
             protocol,
             accepts_late_samples: false,
@@ -51,7 +51,7 @@ impl Storage {
         tenant: Option<&str>,
         entries: &[Entry],
     ) -> Appended {
-        let is_prometheus = signal == Signal::Metrics && self.protocol == Protocol::Http;
+        let is_prometheus = signal == Signal::Metrics && self.protocol == OtlpProtocol::Http;
         let window = match signal {
             Signal::Logs => LOKI_WINDOW,
             Signal::Metrics if !self.accepts_late_samples => 0,
@@ -120,7 +120,7 @@ mod tests {
         entries: &[(u64, u64, u64)],
     ) -> (Vec<u64>, &'static str) {
         let entry = |(&(series, time, value), sequence): (&(u64, u64, u64), u64)| Entry {
-            number: Number {
+            number: ItemNumber {
                 run: 1,
                 stream: 0,
                 sequence,
@@ -137,10 +137,10 @@ mod tests {
 
     #[test]
     fn each_backend_applies_its_rules() {
-        use Protocol::{Grpc, Http};
+        use OtlpProtocol::{Grpc, Http};
         use Signal::{Logs, Metrics, Traces};
         // Series 1 has the value 7 at `NOW`. The request has this time and value, and a new series.
-        let cases: [(Protocol, Signal, u64, u64, &[u64], &str); 9] = [
+        let cases: [(OtlpProtocol, Signal, u64, u64, &[u64], &str); 9] = [
             (Grpc, Metrics, NOW + 1, 7, &[0, 1], ""),
             (Grpc, Metrics, NOW, 7, &[1], ""),
             (Grpc, Metrics, NOW, 8, &[1], "duplicate-timestamp"),
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn rollback_leaves_no_trace_and_a_window_accepts_late_samples() {
-        let mut storage = Storage::new(Protocol::Http);
+        let mut storage = Storage::new(OtlpProtocol::Http);
         let swapped = [(1, 9, 0), (1, 8, 0)];
         assert!(append(&mut storage, Signal::Metrics, &swapped).0.is_empty());
         assert_eq!(append(&mut storage, Signal::Metrics, &[(1, 5, 0)]).0, [0]);

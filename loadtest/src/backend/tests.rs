@@ -4,88 +4,92 @@ use std::time::Duration;
 
 use super::*;
 use crate::{
-    Encoding, Number, Oracle, Signal,
-    client::{Answer, Client, Prepared, Target},
-    generate::{Generator, HEADROOM, Profile},
-    oracle::Tally,
+    BodyEncoding, DeliveryOracle, ItemNumber, Signal,
+    client::{ClientTarget, OtlpClient, PreparedBody, SendOutcome},
+    generate::{HEADROOM, RequestGenerator, RequestProfile},
+    oracle::OutcomeCounts,
 };
 
 const ITEMS: u64 = 10;
 
-const PROTOCOLS: [Protocol; 2] = [Protocol::Grpc, Protocol::Http];
+const PROTOCOLS: [OtlpProtocol; 2] = [OtlpProtocol::Grpc, OtlpProtocol::Http];
 
 /// A backend, a client and an oracle.
-struct Scene {
-    backend: Backend,
-    client: Client,
-    oracle: Arc<Oracle>,
-    stream: crate::oracle::Stream,
-    generator: Generator,
+struct BackendFixture {
+    backend: MockBackend,
+    client: OtlpClient,
+    oracle: Arc<DeliveryOracle>,
+    stream: crate::oracle::NumberStream,
+    generator: RequestGenerator,
 }
 
-impl Scene {
-    async fn new(protocol: Protocol) -> Self {
-        let oracle = Oracle::new(1, &["backend"]);
+impl BackendFixture {
+    async fn new(protocol: OtlpProtocol) -> Self {
+        let oracle = DeliveryOracle::new(1, &["backend"]);
         let address = crate::ports::free(1).unwrap()[0];
-        let options = Options {
+        let options = BackendOptions {
             protocol,
             address,
-            check: Check::Store,
+            check: CheckLevel::Store,
             destination: oracle.destination("backend"),
         };
-        let target = Target {
+        let target = ClientTarget {
             timeout: Duration::from_secs(2),
-            ..Target::new(protocol, address.to_string())
+            ..ClientTarget::new(protocol, address.to_string())
         };
         Self {
-            backend: Backend::start(options).await.unwrap(),
-            client: Client::new(target.as_tenant(Some("red"))),
+            backend: MockBackend::start(options).await.unwrap(),
+            client: OtlpClient::new(target.as_tenant(Some("red"))),
             stream: oracle.open_stream(Signal::Logs, Some("red")),
-            generator: Generator::new(Profile::new(Signal::Logs, ITEMS as usize)),
+            generator: RequestGenerator::new(RequestProfile::new(Signal::Logs, ITEMS as usize)),
             oracle,
         }
     }
 
-    fn request(&self) -> (Number, Prepared) {
+    fn request(&self) -> (ItemNumber, PreparedBody) {
         let first = self.stream.claim(ITEMS);
         let body = self.generator.request(first, 1_800_000_000_000_000_000);
         (
             first,
-            Prepared::new(Signal::Logs, Encoding::Identity, body).unwrap(),
+            PreparedBody::new(Signal::Logs, BodyEncoding::Identity, body).unwrap(),
         )
     }
 
     /// Sends a new request. If it is fully acknowledged, the oracle expects its items.
-    async fn send(&self) -> Answer {
+    async fn send(&self) -> SendOutcome {
         let (first, request) = self.request();
         let answer = self.client.send(&request).await;
-        if answer == (Answer::Acked { rejected: 0 }) {
+        if answer == (SendOutcome::Acked { rejected: 0 }) {
             self.stream
                 .acknowledged(self.stream.sending(), first, ITEMS);
         }
         answer
     }
 
-    fn total(&self) -> Tally {
+    fn total(&self) -> OutcomeCounts {
         self.oracle.verdicts()[0].total()
     }
 }
 
-fn acked() -> Answer {
-    Answer::Acked { rejected: 0 }
+fn acked() -> SendOutcome {
+    SendOutcome::Acked { rejected: 0 }
 }
 
 #[tokio::test]
 async fn every_signal_and_encoding_arrives_whole() {
     for protocol in PROTOCOLS {
-        let scene = Scene::new(protocol).await;
+        let scene = BackendFixture::new(protocol).await;
         for signal in Signal::ALL {
-            let generator = Generator::new(Profile::new(signal, 20));
+            let generator = RequestGenerator::new(RequestProfile::new(signal, 20));
             let stream = scene.oracle.open_stream(signal, Some("red"));
-            for encoding in [Encoding::Identity, Encoding::Gzip, Encoding::Zstd] {
+            for encoding in [
+                BodyEncoding::Identity,
+                BodyEncoding::Gzip,
+                BodyEncoding::Zstd,
+            ] {
                 let first = stream.claim(20);
                 let body = generator.request(first, 0);
-                let request = Prepared::new(signal, encoding, body).unwrap();
+                let request = PreparedBody::new(signal, encoding, body).unwrap();
                 assert_eq!(
                     scene.client.send(&request).await,
                     acked(),
@@ -104,10 +108,10 @@ async fn every_signal_and_encoding_arrives_whole() {
 #[tokio::test]
 async fn overtaken_samples_are_rejected_and_missing() {
     for protocol in PROTOCOLS {
-        let scene = Scene::new(protocol).await;
-        let shared = Generator::new(Profile {
+        let scene = BackendFixture::new(protocol).await;
+        let shared = RequestGenerator::new(RequestProfile {
             continues_series: true,
-            ..Profile::new(Signal::Metrics, 20)
+            ..RequestProfile::new(Signal::Metrics, 20)
         });
         // Acknowledges requests on a new stream, and delivers them in this order.
         let deliver = async |order: &[usize]| {
@@ -117,9 +121,9 @@ async fn overtaken_samples_are_rejected_and_missing() {
                 let first = stream.claim(20);
                 stream.acknowledged(stream.sending(), first, 20);
                 let body = generator.request(first, turn * 1_000_000);
-                Prepared::new(Signal::Metrics, Encoding::Identity, body).unwrap()
+                PreparedBody::new(Signal::Metrics, BodyEncoding::Identity, body).unwrap()
             };
-            let requests: Vec<Prepared> = (0..5).map(request).collect();
+            let requests: Vec<PreparedBody> = (0..5).map(request).collect();
             let mut rejected = Vec::new();
             for index in order {
                 if scene.client.send(&requests[*index]).await != acked() {
@@ -143,72 +147,80 @@ async fn overtaken_samples_are_rejected_and_missing() {
 async fn errors_carry_retry_delays_and_are_counted() {
     let second = Some(Duration::from_secs(1));
     let cases = [
-        (Refusal::unavailable(Hint::None), (true, None), (true, None)),
         (
-            Refusal::unavailable(Hint::Seconds(0.5)),
+            ErrorStatus::unavailable(RetryHint::None),
+            (true, None),
+            (true, None),
+        ),
+        (
+            ErrorStatus::unavailable(RetryHint::Seconds(0.5)),
             (true, second),
             (true, Some(Duration::from_millis(500))),
         ),
         (
-            Refusal::throttled(Hint::Seconds(1.0)),
+            ErrorStatus::throttled(RetryHint::Seconds(1.0)),
             (true, second),
             (true, second),
         ),
-        (Refusal::throttled(Hint::None), (true, None), (false, None)),
         (
-            Refusal::unavailable(Hint::Seconds(1e10)),
+            ErrorStatus::throttled(RetryHint::None),
+            (true, None),
+            (false, None),
+        ),
+        (
+            ErrorStatus::unavailable(RetryHint::Seconds(1e10)),
             (true, Some(Duration::from_secs(3600))),
             (true, Some(Duration::from_secs(3600))),
         ),
         (
-            Refusal::unavailable(Hint::Text("soon".into())),
+            ErrorStatus::unavailable(RetryHint::Text("soon".into())),
             (true, None),
             (true, None),
         ),
         (
-            Refusal::of_http(400, Hint::None),
+            ErrorStatus::of_http(400, RetryHint::None),
             (false, None),
             (false, None),
         ),
         (
-            Refusal::of_http(401, Hint::None),
+            ErrorStatus::of_http(401, RetryHint::None),
             (false, None),
             (false, None),
         ),
         (
-            Refusal::of_http(404, Hint::None),
+            ErrorStatus::of_http(404, RetryHint::None),
             (false, None),
             (false, None),
         ),
         (
-            Refusal::of_http(413, Hint::None),
+            ErrorStatus::of_http(413, RetryHint::None),
             (false, None),
             (false, None),
         ),
         (
-            Refusal::of_http(500, Hint::None),
+            ErrorStatus::of_http(500, RetryHint::None),
             (false, None),
             (false, None),
         ),
     ];
     for protocol in PROTOCOLS {
-        let scene = Scene::new(protocol).await;
+        let scene = BackendFixture::new(protocol).await;
         for (index, (refusal, http, grpc)) in cases.iter().enumerate() {
-            let expected = if protocol == Protocol::Http {
+            let expected = if protocol == OtlpProtocol::Http {
                 http
             } else {
                 grpc
             };
             scene
                 .backend
-                .inject_times(Fault::Refuse(refusal.clone()), 1)
+                .inject_times(BackendFault::Refuse(refusal.clone()), 1)
                 .await
                 .unwrap();
             let found = match scene.send().await {
-                Answer::Retryable {
+                SendOutcome::Retryable {
                     delay, sent: true, ..
                 } => (true, delay),
-                Answer::Refused { .. } => (false, None),
+                SendOutcome::Refused { .. } => (false, None),
                 other => panic!("{protocol} {refusal:?}: {other:?}"),
             };
             assert_eq!(found, *expected, "{protocol} {refusal:?}");
@@ -220,14 +232,14 @@ async fn errors_carry_retry_delays_and_are_counted() {
 
 #[tokio::test]
 async fn retry_after_date_is_parsed() {
-    let scene = Scene::new(Protocol::Http).await;
-    let hint = Hint::Date(Duration::from_secs(100));
+    let scene = BackendFixture::new(OtlpProtocol::Http).await;
+    let hint = RetryHint::Date(Duration::from_secs(100));
     scene
         .backend
-        .inject(Fault::Refuse(Refusal::unavailable(hint)))
+        .inject(BackendFault::Refuse(ErrorStatus::unavailable(hint)))
         .await
         .unwrap();
-    let Answer::Retryable {
+    let SendOutcome::Retryable {
         delay: Some(delay), ..
     } = scene.send().await
     else {
@@ -239,26 +251,26 @@ async fn retry_after_date_is_parsed() {
 #[tokio::test]
 async fn down_backend_is_unreachable_and_recovers() {
     for protocol in PROTOCOLS {
-        let scene = Scene::new(protocol).await;
+        let scene = BackendFixture::new(protocol).await;
         assert_eq!(scene.send().await, acked());
-        scene.backend.inject(Fault::Down).await.unwrap();
+        scene.backend.inject(BackendFault::Down).await.unwrap();
         let mut answers = [scene.send().await, scene.send().await];
-        answers.sort_by_key(|answer| matches!(answer, Answer::Lost { .. }));
+        answers.sort_by_key(|answer| matches!(answer, SendOutcome::Lost { .. }));
         assert!(
-            matches!(answers[0], Answer::Retryable { sent: false, .. }),
+            matches!(answers[0], SendOutcome::Retryable { sent: false, .. }),
             "{answers:?}"
         );
         assert_eq!(scene.backend.counts().connections_reset, 1);
 
         scene
             .backend
-            .inject(Fault::RefuseConnections)
+            .inject(BackendFault::RefuseConnections)
             .await
             .unwrap();
         assert_ne!(scene.send().await, acked());
         assert!(scene.backend.counts().connections_refused >= 1);
 
-        scene.backend.inject(Fault::Healthy).await.unwrap();
+        scene.backend.inject(BackendFault::Healthy).await.unwrap();
         while scene.send().await != acked() {}
         let total = scene.total();
         assert_eq!((total.acked, total.delivered, total.missing), (20, 20, 0));
@@ -269,16 +281,16 @@ async fn down_backend_is_unreachable_and_recovers() {
 async fn lost_responses_keep_accepted_items() {
     for protocol in PROTOCOLS {
         for (fault, taken) in [
-            (Fault::Reset, 0),
-            (Fault::LoseResponse, ITEMS),
-            (Fault::ResetMidResponse, ITEMS),
+            (BackendFault::Reset, 0),
+            (BackendFault::LoseResponse, ITEMS),
+            (BackendFault::ResetMidResponse, ITEMS),
         ] {
-            let scene = Scene::new(protocol).await;
+            let scene = BackendFixture::new(protocol).await;
             scene.backend.inject_times(fault.clone(), 1).await.unwrap();
             let (first, request) = scene.request();
             let answer = scene.client.send(&request).await;
             assert!(
-                matches!(answer, Answer::Lost { .. }),
+                matches!(answer, SendOutcome::Lost { .. }),
                 "{protocol} {fault:?}: {answer:?}"
             );
             assert_eq!(scene.total().delivered, taken, "{protocol} {fault:?}");
@@ -304,20 +316,24 @@ async fn lost_responses_keep_accepted_items() {
 #[tokio::test]
 async fn hanging_and_slow_backends_delay_responses() {
     for protocol in PROTOCOLS {
-        let mut scene = Scene::new(protocol).await;
-        scene.client = Client::new(Target {
+        let mut scene = BackendFixture::new(protocol).await;
+        scene.client = OtlpClient::new(ClientTarget {
             timeout: Duration::from_millis(300),
-            ..Target::new(protocol, scene.backend.address().to_string())
+            ..ClientTarget::new(protocol, scene.backend.address().to_string())
         });
         scene.stream = scene.oracle.open_stream(Signal::Logs, None);
-        scene.backend.inject_times(Fault::Hang, 1).await.unwrap();
-        assert!(matches!(scene.send().await, Answer::Lost { .. }));
+        scene
+            .backend
+            .inject_times(BackendFault::Hang, 1)
+            .await
+            .unwrap();
+        assert!(matches!(scene.send().await, SendOutcome::Lost { .. }));
         assert_eq!(scene.backend.counts().hung, 1);
 
         let before = tokio::time::Instant::now();
         scene
             .backend
-            .inject_times(Fault::Slow(Duration::from_millis(60)), 1)
+            .inject_times(BackendFault::Slow(Duration::from_millis(60)), 1)
             .await
             .unwrap();
         assert_eq!(scene.send().await, acked());
@@ -332,16 +348,16 @@ async fn hanging_and_slow_backends_delay_responses() {
 #[tokio::test]
 async fn a_partial_success_excuses_only_what_it_rejects() {
     for protocol in PROTOCOLS {
-        let scene = Scene::new(protocol).await;
+        let scene = BackendFixture::new(protocol).await;
         scene
             .backend
-            .inject_times(Fault::PartialSuccess { rejected: 3 }, 1)
+            .inject_times(BackendFault::PartialSuccess { rejected: 3 }, 1)
             .await
             .unwrap();
         let (first, request) = scene.request();
         assert_eq!(
             scene.client.send(&request).await,
-            Answer::Acked { rejected: 3 }
+            SendOutcome::Acked { rejected: 3 }
         );
         // A gateway would already have acknowledged the whole request.
         scene
@@ -356,14 +372,14 @@ async fn a_partial_success_excuses_only_what_it_rejects() {
 #[tokio::test]
 async fn undecodable_request_is_rejected_and_reported() {
     for protocol in PROTOCOLS {
-        let scene = Scene::new(protocol).await;
+        let scene = BackendFixture::new(protocol).await;
         let (_, request) = scene.request();
         let mut damaged = vec![0; HEADROOM];
         damaged.extend_from_slice(b"\x0a\xff\xff\xff\x7fnot a request");
-        let damaged = Prepared::new(Signal::Logs, Encoding::Identity, damaged).unwrap();
+        let damaged = PreparedBody::new(Signal::Logs, BodyEncoding::Identity, damaged).unwrap();
         assert!(matches!(
             scene.client.send(&damaged).await,
-            Answer::Refused { .. }
+            SendOutcome::Refused { .. }
         ));
         assert_eq!(scene.client.send(&request).await, acked(), "{protocol}");
         assert!(!scene.oracle.verdicts()[0].clean());

@@ -16,16 +16,16 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Kind, System};
+use super::{BenchSystem, SystemKind};
 use crate::{
-    Check, Encoding, Error, Signal, Usage,
-    backend::Fault,
-    client::{Protocol, Target},
-    generate::{Generator, Profile},
-    load::{Gauge, Load},
+    BodyEncoding, CheckLevel, Error, ResourceUsage, Signal,
+    backend::BackendFault,
+    client::{ClientTarget, OtlpProtocol},
+    cluster::ClusterLauncher,
+    generate::{RequestGenerator, RequestProfile},
+    load::{LoadConfig, LoadCounters},
     scenario::print_progress,
     test_bed::TestBed,
-    tier::Tier,
 };
 
 /// Items per request, typical for a collector.
@@ -46,7 +46,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The results of the backlog benchmark.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Backlog {
+pub struct BacklogResults {
     /// Body bytes acknowledged.
     pub bytes: u64,
     /// Items acknowledged.
@@ -54,7 +54,7 @@ pub struct Backlog {
     /// The time to ingest them.
     pub filled: Duration,
     /// Resource usage during ingestion.
-    pub filling: Usage,
+    pub filling: ResourceUsage,
     /// The size of the storage directory.
     pub on_disk: u64,
     /// The time from restart to readiness.
@@ -74,10 +74,10 @@ pub async fn backlog(
     program: PathBuf,
     bytes: u64,
     progress: &mut (dyn Write + Send),
-) -> Result<Backlog, Error> {
-    let system = System {
+) -> Result<BacklogResults, Error> {
+    let system = BenchSystem {
         name: "durable".into(),
-        kind: Kind::Gateway {
+        kind: SystemKind::Gateway {
             program,
             durable: true,
             clustered: false,
@@ -86,16 +86,20 @@ pub async fn backlog(
         visitor: None,
     };
     let mut storage = PathBuf::new();
-    let prepare = |wiring: &crate::sut::Wiring| {
+    let prepare = |wiring: &crate::sut::SutAddresses| {
         storage.clone_from(&wiring.storage);
-        system.prepare(&mut Tier::default(), wiring, Encoding::Identity)
+        system.prepare(
+            &mut ClusterLauncher::default(),
+            wiring,
+            BodyEncoding::Identity,
+        )
     };
-    let mut test_bed = TestBed::set(1, &[Protocol::Grpc], Check::Skim, prepare).await?;
+    let mut test_bed = TestBed::set(1, &[OtlpProtocol::Grpc], CheckLevel::Skim, prepare).await?;
     test_bed
-        .backend(Protocol::Grpc)?
-        .inject(Fault::Down)
+        .backend(OtlpProtocol::Grpc)?
+        .inject(BackendFault::Down)
         .await?;
-    let mut found = Backlog::default();
+    let mut found = BacklogResults::default();
     fill(&mut test_bed, bytes, &mut found).await?;
     print_progress(
         progress,
@@ -105,8 +109,8 @@ pub async fn backlog(
     found.filling = test_bed.usage();
     forget(&storage, &mut found.on_disk);
     test_bed
-        .backend(Protocol::Grpc)?
-        .inject(Fault::Healthy)
+        .backend(OtlpProtocol::Grpc)?
+        .inject(BackendFault::Healthy)
         .await?;
     test_bed.system().restart()?;
     found.ready = test_bed.wait_ready(READY_LIMIT).await?;
@@ -125,14 +129,17 @@ pub async fn backlog(
 }
 
 /// Sends at the maximum rate until `bytes` are queued.
-async fn fill(test_bed: &mut TestBed, bytes: u64, found: &mut Backlog) -> Result<(), Error> {
-    let generator = Arc::new(Generator::new(Profile::new(Signal::Logs, ITEMS)));
-    let (gauge, stop) = (Arc::new(Gauge::default()), watch::Sender::new(false));
-    let load = Load {
+async fn fill(test_bed: &mut TestBed, bytes: u64, found: &mut BacklogResults) -> Result<(), Error> {
+    let generator = Arc::new(RequestGenerator::new(RequestProfile::new(
+        Signal::Logs,
+        ITEMS,
+    )));
+    let (gauge, stop) = (Arc::new(LoadCounters::default()), watch::Sender::new(false));
+    let load = LoadConfig {
         connections: CONNECTIONS,
         in_flight: IN_FLIGHT,
-        ..Load::new(Target::new(
-            Protocol::Grpc,
+        ..LoadConfig::new(ClientTarget::new(
+            OtlpProtocol::Grpc,
             test_bed.wiring().grpc.to_string(),
         ))
     };
@@ -169,7 +176,7 @@ fn forget(directory: &Path, on_disk: &mut u64) {
     }
 }
 
-impl fmt::Display for Backlog {
+impl fmt::Display for BacklogResults {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let megabytes = self.bytes as f64 / 1e6;
         let rate = |time: Duration| megabytes / time.as_secs_f64().max(1e-9);

@@ -9,7 +9,7 @@ mod peer;
 mod plain_file;
 mod system;
 mod table;
-mod visitor;
+mod ui_client;
 
 use std::{
     io::Write,
@@ -23,23 +23,23 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub use backlog::{Backlog, backlog};
-pub use peer::Peer;
+pub use backlog::{BacklogResults, backlog};
+pub use peer::PeerGateway;
 pub use plain_file::{PlainFile, plain_file};
-pub use system::{Kind, System};
+pub use system::{BenchSystem, SystemKind};
 pub(crate) use table::median;
-pub use table::{Cell, Table};
-pub use visitor::Visitor;
+pub use table::{MeasurementKey, ResultTable};
+pub use ui_client::UiClient;
 
 use crate::{
-    Check, Encoding, Error, Number, Signal, Usage,
-    client::{Prepared, Protocol, Target},
-    generate::{BODIES, Generator, Profile},
-    load::{Gauge, Load, Sent, now},
+    BodyEncoding, CheckLevel, Error, ItemNumber, ResourceUsage, Signal,
+    client::{ClientTarget, OtlpProtocol, PreparedBody},
+    cluster::{self, ClusterLauncher},
+    generate::{BODIES, RequestGenerator, RequestProfile},
+    load::{LoadConfig, LoadCounters, Sent, now},
     scenario::print_progress,
-    sut::Wiring,
+    sut::SutAddresses,
     test_bed::TestBed,
-    tier::{self, Tier},
 };
 
 /// The number of precompressed requests that are sent repeatedly.
@@ -49,15 +49,15 @@ const REPLAY: u64 = BODIES as u64;
 const DRAIN: Duration = Duration::from_secs(60);
 
 /// Benchmark settings.
-pub struct Options {
+pub struct BenchOptions {
     /// The systems to compare.
-    pub systems: Vec<System>,
+    pub systems: Vec<BenchSystem>,
     /// Signals.
     pub signals: Vec<Signal>,
     /// Items per request.
     pub items: Vec<usize>,
     /// Encodings.
-    pub encodings: Vec<Encoding>,
+    pub encodings: Vec<BodyEncoding>,
     /// Repeats of each measurement. The table shows medians.
     pub repeats: usize,
     /// How long each load lasts, after a warm-up of a fifth of that.
@@ -72,7 +72,7 @@ pub struct Options {
 
 /// One measurement.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Sample {
+pub struct BenchSample {
     /// Items acknowledged during `wall`.
     pub items: u64,
     /// Bytes of their bodies, as encoded.
@@ -97,7 +97,7 @@ pub struct Sample {
     pub lost: u64,
 }
 
-impl Sample {
+impl BenchSample {
     /// Items per second of wall-clock time.
     pub fn rate(&self) -> f64 {
         self.items as f64 / self.wall.as_secs_f64()
@@ -115,28 +115,31 @@ impl Sample {
 }
 
 /// Runs all measurements, and writes each result to `progress`.
-pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result<Table, Error> {
-    let mut table = Table::default();
+pub async fn run(
+    options: &BenchOptions,
+    progress: &mut (dyn Write + Send),
+) -> Result<ResultTable, Error> {
+    let mut table = ResultTable::default();
     for signal in &options.signals {
         for items in &options.items {
-            let generator = Arc::new(Generator::new(Profile::new(*signal, *items)));
+            let generator = Arc::new(RequestGenerator::new(RequestProfile::new(*signal, *items)));
             for encoding in &options.encodings {
                 let replay = match encoding {
-                    Encoding::Identity => None,
+                    BodyEncoding::Identity => None,
                     other => Some(compress(&generator, *other)?),
                 };
-                let load = Load {
+                let load = LoadConfig {
                     encoding: *encoding,
                     connections: options.connections,
                     in_flight: options.in_flight,
                     pace: options.rate,
                     replay,
-                    ..Load::new(Target::new(Protocol::Grpc, ""))
+                    ..LoadConfig::new(ClientTarget::new(OtlpProtocol::Grpc, ""))
                 };
                 for repeat in 1..=options.repeats {
                     for system in options.systems.iter().filter(|one| one.accepts(*encoding)) {
                         let sample = measure(options, system, &generator, &load).await?;
-                        let cell = Cell {
+                        let cell = MeasurementKey {
                             signal: *signal,
                             items: *items,
                             encoding: *encoding,
@@ -156,28 +159,31 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
 }
 
 /// Precompresses distinct requests that no oracle tracks.
-fn compress(generator: &Generator, encoding: Encoding) -> Result<Arc<Vec<Prepared>>, Error> {
+fn compress(
+    generator: &RequestGenerator,
+    encoding: BodyEncoding,
+) -> Result<Arc<Vec<PreparedBody>>, Error> {
     let profile = generator.profile();
     let requests = (0..REPLAY).map(|turn| {
-        let first = Number {
+        let first = ItemNumber {
             run: 1,
             stream: 0,
             sequence: turn * profile.items as u64,
         };
-        Prepared::new(profile.signal, encoding, generator.request(first, now()))
+        PreparedBody::new(profile.signal, encoding, generator.request(first, now()))
     });
     Ok(Arc::new(requests.collect::<Result<_, _>>()?))
 }
 
 /// Measures one system once, in a new process.
 async fn measure(
-    options: &Options,
-    system: &System,
-    generator: &Arc<Generator>,
-    load: &Load,
-) -> Result<Sample, Error> {
-    let destinations: &[Protocol] = if system.delivers() {
-        &[Protocol::Grpc]
+    options: &BenchOptions,
+    system: &BenchSystem,
+    generator: &Arc<RequestGenerator>,
+    load: &LoadConfig,
+) -> Result<BenchSample, Error> {
+    let destinations: &[OtlpProtocol] = if system.delivers() {
+        &[OtlpProtocol::Grpc]
     } else {
         &[]
     };
@@ -185,9 +191,9 @@ async fn measure(
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
         .as_nanos() as u32;
-    let mut tier = Tier::default();
-    let mut prepare = |wiring: &Wiring| system.prepare(&mut tier, wiring, load.encoding);
-    let mut test_bed = TestBed::set(run, destinations, Check::Skim, &mut prepare).await?;
+    let mut tier = ClusterLauncher::default();
+    let mut prepare = |wiring: &SutAddresses| system.prepare(&mut tier, wiring, load.encoding);
+    let mut test_bed = TestBed::set(run, destinations, CheckLevel::Skim, &mut prepare).await?;
     for number in 1..system.nodes {
         let wiring = test_bed.wiring().another(&format!("data-{number}"))?;
         let command = prepare(&wiring)?;
@@ -195,7 +201,7 @@ async fn measure(
     }
     if system.is_clustered() {
         let admins: Vec<String> = test_bed.admins().collect();
-        tier::agree(&admins).await?;
+        cluster::agree(&admins).await?;
     }
     let admin = test_bed.wiring().admin.to_string();
     let sampling = sample(options, system, &mut test_bed, generator, load);
@@ -204,18 +210,18 @@ async fn measure(
     };
     tokio::select! {
         sample = sampling => sample,
-        Err(error) = visitor.look(&admin) => Err(error),
+        Err(error) = visitor.browse(&admin) => Err(error),
     }
 }
 
 /// Measures a running system under load.
 async fn sample(
-    options: &Options,
-    system: &System,
+    options: &BenchOptions,
+    system: &BenchSystem,
     test_bed: &mut TestBed,
-    generator: &Arc<Generator>,
-    load: &Load,
-) -> Result<Sample, Error> {
+    generator: &Arc<RequestGenerator>,
+    load: &LoadConfig,
+) -> Result<BenchSample, Error> {
     let idle = test_bed.usage();
     let warm_up = drive(test_bed, load, generator, options.duration / 5).await?;
     drain(test_bed, &[warm_up.sent()]).await?;
@@ -233,7 +239,7 @@ async fn sample(
     } else {
         0
     };
-    Ok(Sample {
+    Ok(BenchSample {
         items: sent.acked,
         bytes: sent.bytes,
         wall,
@@ -252,13 +258,13 @@ async fn sample(
 
 async fn drive(
     test_bed: &mut TestBed,
-    load: &Load,
-    generator: &Arc<Generator>,
+    load: &LoadConfig,
+    generator: &Arc<RequestGenerator>,
     duration: Duration,
-) -> Result<Arc<Gauge>, Error> {
+) -> Result<Arc<LoadCounters>, Error> {
     let addresses: Vec<String> = test_bed.receivers().collect();
-    let shared = |address: &String| Load {
-        target: Target {
+    let shared = |address: &String| LoadConfig {
+        target: ClientTarget {
             address: address.clone(),
             ..load.target.clone()
         },
@@ -266,8 +272,8 @@ async fn drive(
         pace: load.pace.map(|pace| pace / addresses.len() as f64),
         ..load.clone()
     };
-    let loads: Vec<Load> = addresses.iter().map(shared).collect();
-    let gauge = Arc::new(Gauge::default());
+    let loads: Vec<LoadConfig> = addresses.iter().map(shared).collect();
+    let gauge = Arc::new(LoadCounters::default());
     let stop = watch::Sender::new(false);
     let stopping = stop.subscribe();
     let timer = tokio::spawn(async move {
@@ -298,8 +304,8 @@ async fn drain(test_bed: &mut TestBed, sent: &[Sent]) -> Result<(), Error> {
     Ok(())
 }
 
-fn own_usage() -> Usage {
-    let mut usage = Usage::default();
+fn own_usage() -> ResourceUsage {
+    let mut usage = ResourceUsage::default();
     usage.update(std::process::id());
     usage
 }

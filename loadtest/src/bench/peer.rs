@@ -4,11 +4,11 @@ use std::{ffi::OsString, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::{Encoding, sut::Wiring};
+use crate::{BodyEncoding, sut::SutAddresses};
 
 /// A third-party gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Peer {
+pub enum PeerGateway {
     /// otel-arrow's dataflow engine. Its durable buffer acknowledges before the fsync.
     Dataflow {
         /// The number of cores to use. The default is all of them.
@@ -19,11 +19,16 @@ pub enum Peer {
     Collector,
 }
 
-impl Peer {
+impl PeerGateway {
     /// Its configuration as JSON, which is also valid YAML. Unless `durable`, it responds after the
     /// backend does.
-    pub(super) fn config(self, wiring: &Wiring, encoding: Encoding, durable: bool) -> Value {
-        let compression = (encoding != Encoding::Identity).then(|| encoding.as_str());
+    pub(super) fn config(
+        self,
+        wiring: &SutAddresses,
+        encoding: BodyEncoding,
+        durable: bool,
+    ) -> Value {
+        let compression = (encoding != BodyEncoding::Identity).then(|| encoding.as_str());
         match self {
             Self::Dataflow { .. } => dataflow(wiring, compression, durable),
             Self::Collector => collector(wiring, compression, durable),
@@ -31,7 +36,7 @@ impl Peer {
     }
 
     /// Its command line, with the configuration in `file`.
-    pub(super) fn arguments(self, wiring: &Wiring, file: &Path) -> Vec<OsString> {
+    pub(super) fn arguments(self, wiring: &SutAddresses, file: &Path) -> Vec<OsString> {
         let mut arguments = vec!["--config".into(), file.into()];
         if let Self::Dataflow { cores } = self {
             arguments.push(format!("--http-admin-bind={}", wiring.admin).into());
@@ -41,7 +46,7 @@ impl Peer {
     }
 }
 
-fn dataflow(wiring: &Wiring, compression: Option<&str>, durable: bool) -> Value {
+fn dataflow(wiring: &SutAddresses, compression: Option<&str>, durable: bool) -> Value {
     let grpc = json!({ "listening_addr": wiring.grpc.to_string(), "wait_for_result": true });
     let backend = format!("http://{}", wiring.backend_grpc);
     let mut nodes = json!({
@@ -71,7 +76,7 @@ fn dataflow(wiring: &Wiring, compression: Option<&str>, durable: bool) -> Value 
     })
 }
 
-fn collector(wiring: &Wiring, compression: Option<&str>, durable: bool) -> Value {
+fn collector(wiring: &SutAddresses, compression: Option<&str>, durable: bool) -> Value {
     let pipeline = json!({ "receivers": ["otlp"], "exporters": ["otlp"] });
     let mut config = json!({
         "receivers": { "otlp": { "protocols": { "grpc": { "endpoint": wiring.grpc.to_string() } } } },

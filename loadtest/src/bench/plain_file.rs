@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::own_usage;
-use crate::{Error, error::Context, histogram::Histogram};
+use crate::{Error, error::ErrorContext, histogram::LatencyHistogram};
 
 /// The file size, larger than a disk's write cache.
 const FILE_BYTES: usize = 256 << 20;
@@ -48,7 +48,7 @@ pub fn plain_file(directory: &Path, group: usize, duration: Duration) -> Result<
         write(&file, place, &mut body).context(doing)?;
     }
     file.sync_all().context(doing)?;
-    let (latency, cpu) = (Histogram::default(), own_usage().cpu);
+    let (latency, cpu) = (LatencyHistogram::default(), own_usage().cpu);
     let (start, mut groups) = (Instant::now(), 0);
     while start.elapsed() < duration {
         let began = Instant::now();

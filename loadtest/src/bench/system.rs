@@ -2,33 +2,33 @@
 
 use std::path::PathBuf;
 
-use super::{Peer, Visitor};
+use super::{PeerGateway, UiClient};
 use crate::{
-    Encoding, Error,
-    error::Context,
-    process::{Command, Ready},
-    sut::{Template, Wiring},
-    tier::Tier,
+    BodyEncoding, Error,
+    cluster::ClusterLauncher,
+    error::ErrorContext,
+    process::{ProcessCommand, ReadinessCheck},
+    sut::{CommandTemplate, SutAddresses},
 };
 
 /// A system under test.
 #[derive(Clone, Debug)]
-pub struct System {
+pub struct BenchSystem {
     /// Its name in the table.
     pub name: String,
     /// The kind of system.
-    pub kind: Kind,
+    pub kind: SystemKind,
     /// The number of nodes that share the load.
     pub nodes: usize,
     /// A simulated web UI user, if any.
-    pub visitor: Option<Visitor>,
+    pub visitor: Option<UiClient>,
 }
 
 /// The kind of a system under test.
 #[derive(Clone, Debug)]
-pub enum Kind {
-    /// Any command; see [`Template`].
-    Command(Template),
+pub enum SystemKind {
+    /// Any command; see [`CommandTemplate`].
+    Command(CommandTemplate),
     /// Corten, forwarding OTLP/gRPC.
     Gateway {
         /// Its executable.
@@ -43,7 +43,7 @@ pub enum Kind {
         /// Its executable.
         program: PathBuf,
         /// Which gateway it is.
-        peer: Peer,
+        peer: PeerGateway,
         /// Whether it writes data to disk before responding.
         durable: bool,
     },
@@ -54,9 +54,9 @@ pub enum Kind {
     },
 }
 
-impl System {
+impl BenchSystem {
     /// A single node without a web UI user.
-    pub fn new(name: &str, kind: Kind) -> Self {
+    pub fn new(name: &str, kind: SystemKind) -> Self {
         Self {
             name: name.to_owned(),
             kind,
@@ -67,32 +67,32 @@ impl System {
 
     /// Whether accepted data reaches the sink.
     pub fn delivers(&self) -> bool {
-        !matches!(self.kind, Kind::TonicServer { .. })
+        !matches!(self.kind, SystemKind::TonicServer { .. })
     }
 
     /// Whether it supports this encoding. tonic is built without compression.
-    pub fn accepts(&self, encoding: Encoding) -> bool {
-        self.delivers() || encoding == Encoding::Identity
+    pub fn accepts(&self, encoding: BodyEncoding) -> bool {
+        self.delivers() || encoding == BodyEncoding::Identity
     }
 
     /// Whether its nodes must form a cluster before the measurement.
     pub(super) fn is_clustered(&self) -> bool {
-        matches!(self.kind, Kind::Gateway { clustered, .. } if clustered)
+        matches!(self.kind, SystemKind::Gateway { clustered, .. } if clustered)
     }
 
     /// The command that starts one node, and its readiness check.
     pub(super) fn prepare(
         &self,
-        tier: &mut Tier,
-        wiring: &Wiring,
-        encoding: Encoding,
-    ) -> Result<(Command, Ready), Error> {
+        tier: &mut ClusterLauncher,
+        wiring: &SutAddresses,
+        encoding: BodyEncoding,
+    ) -> Result<(ProcessCommand, ReadinessCheck), Error> {
         let directory = wiring.storage.parent().unwrap_or(&wiring.storage);
         let log = directory.join("system.log");
-        let ready = Ready::Tcp(wiring.grpc.to_string());
+        let ready = ReadinessCheck::Tcp(wiring.grpc.to_string());
         match &self.kind {
-            Kind::Command(template) => Ok((template.fill(wiring, &log), ready)),
-            Kind::Peer {
+            SystemKind::Command(template) => Ok((template.fill(wiring, &log), ready)),
+            SystemKind::Peer {
                 program,
                 peer,
                 durable,
@@ -100,7 +100,7 @@ impl System {
                 let file = wiring.storage.with_extension("yaml");
                 std::fs::write(&file, peer.config(wiring, encoding, *durable).to_string())
                     .context(|| format!("write {}", file.display()))?;
-                let command = Command {
+                let command = ProcessCommand {
                     program: program.clone(),
                     arguments: peer.arguments(wiring, &file),
                     environment: Vec::new(),
@@ -108,11 +108,11 @@ impl System {
                 };
                 Ok((command, ready))
             }
-            Kind::TonicServer { program } => {
+            SystemKind::TonicServer { program } => {
                 let arguments = vec!["tonic-server".into(), wiring.grpc.to_string().into()];
                 let program = program.clone();
                 Ok((
-                    Command {
+                    ProcessCommand {
                         program,
                         arguments,
                         environment: Vec::new(),
@@ -121,12 +121,12 @@ impl System {
                     ready,
                 ))
             }
-            Kind::Gateway {
+            SystemKind::Gateway {
                 program,
                 durable,
                 clustered: true,
             } => tier.prepare(program, wiring, &config(wiring, encoding, *durable, true)),
-            Kind::Gateway {
+            SystemKind::Gateway {
                 program, durable, ..
             } => {
                 let file = wiring.storage.with_extension("alloy");
@@ -139,7 +139,7 @@ impl System {
                     format!("--storage.path={}", wiring.storage.display()).into(),
                 ];
                 let program = program.clone();
-                let command = Command {
+                let command = ProcessCommand {
                     program,
                     arguments,
                     environment: Vec::new(),
@@ -148,7 +148,7 @@ impl System {
                 let address = wiring.admin.to_string();
                 Ok((
                     command,
-                    Ready::Http {
+                    ReadinessCheck::Http {
                         address,
                         path: "/-/ready".into(),
                     },
@@ -159,9 +159,9 @@ impl System {
 }
 
 /// The gateway's configuration, which forwards in the incoming encoding.
-fn config(wiring: &Wiring, encoding: Encoding, durable: bool, clustered: bool) -> String {
+fn config(wiring: &SutAddresses, encoding: BodyEncoding, durable: bool, clustered: bool) -> String {
     let compression = match encoding {
-        Encoding::Identity => "none",
+        BodyEncoding::Identity => "none",
         other => other.as_str(),
     };
     format!(

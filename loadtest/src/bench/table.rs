@@ -8,23 +8,23 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::Sample;
-use crate::{Encoding, Signal};
+use super::BenchSample;
+use crate::{BodyEncoding, Signal};
 
 /// The key of one measurement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cell {
+pub struct MeasurementKey {
     /// The signal.
     pub signal: Signal,
     /// Items per request.
     pub items: usize,
     /// The encoding.
-    pub encoding: Encoding,
+    pub encoding: BodyEncoding,
     /// The system.
     pub system: String,
 }
 
-impl fmt::Display for Cell {
+impl fmt::Display for MeasurementKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             out,
@@ -34,7 +34,7 @@ impl fmt::Display for Cell {
     }
 }
 
-impl fmt::Display for Sample {
+impl fmt::Display for BenchSample {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             out,
@@ -50,18 +50,18 @@ impl fmt::Display for Sample {
 
 /// All samples.
 #[derive(Clone, Debug, Default)]
-pub struct Table {
-    samples: BTreeMap<Cell, Vec<Sample>>,
+pub struct ResultTable {
+    samples: BTreeMap<MeasurementKey, Vec<BenchSample>>,
 }
 
-impl Table {
+impl ResultTable {
     /// Adds a sample to a cell.
-    pub fn add(&mut self, cell: Cell, sample: Sample) {
+    pub fn add(&mut self, cell: MeasurementKey, sample: BenchSample) {
         self.samples.entry(cell).or_default().push(sample);
     }
 
     /// The samples of a cell, in the order in which they were taken.
-    pub fn samples(&self, cell: &Cell) -> &[Sample] {
+    pub fn samples(&self, cell: &MeasurementKey) -> &[BenchSample] {
         self.samples.get(cell).map_or(&[], Vec::as_slice)
     }
 
@@ -83,7 +83,7 @@ impl Table {
         );
         for (cell, samples) in &self.samples {
             let lost: u64 = samples.iter().map(|sample| sample.lost).sum();
-            let Cell {
+            let MeasurementKey {
                 signal,
                 items,
                 encoding,
@@ -118,21 +118,21 @@ impl Table {
     }
 }
 
-fn row(samples: &[Sample]) -> String {
-    let per_core = |sample: &Sample| sample.rate_per_core();
+fn row(samples: &[BenchSample]) -> String {
+    let per_core = |sample: &BenchSample| sample.rate_per_core();
     let least = samples.iter().map(per_core).fold(f64::INFINITY, f64::min);
     let most = samples.iter().map(per_core).fold(0.0, f64::max);
     let millis = |time: Duration| time.as_secs_f64() * 1000.0;
     let mebibytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-    let seconds = |sample: &Sample| sample.wall.as_secs_f64();
-    let middle = |value: &dyn Fn(&Sample) -> f64| median(samples.iter().map(value));
+    let seconds = |sample: &BenchSample| sample.wall.as_secs_f64();
+    let middle = |value: &dyn Fn(&BenchSample) -> f64| median(samples.iter().map(value));
     format!(
         "{:.0} | {:.0} | {least:.0}..{most:.0} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} | \
          {:.2}",
-        middle(&Sample::rate),
-        middle(&Sample::rate_per_core),
+        middle(&BenchSample::rate),
+        middle(&BenchSample::rate_per_core),
         middle(&|sample| sample.bytes as f64 / 1e6 / seconds(sample)),
-        middle(&Sample::cpu_per_gigabyte),
+        middle(&BenchSample::cpu_per_gigabyte),
         middle(&|sample| sample.harness_cpu.as_secs_f64() / seconds(sample)),
         middle(&|sample| millis(sample.p50)),
         middle(&|sample| millis(sample.p99)),
@@ -142,7 +142,7 @@ fn row(samples: &[Sample]) -> String {
     )
 }
 
-fn sample_json(sample: &Sample) -> Value {
+fn sample_json(sample: &BenchSample) -> Value {
     json!({
         "items": sample.items,
         "bytes": sample.bytes,
@@ -174,35 +174,35 @@ pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
 mod tests {
     use super::*;
 
-    fn cell(system: &str) -> Cell {
-        Cell {
+    fn cell(system: &str) -> MeasurementKey {
+        MeasurementKey {
             signal: Signal::Logs,
             items: 512,
-            encoding: Encoding::Gzip,
+            encoding: BodyEncoding::Gzip,
             system: system.into(),
         }
     }
 
-    fn sample(items: u64) -> Sample {
+    fn sample(items: u64) -> BenchSample {
         let (wall, cpu) = (Duration::from_secs(2), Duration::from_secs(1));
-        Sample {
+        BenchSample {
             items,
             wall,
             cpu,
-            ..Sample::default()
+            ..BenchSample::default()
         }
     }
 
     #[test]
     fn table_shows_medians_and_voids_rows_with_loss() {
-        let mut table = Table::default();
+        let mut table = ResultTable::default();
         for items in [500, 100, 300] {
             table.add(cell("a"), sample(items));
         }
         table.add(cell("b"), sample(400));
         table.add(
             cell("b"),
-            Sample {
+            BenchSample {
                 lost: 7,
                 ..sample(400)
             },

@@ -5,19 +5,19 @@ use http::{HeaderMap, Request, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http2::SendRequest;
 
-use super::{Answer, HEADROOM, Prepared, RESPONSE_BYTES_MAX, TENANT_HEADER, Target};
-use crate::{Encoding, Error};
+use super::{ClientTarget, HEADROOM, PreparedBody, RESPONSE_BYTES_MAX, SendOutcome, TENANT_HEADER};
+use crate::{BodyEncoding, Error};
 
 pub(super) async fn exchange(
     sender: &mut SendRequest<Full<Bytes>>,
-    target: &Target,
-    prepared: &Prepared,
-) -> Answer {
+    target: &ClientTarget,
+    prepared: &PreparedBody,
+) -> SendOutcome {
     let uri = format!("http://{}{}", target.address, prepared.signal.grpc_path());
     let mut request = Request::post(uri)
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers");
-    if prepared.encoding != Encoding::Identity {
+    if prepared.encoding != BodyEncoding::Identity {
         request = request.header("grpc-encoding", prepared.encoding.as_str());
     }
     if let Some(tenant) = &target.tenant {
@@ -26,7 +26,7 @@ pub(super) async fn exchange(
     let request = match request.body(Full::new(prepared.frame.clone())) {
         Ok(request) => request,
         Err(error) => {
-            return Answer::Refused {
+            return SendOutcome::Refused {
                 why: format!("build the request: {error}"),
             };
         }
@@ -34,7 +34,7 @@ pub(super) async fn exchange(
     let response = match sender.send_request(request).await {
         Ok(response) => response,
         Err(error) => {
-            return Answer::Lost {
+            return SendOutcome::Lost {
                 why: format!("await the response: {error}"),
             };
         }
@@ -43,7 +43,7 @@ pub(super) async fn exchange(
     let body = match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
         Ok(body) => body,
         Err(error) => {
-            return Answer::Lost {
+            return SendOutcome::Lost {
                 why: format!("read the response: {error}"),
             };
         }
@@ -53,14 +53,14 @@ pub(super) async fn exchange(
         .into_iter()
         .find_map(|map| Some((status_of(map)?, map)))
     else {
-        return Answer::Lost {
+        return SendOutcome::Lost {
             why: format!("no grpc status, http status {}", head.status),
         };
     };
     let frame = body.to_bytes();
     match message(&head.headers, &frame) {
-        Ok(message) => Answer::of_grpc(status, headers, &message),
-        Err(error) => Answer::Lost {
+        Ok(message) => SendOutcome::of_grpc(status, headers, &message),
+        Err(error) => SendOutcome::Lost {
             why: format!("read the response: {error}"),
         },
     }
@@ -75,7 +75,7 @@ fn message(headers: &HeaderMap, frame: &Bytes) -> Result<Bytes, Error> {
     let name = headers
         .get("grpc-encoding")
         .and_then(|name| name.to_str().ok());
-    let encoding: Encoding = name.unwrap_or_default().parse()?;
+    let encoding: BodyEncoding = name.unwrap_or_default().parse()?;
     Ok(encoding.decompress(&message)?.into())
 }
 
@@ -91,7 +91,7 @@ mod tests {
     fn decompresses_response() {
         let mut headers = HeaderMap::new();
         headers.insert("grpc-encoding", "gzip".parse().unwrap());
-        let packed = Encoding::Gzip.compress(b"words").unwrap();
+        let packed = BodyEncoding::Gzip.compress(b"words").unwrap();
         for (flag, body) in [(1, &packed[..]), (0, b"words")] {
             let frame = [&[flag, 0, 0, 0, body.len() as u8], body].concat();
             assert_eq!(message(&headers, &frame.into()).unwrap(), "words");

@@ -5,18 +5,18 @@ use http::{Request, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 
-use super::{Answer, Prepared, RESPONSE_BYTES_MAX, TENANT_HEADER, Target};
-use crate::Encoding;
+use super::{ClientTarget, PreparedBody, RESPONSE_BYTES_MAX, SendOutcome, TENANT_HEADER};
+use crate::BodyEncoding;
 
 pub(super) async fn exchange(
     sender: &mut SendRequest<Full<Bytes>>,
-    target: &Target,
-    prepared: &Prepared,
-) -> Answer {
+    target: &ClientTarget,
+    prepared: &PreparedBody,
+) -> SendOutcome {
     let mut request = Request::post(prepared.signal.http_path())
         .header(header::HOST, &target.address)
         .header(header::CONTENT_TYPE, "application/x-protobuf");
-    if prepared.encoding != Encoding::Identity {
+    if prepared.encoding != BodyEncoding::Identity {
         request = request.header(header::CONTENT_ENCODING, prepared.encoding.as_str());
     }
     if let Some(tenant) = &target.tenant {
@@ -25,7 +25,7 @@ pub(super) async fn exchange(
     let request = match request.body(Full::new(prepared.body())) {
         Ok(request) => request,
         Err(error) => {
-            return Answer::Refused {
+            return SendOutcome::Refused {
                 why: format!("build the request: {error}"),
             };
         }
@@ -33,7 +33,7 @@ pub(super) async fn exchange(
     // The connection task may not have finished the previous exchange yet.
     if let Err(error) = sender.ready().await {
         let why = format!("await the connection: {error}");
-        return Answer::Retryable {
+        return SendOutcome::Retryable {
             delay: None,
             why,
             sent: false,
@@ -42,15 +42,15 @@ pub(super) async fn exchange(
     let response = match sender.send_request(request).await {
         Ok(response) => response,
         Err(error) => {
-            return Answer::Lost {
+            return SendOutcome::Lost {
                 why: format!("await the response: {error}"),
             };
         }
     };
     let (head, body) = response.into_parts();
     match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
-        Ok(body) => Answer::of_http(head.status.as_u16(), &head.headers, &body.to_bytes()),
-        Err(error) => Answer::Lost {
+        Ok(body) => SendOutcome::of_http(head.status.as_u16(), &head.headers, &body.to_bytes()),
+        Err(error) => SendOutcome::Lost {
             why: format!("read the response: {error}"),
         },
     }

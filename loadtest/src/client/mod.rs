@@ -3,9 +3,9 @@
 //! It writes raw frames with hyper instead of using a gRPC library, so that prepared bodies are
 //! sent unchanged and the client uses little CPU.
 
-mod answer;
 mod grpc;
 mod http1;
+mod outcome;
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -14,9 +14,9 @@ use http_body_util::Full;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::{net::TcpStream, sync::Mutex, time::timeout};
 
-pub use answer::Answer;
+pub use outcome::SendOutcome;
 
-use crate::{Encoding, Error, Signal, error::Context, generate::HEADROOM};
+use crate::{BodyEncoding, Error, Signal, error::ErrorContext, generate::HEADROOM};
 
 /// The maximum response size, as OTLP recommends for clients.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -32,14 +32,14 @@ pub const TENANT_HEADER: &str = "x-scope-orgid";
 
 /// A transport of OTLP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Protocol {
+pub enum OtlpProtocol {
     /// gRPC over HTTP/2, without TLS.
     Grpc,
     /// Protobuf bodies over HTTP/1.1.
     Http,
 }
 
-impl Protocol {
+impl OtlpProtocol {
     /// Its name on command lines.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -49,13 +49,13 @@ impl Protocol {
     }
 }
 
-impl fmt::Display for Protocol {
+impl fmt::Display for OtlpProtocol {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(self.as_str())
     }
 }
 
-impl FromStr for Protocol {
+impl FromStr for OtlpProtocol {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
@@ -71,9 +71,9 @@ impl FromStr for Protocol {
 
 /// The address, tenant and timeout for requests.
 #[derive(Clone, Debug)]
-pub struct Target {
+pub struct ClientTarget {
     /// The transport.
-    pub protocol: Protocol,
+    pub protocol: OtlpProtocol,
     /// Host and port.
     pub address: String,
     /// The tenant, if any.
@@ -82,9 +82,9 @@ pub struct Target {
     pub timeout: Duration,
 }
 
-impl Target {
+impl ClientTarget {
     /// Creates a target without a tenant, with the SDKs' default timeout of ten seconds.
-    pub fn new(protocol: Protocol, address: impl Into<String>) -> Self {
+    pub fn new(protocol: OtlpProtocol, address: impl Into<String>) -> Self {
         Self {
             protocol,
             address: address.into(),
@@ -104,17 +104,21 @@ impl Target {
 
 /// A body that is ready for either transport; cloning it copies nothing.
 #[derive(Clone, Debug)]
-pub struct Prepared {
+pub struct PreparedBody {
     signal: Signal,
-    encoding: Encoding,
+    encoding: BodyEncoding,
     /// The gRPC frame: a flag and four bytes of length, then the body.
     frame: Bytes,
 }
 
-impl Prepared {
+impl PreparedBody {
     /// Encodes a body that is preceded by [`HEADROOM`] bytes of scratch space.
-    pub fn new(signal: Signal, encoding: Encoding, mut request: Vec<u8>) -> Result<Self, Error> {
-        if encoding != Encoding::Identity {
+    pub fn new(
+        signal: Signal,
+        encoding: BodyEncoding,
+        mut request: Vec<u8>,
+    ) -> Result<Self, Error> {
+        if encoding != BodyEncoding::Identity {
             let compressed = encoding.compress(&request[HEADROOM..])?;
             request.truncate(HEADROOM);
             request.extend_from_slice(&compressed);
@@ -123,17 +127,17 @@ impl Prepared {
     }
 
     /// Wraps a body that is already encoded.
-    pub fn encoded(signal: Signal, encoding: Encoding, body: &[u8]) -> Result<Self, Error> {
+    pub fn encoded(signal: Signal, encoding: BodyEncoding, body: &[u8]) -> Result<Self, Error> {
         let mut request = Vec::with_capacity(HEADROOM + body.len());
         request.resize(HEADROOM, 0);
         request.extend_from_slice(body);
         Self::frame(signal, encoding, request)
     }
 
-    fn frame(signal: Signal, encoding: Encoding, mut request: Vec<u8>) -> Result<Self, Error> {
+    fn frame(signal: Signal, encoding: BodyEncoding, mut request: Vec<u8>) -> Result<Self, Error> {
         let length = u32::try_from(request.len() - HEADROOM)
             .context(|| "frame a body of over 4 GiB".into())?;
-        request[0] = u8::from(encoding != Encoding::Identity);
+        request[0] = u8::from(encoding != BodyEncoding::Identity);
         request[1..HEADROOM].copy_from_slice(&length.to_be_bytes());
         Ok(Self {
             signal,
@@ -157,7 +161,7 @@ impl Prepared {
     }
 }
 
-enum Link {
+enum HttpConnection {
     Http1(hyper::client::conn::http1::SendRequest<Full<Bytes>>),
     Http2(hyper::client::conn::http2::SendRequest<Full<Bytes>>),
 }
@@ -165,14 +169,14 @@ enum Link {
 /// One connection to a target, opened on first use and reopened after a failure.
 ///
 /// gRPC requests are concurrent, and HTTP/1.1 requests are sequential.
-pub struct Client {
-    target: Target,
-    link: Mutex<Option<Link>>,
+pub struct OtlpClient {
+    target: ClientTarget,
+    link: Mutex<Option<HttpConnection>>,
 }
 
-impl Client {
+impl OtlpClient {
     /// A client that has not connected yet.
-    pub fn new(target: Target) -> Self {
+    pub fn new(target: ClientTarget) -> Self {
         Self {
             target,
             link: Mutex::new(None),
@@ -180,23 +184,23 @@ impl Client {
     }
 
     /// Sends a request once and waits for the response.
-    pub async fn send(&self, request: &Prepared) -> Answer {
+    pub async fn send(&self, request: &PreparedBody) -> SendOutcome {
         match timeout(self.target.timeout, self.exchange(request)).await {
             Ok(answer) => answer,
-            Err(_) => Answer::Lost {
+            Err(_) => SendOutcome::Lost {
                 why: format!("no response within {:?}", self.target.timeout),
             },
         }
     }
 
-    async fn exchange(&self, request: &Prepared) -> Answer {
+    async fn exchange(&self, request: &PreparedBody) -> SendOutcome {
         let mut guard = self.link.lock().await;
-        if !guard.as_ref().is_some_and(Link::usable) {
+        if !guard.as_ref().is_some_and(HttpConnection::usable) {
             *guard = None;
             match connect(&self.target).await {
                 Ok(link) => *guard = Some(link),
                 Err(error) => {
-                    return Answer::Retryable {
+                    return SendOutcome::Retryable {
                         delay: None,
                         why: error.to_string(),
                         sent: false,
@@ -207,26 +211,26 @@ impl Client {
         match guard.take() {
             // Close the connection after a lost response, so that a late response is not matched to
             // another request.
-            Some(Link::Http1(mut sender)) => {
+            Some(HttpConnection::Http1(mut sender)) => {
                 let answer = http1::exchange(&mut sender, &self.target, request).await;
-                if !matches!(answer, Answer::Lost { .. }) {
-                    *guard = Some(Link::Http1(sender));
+                if !matches!(answer, SendOutcome::Lost { .. }) {
+                    *guard = Some(HttpConnection::Http1(sender));
                 }
                 answer
             }
-            Some(Link::Http2(mut sender)) => {
-                *guard = Some(Link::Http2(sender.clone()));
+            Some(HttpConnection::Http2(mut sender)) => {
+                *guard = Some(HttpConnection::Http2(sender.clone()));
                 drop(guard);
                 grpc::exchange(&mut sender, &self.target, request).await
             }
-            None => Answer::Lost {
+            None => SendOutcome::Lost {
                 why: "the connection was closed".into(),
             },
         }
     }
 }
 
-impl Link {
+impl HttpConnection {
     fn usable(&self) -> bool {
         match self {
             Self::Http1(sender) => !sender.is_closed(),
@@ -235,7 +239,7 @@ impl Link {
     }
 }
 
-async fn connect(target: &Target) -> Result<Link, Error> {
+async fn connect(target: &ClientTarget) -> Result<HttpConnection, Error> {
     let doing = || format!("connect to {}", target.address);
     let opening = TcpStream::connect(&target.address);
     let stream = timeout(CONNECT_TIMEOUT, opening)
@@ -245,15 +249,15 @@ async fn connect(target: &Target) -> Result<Link, Error> {
     stream.set_nodelay(true).context(doing)?;
     let io = TokioIo::new(stream);
     match target.protocol {
-        Protocol::Http => {
+        OtlpProtocol::Http => {
             let (sender, connection) = hyper::client::conn::http1::handshake(io)
                 .await
                 .context(doing)?;
             // Connection errors surface in the affected request.
             tokio::spawn(async move { drop(connection.await) });
-            Ok(Link::Http1(sender))
+            Ok(HttpConnection::Http1(sender))
         }
-        Protocol::Grpc => {
+        OtlpProtocol::Grpc => {
             let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
                 .initial_stream_window_size(WINDOW_BYTES)
                 .initial_connection_window_size(WINDOW_BYTES)
@@ -261,7 +265,7 @@ async fn connect(target: &Target) -> Result<Link, Error> {
                 .handshake(io);
             let (sender, connection) = handshake.await.context(doing)?;
             tokio::spawn(async move { drop(connection.await) });
-            Ok(Link::Http2(sender))
+            Ok(HttpConnection::Http2(sender))
         }
     }
 }

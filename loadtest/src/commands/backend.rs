@@ -4,9 +4,9 @@ use std::{net::SocketAddr, time::Duration};
 
 use clap::Args;
 use loadtest::{
-    Check, Error,
-    backend::{Backend, Fault, Options},
-    client::Protocol,
+    CheckLevel, Error,
+    backend::{BackendFault, BackendOptions, MockBackend},
+    client::OtlpProtocol,
 };
 use tokio::{
     sync::mpsc,
@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     /// The initial fault. To replace it at run time, type a line such as `http 503:2s` or
     /// `grpc down`.
     #[arg(long, default_value = "healthy")]
-    fault: Fault,
+    fault: BackendFault,
     /// Scan bodies instead of decoding them, for benchmarks.
     #[arg(long)]
     skim: bool,
@@ -36,20 +36,23 @@ pub(crate) struct Arguments {
 impl Arguments {
     pub(crate) async fn run(self) -> Result<bool, Error> {
         let check = if self.skim {
-            Check::Skim
+            CheckLevel::Skim
         } else {
-            Check::Verify
+            CheckLevel::Verify
         };
         let mut backends = Vec::new();
-        for (protocol, address) in [(Protocol::Grpc, self.grpc), (Protocol::Http, self.http)] {
+        for (protocol, address) in [
+            (OtlpProtocol::Grpc, self.grpc),
+            (OtlpProtocol::Http, self.http),
+        ] {
             let Some(address) = address else { continue };
-            let options = Options {
+            let options = BackendOptions {
                 protocol,
                 address,
                 check,
                 destination: None,
             };
-            let backend = Backend::start(options).await?;
+            let backend = MockBackend::start(options).await?;
             backend.inject(self.fault.clone()).await?;
             super::print(&format!("{protocol} on {}", backend.address()))?;
             backends.push((protocol, backend));
@@ -99,18 +102,19 @@ fn read_orders() -> mpsc::Receiver<String> {
     receiver
 }
 
-async fn obey(order: &str, backends: &[(Protocol, Backend)]) -> Result<(), Error> {
+async fn obey(order: &str, backends: &[(OtlpProtocol, MockBackend)]) -> Result<(), Error> {
     let (protocol, fault) = order
         .split_once(' ')
         .ok_or_else(|| Error::new(format!("{order:?} is not a protocol and a fault")))?;
-    let (protocol, fault): (Protocol, Fault) = (protocol.parse()?, fault.trim().parse()?);
+    let (protocol, fault): (OtlpProtocol, BackendFault) =
+        (protocol.parse()?, fault.trim().parse()?);
     match backends.iter().find(|(known, _)| *known == protocol) {
         Some((_, backend)) => backend.inject(fault).await,
         None => Err(Error::new(format!("there is no {protocol} backend"))),
     }
 }
 
-fn line((protocol, backend): &(Protocol, Backend)) -> String {
+fn line((protocol, backend): &(OtlpProtocol, MockBackend)) -> String {
     let counts = backend.counts();
     format!(
         "{protocol}: items {}  requests {}  bytes {}  undecodable {}  refused {}  hung {}  \

@@ -4,8 +4,8 @@ use std::{io::stdout, path::PathBuf, time::Duration};
 
 use clap::Args;
 use loadtest::{
-    Encoding, Error, Signal,
-    bench::{self, Kind, System, Visitor},
+    BodyEncoding, Error, Signal,
+    bench::{self, BenchSystem, SystemKind, UiClient},
     units,
 };
 
@@ -17,7 +17,7 @@ pub(crate) struct Arguments {
     /// Another system, as name=command with placeholders such as {grpc} and {backend_grpc}. Can be
     /// repeated.
     #[arg(long, value_parser = system)]
-    sut: Vec<System>,
+    sut: Vec<BenchSystem>,
     /// Skip the bare tonic server.
     #[arg(long)]
     no_tonic: bool,
@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
     items: Vec<usize>,
     /// Encodings.
     #[arg(long, value_delimiter = ',', default_value = "none,gzip")]
-    encodings: Vec<Encoding>,
+    encodings: Vec<BodyEncoding>,
     /// Repeats of each measurement. The table shows medians.
     #[arg(long, default_value_t = 3, value_parser = units::count)]
     repeats: usize,
@@ -66,11 +66,14 @@ pub(crate) struct Arguments {
     json: Option<PathBuf>,
 }
 
-fn system(text: &str) -> Result<System, Error> {
+fn system(text: &str) -> Result<BenchSystem, Error> {
     let (name, command) = text
         .split_once('=')
         .ok_or_else(|| Error::new(format!("invalid system {text:?}: expected name=command")))?;
-    Ok(System::new(name, Kind::Command(command.parse()?)))
+    Ok(BenchSystem::new(
+        name,
+        SystemKind::Command(command.parse()?),
+    ))
 }
 
 impl Arguments {
@@ -86,9 +89,9 @@ impl Arguments {
         }
         let mut systems = self.sut;
         if let Some(program) = self.gateway {
-            let gateway = |name: &str, durable, clustered| System {
+            let gateway = |name: &str, durable, clustered| BenchSystem {
                 name: name.into(),
-                kind: Kind::Gateway {
+                kind: SystemKind::Gateway {
                     program: program.clone(),
                     durable,
                     clustered,
@@ -97,7 +100,7 @@ impl Arguments {
                 visitor: None,
             };
             let durable = |name| gateway(name, true, false);
-            let watched = |name, visitor| System {
+            let watched = |name, visitor| BenchSystem {
                 visitor: Some(visitor),
                 ..durable(name)
             };
@@ -106,16 +109,19 @@ impl Arguments {
                 (None, false) => vec![gateway("pass-through", false, false), durable("durable")],
                 (None, true) => vec![
                     durable("durable"),
-                    watched("overview", Visitor::Overview),
-                    watched("live", Visitor::Live),
+                    watched("overview", UiClient::Overview),
+                    watched("live", UiClient::Live),
                 ],
             });
         }
         if !self.no_tonic && self.nodes.is_none() {
             let program = super::this_program()?;
-            systems.push(System::new("tonic", Kind::TonicServer { program }));
+            systems.push(BenchSystem::new(
+                "tonic",
+                SystemKind::TonicServer { program },
+            ));
         }
-        let options = bench::Options {
+        let options = bench::BenchOptions {
             systems,
             signals: self.signals,
             items: self.items,

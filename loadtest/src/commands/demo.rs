@@ -33,7 +33,7 @@ impl Arguments {
             rate,
             seed,
         } = self;
-        let options = demo::Options {
+        let options = demo::DemoOptions {
             gateway,
             duration,
             keep,

@@ -5,7 +5,7 @@ use std::{io::stdout, path::PathBuf, time::Duration};
 use clap::Args;
 use loadtest::{
     Error,
-    faults::{self, Fault},
+    faults::{self, FaultScenario},
     units,
 };
 
@@ -13,7 +13,7 @@ use loadtest::{
 pub(crate) struct Arguments {
     /// kills, power-cuts, full-disk, lost-disk, slow-disk, outage, storm, soak, tier or rolls.
     /// Disk, power and network scenarios need root.
-    scenario: Fault,
+    scenario: FaultScenario,
     /// The gateway's executable.
     #[arg(long, default_value = "target/release/corten")]
     gateway: PathBuf,

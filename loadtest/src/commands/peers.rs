@@ -5,7 +5,7 @@ use std::{io::stdout, path::PathBuf, time::Duration};
 use clap::Args;
 use loadtest::{
     Error,
-    peers::{self, Options, Program, Work},
+    peers::{self, ComparisonOptions, PeerProgram, Workload},
     units,
 };
 
@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
         value_delimiter = ',',
         default_value = "otlp,cluster,profiles,scrape,million"
     )]
-    work: Vec<Work>,
+    work: Vec<Workload>,
     /// Repeats of each measurement. The table shows medians. Scraping is measured once.
     #[arg(long, default_value_t = 3, value_parser = units::count)]
     repeats: usize,
@@ -33,12 +33,12 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     pub(crate) async fn run(self) -> Result<bool, Error> {
-        let missing = Program::ALL
+        let missing = PeerProgram::ALL
             .into_iter()
             .filter(|program| program.find(&self.folder).is_none());
-        let missing: Vec<&str> = missing.map(Program::file).collect();
+        let missing: Vec<&str> = missing.map(PeerProgram::file).collect();
         let (folder, names) = (self.folder.display(), missing.join(", "));
-        if missing.len() == Program::ALL.len() {
+        if missing.len() == PeerProgram::ALL.len() {
             return Err(Error::new(format!("{folder} has none of {names}")));
         }
         if !missing.is_empty() {
@@ -46,7 +46,7 @@ impl Arguments {
                 "skipped because they are not in {folder}: {names}"
             ))?;
         }
-        let options = Options {
+        let options = ComparisonOptions {
             gateway: self.gateway,
             loadtest: super::this_program()?,
             folder: self.folder,

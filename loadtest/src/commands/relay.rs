@@ -21,8 +21,8 @@ use hyper_util::{
     server::conn::auto,
 };
 use loadtest::{
-    BODY_BYTES_MAX, Encoding, Error, Signal,
-    client::{Answer, Client, Prepared, Protocol, TENANT_HEADER, Target},
+    BODY_BYTES_MAX, BodyEncoding, Error, Signal,
+    client::{ClientTarget, OtlpClient, OtlpProtocol, PreparedBody, SendOutcome, TENANT_HEADER},
     generate::HEADROOM,
 };
 use tokio::net::TcpListener;
@@ -47,10 +47,10 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     pub(crate) async fn run(self) -> Result<bool, Error> {
-        let relay = Arc::new(Relay {
+        let relay = Arc::new(TcpRelay {
             to: [
-                (Protocol::Grpc, self.to_grpc),
-                (Protocol::Http, self.to_http),
+                (OtlpProtocol::Grpc, self.to_grpc),
+                (OtlpProtocol::Http, self.to_http),
             ],
             clients: Mutex::default(),
         });
@@ -72,13 +72,13 @@ impl Arguments {
     }
 }
 
-struct Relay {
-    to: [(Protocol, Vec<String>); 2],
+struct TcpRelay {
+    to: [(OtlpProtocol, Vec<String>); 2],
     /// One client to each backend for each tenant.
-    clients: Mutex<HashMap<Option<String>, Arc<Vec<Client>>>>,
+    clients: Mutex<HashMap<Option<String>, Arc<Vec<OtlpClient>>>>,
 }
 
-async fn serve(relay: Arc<Relay>, listener: TcpListener) {
+async fn serve(relay: Arc<TcpRelay>, listener: TcpListener) {
     loop {
         // An accept error affects only one connection.
         let Ok((stream, _)) = listener.accept().await else {
@@ -99,7 +99,7 @@ async fn serve(relay: Arc<Relay>, listener: TcpListener) {
     }
 }
 
-impl Relay {
+impl TcpRelay {
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let grpc = request
             .headers()
@@ -133,20 +133,20 @@ impl Relay {
         let answers = join_all(clients.iter().map(|client| client.send(&request))).await;
         if answers
             .iter()
-            .any(|answer| matches!(answer, Answer::Refused { .. }))
+            .any(|answer| matches!(answer, SendOutcome::Refused { .. }))
         {
             return bad();
         }
         if answers
             .iter()
-            .all(|answer| *answer == Answer::Acked { rejected: 0 })
+            .all(|answer| *answer == SendOutcome::Acked { rejected: 0 })
         {
             return respond(grpc, StatusCode::OK, 0);
         }
         unavailable()
     }
 
-    fn clients(&self, tenant: Option<String>) -> Option<Arc<Vec<Client>>> {
+    fn clients(&self, tenant: Option<String>) -> Option<Arc<Vec<OtlpClient>>> {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if !clients.contains_key(&tenant) && clients.len() >= TENANTS_MAX {
             return None;
@@ -155,11 +155,11 @@ impl Relay {
             let targets = self.to.iter().flat_map(|(protocol, addresses)| {
                 addresses
                     .iter()
-                    .map(|address| Target::new(*protocol, address))
+                    .map(|address| ClientTarget::new(*protocol, address))
             });
             Arc::new(
                 targets
-                    .map(|to| Client::new(to.as_tenant(tenant.as_deref())))
+                    .map(|to| OtlpClient::new(to.as_tenant(tenant.as_deref())))
                     .collect(),
             )
         };
@@ -170,14 +170,19 @@ impl Relay {
 }
 
 /// Prepares the received body for forwarding, without re-encoding it.
-fn prepare(signal: Signal, encoding: Encoding, grpc: bool, body: &[u8]) -> Option<Prepared> {
+fn prepare(
+    signal: Signal,
+    encoding: BodyEncoding,
+    grpc: bool,
+    body: &[u8],
+) -> Option<PreparedBody> {
     let (encoding, body) = match (grpc, body.first()) {
         (false, _) => (encoding, body),
-        (true, Some(0)) => (Encoding::Identity, body.get(HEADROOM..)?),
+        (true, Some(0)) => (BodyEncoding::Identity, body.get(HEADROOM..)?),
         (true, Some(1)) => (encoding, body.get(HEADROOM..)?),
         (true, _) => return None,
     };
-    Prepared::encoded(signal, encoding, body).ok()
+    PreparedBody::encoded(signal, encoding, body).ok()
 }
 
 fn respond(grpc: bool, status: StatusCode, code: u16) -> Response<Body> {

@@ -4,14 +4,14 @@ use std::{io::stdout, time::Duration};
 
 use clap::Args;
 use loadtest::{
-    Check, Encoding, Error, Signal,
-    act::{Act, Due},
-    client::Protocol,
-    process::Ready,
+    BodyEncoding, CheckLevel, Error, Signal,
+    action::{ScenarioAction, ScheduledAction},
+    client::OtlpProtocol,
+    process::ReadinessCheck,
     scenario::Scenario,
-    sut::{Template, Wiring},
+    sut::{CommandTemplate, SutAddresses},
     test_bed::TestBed,
-    traffic::{Sender, Traffic},
+    traffic::{ClientProfile, TrafficMix},
     units,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -39,13 +39,13 @@ pub(crate) struct Arguments {
     drain: Duration,
     /// The backends that must receive all items.
     #[arg(long, value_delimiter = ',', default_value = "grpc,http")]
-    backends: Vec<Protocol>,
+    backends: Vec<OtlpProtocol>,
     /// Protocols to send over.
     #[arg(long, value_delimiter = ',', default_value = "grpc,http")]
-    protocols: Vec<Protocol>,
+    protocols: Vec<OtlpProtocol>,
     /// Encodings to send in, each over each protocol.
     #[arg(long, value_delimiter = ',', default_value = "none,gzip")]
-    encodings: Vec<Encoding>,
+    encodings: Vec<BodyEncoding>,
     /// Signals to send.
     #[arg(long, value_delimiter = ',', default_value = "logs,metrics,traces")]
     signals: Vec<Signal>,
@@ -64,19 +64,19 @@ pub(crate) struct Arguments {
     /// A scheduled action, such as 5s=kill, 8s=restart, 9s=pause:2s, 10s=http=down, 15s=grpc=503:2s
     /// or 20s=http=healthy. Can be repeated.
     #[arg(long)]
-    act: Vec<Due>,
+    act: Vec<ScheduledAction>,
     /// Additional kills at random times.
     #[arg(long, default_value_t = 0)]
     kills: usize,
     /// The component of Corten's ledger for a backend, as in grpc=otelcol.exporter.otlp.default.
     #[arg(long, value_parser = component)]
-    ledger: Vec<(Protocol, String)>,
+    ledger: Vec<(OtlpProtocol, String)>,
     /// The seed for generated data and kill times.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-fn component(text: &str) -> Result<(Protocol, String), Error> {
+fn component(text: &str) -> Result<(OtlpProtocol, String), Error> {
     let (protocol, component) = text.split_once('=').ok_or_else(|| {
         Error::new(format!(
             "invalid value {text:?}: expected protocol=component"
@@ -87,16 +87,21 @@ fn component(text: &str) -> Result<(Protocol, String), Error> {
 
 impl Arguments {
     pub(crate) async fn run(mut self) -> Result<bool, Error> {
-        let template = Template::new(std::mem::take(&mut self.command))?;
-        let prepare = |wiring: &Wiring| {
+        let template = CommandTemplate::new(std::mem::take(&mut self.command))?;
+        let prepare = |wiring: &SutAddresses| {
             let directory = wiring.storage.parent().unwrap_or(&wiring.storage);
             Ok((
                 template.fill(wiring, &directory.join("system.log")),
                 self.ready(wiring),
             ))
         };
-        let mut test_bed =
-            TestBed::set(self.seed as u32, &self.backends, Check::Verify, prepare).await?;
+        let mut test_bed = TestBed::set(
+            self.seed as u32,
+            &self.backends,
+            CheckLevel::Verify,
+            prepare,
+        )
+        .await?;
         super::print(&test_bed.addresses())?;
         let report = self.scenario().play(&mut test_bed, &mut stdout()).await?;
         super::print(&format!("\n{report}"))?;
@@ -107,15 +112,15 @@ impl Arguments {
         Ok(report.passed())
     }
 
-    fn ready(&self, wiring: &Wiring) -> Ready {
+    fn ready(&self, wiring: &SutAddresses) -> ReadinessCheck {
         if let Some(path) = &self.ready {
-            return Ready::Http {
+            return ReadinessCheck::Http {
                 address: wiring.admin.to_string(),
                 path: path.clone(),
             };
         }
-        let grpc = self.protocols.contains(&Protocol::Grpc);
-        Ready::Tcp(if grpc { wiring.grpc } else { wiring.http }.to_string())
+        let grpc = self.protocols.contains(&OtlpProtocol::Grpc);
+        ReadinessCheck::Tcp(if grpc { wiring.grpc } else { wiring.http }.to_string())
     }
 
     fn scenario(self) -> Scenario {
@@ -123,7 +128,7 @@ impl Arguments {
         for protocol in &self.protocols {
             for encoding in &self.encodings {
                 let (protocol, encoding, tenant) = (*protocol, *encoding, self.tenant.clone());
-                senders.push(Sender {
+                senders.push(ClientProfile {
                     protocol,
                     tenant,
                     encoding,
@@ -134,11 +139,14 @@ impl Arguments {
         let mut rng = StdRng::seed_from_u64(self.seed);
         for _ in 0..self.kills {
             let at = self.duration.mul_f64(rng.random_range(KILL_SHARES));
-            script.push(Due { at, act: Act::Kill });
+            script.push(ScheduledAction {
+                at,
+                act: ScenarioAction::Kill,
+            });
         }
         script.sort_by_key(|due| due.at);
         Scenario {
-            traffic: Traffic {
+            traffic: TrafficMix {
                 signals: self.signals,
                 senders,
                 items: self.items,

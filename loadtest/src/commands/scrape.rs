@@ -5,8 +5,8 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 use loadtest::{
     Error,
-    scrape::{self, Measurements, Options},
-    system::System,
+    scrape::{self, ScrapeMeasurements, ScrapeOptions},
+    system::SystemUnderTest,
     units,
 };
 
@@ -15,7 +15,7 @@ pub(crate) struct Arguments {
     /// A system, as corten=PATH, alloy=PATH, prometheus=PATH or vmagent=PATH; they are measured one
     /// after the other.
     #[arg(long, required = true)]
-    system: Vec<System>,
+    system: Vec<SystemUnderTest>,
     /// Targets.
     #[arg(long, default_value_t = 200, value_parser = units::count)]
     targets: usize,
@@ -42,7 +42,7 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     pub(crate) async fn run(self) -> Result<bool, Error> {
-        let options = Options {
+        let options = ScrapeOptions {
             targets: self.targets,
             series: self.series,
             interval: self.interval,
@@ -66,7 +66,7 @@ impl Arguments {
     }
 }
 
-fn row(name: &str, figures: &Measurements) -> String {
+fn row(name: &str, figures: &ScrapeMeasurements) -> String {
     let mib = |bytes: u64| bytes >> 20;
     let [start, end] = figures.resident.map(mib);
     format!(

@@ -7,10 +7,10 @@ use std::{
 
 use clap::Args;
 use loadtest::{
-    Encoding, Error, Oracle, Signal,
-    client::{Protocol, Target},
-    generate::{Generator, Profile},
-    load::{Gauge, Load},
+    BodyEncoding, DeliveryOracle, Error, Signal,
+    client::{ClientTarget, OtlpProtocol},
+    generate::{RequestGenerator, RequestProfile},
+    load::{LoadConfig, LoadCounters},
     units,
 };
 use tokio::{
@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     signals: Vec<Signal>,
     /// How bodies are encoded.
     #[arg(long, default_value = "gzip")]
-    encoding: Encoding,
+    encoding: BodyEncoding,
     /// The tenant to send as.
     #[arg(long)]
     tenant: Option<String>,
@@ -61,8 +61,14 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     pub(crate) async fn run(self) -> Result<bool, Error> {
-        let grpc = self.grpc.iter().map(|address| (Protocol::Grpc, address));
-        let http = self.http.iter().map(|address| (Protocol::Http, address));
+        let grpc = self
+            .grpc
+            .iter()
+            .map(|address| (OtlpProtocol::Grpc, address));
+        let http = self
+            .http
+            .iter()
+            .map(|address| (OtlpProtocol::Http, address));
         let addresses: Vec<_> = grpc.chain(http).collect();
         if addresses.is_empty() {
             return Err(Error::new("no destination: set --grpc or --http"));
@@ -70,18 +76,19 @@ impl Arguments {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        let oracle = Oracle::new(now.as_secs() as u32, &[]);
-        let gauge = Arc::new(Gauge::default());
+        let oracle = DeliveryOracle::new(now.as_secs() as u32, &[]);
+        let gauge = Arc::new(LoadCounters::default());
         let stop = watch::Sender::new(false);
         let mut loads = JoinSet::new();
         for signal in &self.signals {
-            let profile = Profile {
+            let profile = RequestProfile {
                 seed: self.seed,
-                ..Profile::new(*signal, self.items)
+                ..RequestProfile::new(*signal, self.items)
             };
-            let generator = Arc::new(Generator::new(profile));
+            let generator = Arc::new(RequestGenerator::new(profile));
             for (protocol, address) in &addresses {
-                let target = Target::new(*protocol, *address).as_tenant(self.tenant.as_deref());
+                let target =
+                    ClientTarget::new(*protocol, *address).as_tenant(self.tenant.as_deref());
                 let load = self.load(target);
                 let (generator, oracle) = (Arc::clone(&generator), Arc::clone(&oracle));
                 let (gauge, stop) = (Arc::clone(&gauge), stop.subscribe());
@@ -96,14 +103,14 @@ impl Arguments {
         summary(&gauge)
     }
 
-    fn load(&self, target: Target) -> Load {
-        Load {
+    fn load(&self, target: ClientTarget) -> LoadConfig {
+        LoadConfig {
             encoding: self.encoding,
             connections: self.connections,
             in_flight: self.in_flight,
             pace: (self.rate > 0.0).then_some(self.rate),
             limit: self.limit,
-            ..Load::new(target)
+            ..LoadConfig::new(target)
         }
     }
 
@@ -112,7 +119,7 @@ impl Arguments {
     async fn watch(
         &self,
         loads: &mut JoinSet<Result<(), Error>>,
-        gauge: &Gauge,
+        gauge: &LoadCounters,
     ) -> Result<(), Error> {
         let end = self.duration.map(|duration| Instant::now() + duration);
         let up = async {
@@ -141,7 +148,7 @@ impl Arguments {
     }
 }
 
-fn line(gauge: &Gauge) -> String {
+fn line(gauge: &LoadCounters) -> String {
     let sent = gauge.sent();
     let latency = |share| gauge.latency().quantile(share);
     format!(
@@ -160,7 +167,7 @@ fn line(gauge: &Gauge) -> String {
 }
 
 /// Prints a summary, and returns whether all items were acknowledged.
-fn summary(gauge: &Gauge) -> Result<bool, Error> {
+fn summary(gauge: &LoadCounters) -> Result<bool, Error> {
     super::print(&line(gauge))?;
     if let Some(refusal) = gauge.refusal() {
         super::print(&format!("first permanent error: {refusal}"))?;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use loadtest::{
     Error, scrape,
-    system::System,
-    throughput::{self, Measurements, Work},
+    system::SystemUnderTest,
+    throughput::{self, ThroughputMeasurements, Workload},
     units,
 };
 
@@ -14,7 +14,7 @@ use loadtest::{
 pub(crate) struct Arguments {
     /// A system, as corten=PATH or alloy=PATH; they are measured in turn.
     #[arg(long, required = true)]
-    system: Vec<System>,
+    system: Vec<SystemUnderTest>,
     /// The workloads: tailed (lines from a file), staged (the same through five stages), pushed
     /// (pushed lines) and profiles (pushed profiles).
     #[arg(
@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
         value_delimiter = ',',
         default_value = "tailed,staged,pushed,profiles"
     )]
-    work: Vec<Work>,
+    work: Vec<Workload>,
     /// The amount of data, in uncompressed megabytes.
     #[arg(long, default_value_t = 500, value_parser = units::count)]
     megabytes: usize,
@@ -57,7 +57,7 @@ impl Arguments {
     }
 }
 
-fn row(work: Work, system: &System, figures: &Measurements) -> String {
+fn row(work: Workload, system: &SystemUnderTest, figures: &ThroughputMeasurements) -> String {
     let cpu = figures.usage.cpu.as_secs_f64().max(0.01);
     let megabytes = figures.bytes as f64 / 1e6;
     format!(

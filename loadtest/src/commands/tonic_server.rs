@@ -39,7 +39,7 @@ impl Arguments {
         Server::builder()
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
-            .serve_with_shutdown(self.address, Sink, interrupted)
+            .serve_with_shutdown(self.address, DiscardSink, interrupted)
             .await
             .map_err(|error| Error::new(format!("serve on {}: {error}", self.address)))?;
         Ok(true)
@@ -48,9 +48,9 @@ impl Arguments {
 
 /// A service that discards each message and returns an empty response.
 #[derive(Clone)]
-struct Sink;
+struct DiscardSink;
 
-impl Service<http::Request<Body>> for Sink {
+impl Service<http::Request<Body>> for DiscardSink {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
@@ -61,7 +61,7 @@ impl Service<http::Request<Body>> for Sink {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         Box::pin(async move {
-            let mut grpc = Grpc::new(Raw).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let mut grpc = Grpc::new(RawCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);
             Ok(grpc.unary(NullService, request).await)
         })
     }
@@ -79,9 +79,9 @@ impl UnaryService<Bytes> for NullService {
 }
 
 /// A codec for raw bytes, which does not copy incoming messages.
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -96,7 +96,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -106,7 +106,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 

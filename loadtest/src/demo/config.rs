@@ -1,6 +1,6 @@
 //! The gateway's configuration for the demo.
 
-use crate::sut::Wiring;
+use crate::sut::SutAddresses;
 
 /// The component that sends to the gRPC backend.
 pub(crate) const GRPC_EXPORTER: &str = "otelcol.exporter.otlp.grpc";
@@ -11,9 +11,9 @@ pub(crate) const HTTP_EXPORTER: &str = "otelcol.exporter.otlphttp.http";
 /// The contents of `config.alloy`. Each `variant` has different limits that are never reached, so
 /// that a reload replaces the receiver and both exporters. Retries are unlimited, and only one
 /// exporter compresses.
-pub(crate) fn text(wiring: &Wiring, variant: u32) -> String {
+pub(crate) fn text(wiring: &SutAddresses, variant: u32) -> String {
     let (queue_size, request_mebibytes) = (1_000_000 + variant, 8 + variant);
-    let Wiring {
+    let SutAddresses {
         grpc,
         http,
         backend_grpc,

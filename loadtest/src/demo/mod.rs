@@ -9,17 +9,17 @@ pub(crate) mod config;
 use std::{io::Write, path::PathBuf, time::Duration};
 
 use crate::{
-    Check, Encoding, Error, Signal,
-    act::{Act, Due},
-    backend::Fault,
-    client::Protocol,
-    error::Context,
-    report::Report,
+    BodyEncoding, CheckLevel, Error, Signal,
+    action::{ScenarioAction, ScheduledAction},
+    backend::BackendFault,
+    client::OtlpProtocol,
+    cluster::ClusterLauncher,
+    error::ErrorContext,
+    report::TestReport,
     scenario::{Scenario, print_progress},
-    sut::Wiring,
+    sut::SutAddresses,
     test_bed::TestBed,
-    tier::Tier,
-    traffic::{Sender, Traffic},
+    traffic::{ClientProfile, TrafficMix},
 };
 use config::{GRPC_EXPORTER, HTTP_EXPORTER};
 
@@ -33,23 +33,32 @@ const LOAD_SHARE: f64 = 0.7;
 const DRAIN_MIN: Duration = Duration::from_secs(120);
 
 /// The protocol, tenant and encoding of each sender, for each signal.
-pub(crate) const SENDERS: [(Protocol, &str, Encoding); 4] = [
-    (Protocol::Grpc, "red", Encoding::Identity),
-    (Protocol::Grpc, "blue", Encoding::Gzip),
-    (Protocol::Http, "red", Encoding::Gzip),
-    (Protocol::Http, "blue", Encoding::Zstd),
+pub(crate) const SENDERS: [(OtlpProtocol, &str, BodyEncoding); 4] = [
+    (OtlpProtocol::Grpc, "red", BodyEncoding::Identity),
+    (OtlpProtocol::Grpc, "blue", BodyEncoding::Gzip),
+    (OtlpProtocol::Http, "red", BodyEncoding::Gzip),
+    (OtlpProtocol::Http, "blue", BodyEncoding::Zstd),
 ];
 
 /// The actions, each at a fraction of the duration. The kills and the join happen during the
 /// outage, so that the backlog must survive them. The backend soon switches from a closed port to
 /// resetting connections, because it can count those.
-const SCRIPT: [(f64, Act); 6] = [
-    (0.08, Act::Fault(Protocol::Http, Fault::Down)),
-    (0.15, Act::Fault(Protocol::Http, Fault::RefuseConnections)),
-    (0.25, Act::KillPeer),
-    (0.45, Act::Kill),
-    (0.55, Act::Join),
-    (0.68, Act::Fault(Protocol::Http, Fault::Healthy)),
+const SCRIPT: [(f64, ScenarioAction); 6] = [
+    (
+        0.08,
+        ScenarioAction::Fault(OtlpProtocol::Http, BackendFault::Down),
+    ),
+    (
+        0.15,
+        ScenarioAction::Fault(OtlpProtocol::Http, BackendFault::RefuseConnections),
+    ),
+    (0.25, ScenarioAction::KillPeer),
+    (0.45, ScenarioAction::Kill),
+    (0.55, ScenarioAction::Join),
+    (
+        0.68,
+        ScenarioAction::Fault(OtlpProtocol::Http, BackendFault::Healthy),
+    ),
 ];
 
 /// Nodes at the start. One more joins later.
@@ -57,7 +66,7 @@ const NODES: usize = 3;
 
 /// Settings for the demo.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct DemoOptions {
     /// The gateway's executable, which is started as `run <file>` with Alloy's flags.
     pub gateway: PathBuf,
     /// The total duration, if the gateway keeps up.
@@ -70,7 +79,7 @@ pub struct Options {
     pub seed: u64,
 }
 
-impl Options {
+impl DemoOptions {
     /// One minute at 3,000 items per second for each signal, which is a light load for a laptop.
     pub fn new(gateway: PathBuf) -> Self {
         Self {
@@ -85,21 +94,24 @@ impl Options {
 
 /// Runs the demo, and writes its progress and report to `progress`. An error means that it could
 /// not run. The report states whether the gateway passed.
-pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result<Report, Error> {
-    let destinations = [Protocol::Grpc, Protocol::Http];
-    let mut tier = Tier::default();
+pub async fn run(
+    options: &DemoOptions,
+    progress: &mut (dyn Write + Send),
+) -> Result<TestReport, Error> {
+    let destinations = [OtlpProtocol::Grpc, OtlpProtocol::Http];
+    let mut tier = ClusterLauncher::default();
     let mut prepare =
-        |wiring: &Wiring| tier.prepare(&options.gateway, wiring, &config::text(wiring, 0));
+        |wiring: &SutAddresses| tier.prepare(&options.gateway, wiring, &config::text(wiring, 0));
     let mut test_bed = TestBed::set(
         options.seed as u32,
         &destinations,
-        Check::Store,
+        CheckLevel::Store,
         &mut prepare,
     )
     .await?;
     // This backend stays up, so the other nodes overtake the last samples of a killed node. The other
     // backend has no out-of-order window: the cluster must deliver its backlog in order.
-    test_bed.backend(Protocol::Grpc)?.accept_late_samples();
+    test_bed.backend(OtlpProtocol::Grpc)?.accept_late_samples();
     for number in 1..=NODES {
         let wiring = test_bed.wiring().another(&format!("data-{number}"))?;
         let command = prepare(&wiring)?;
@@ -137,18 +149,18 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
     Ok(report)
 }
 
-fn scenario(options: &Options) -> Scenario {
-    let senders = SENDERS.map(|(protocol, tenant, encoding)| Sender {
+fn scenario(options: &DemoOptions) -> Scenario {
+    let senders = SENDERS.map(|(protocol, tenant, encoding)| ClientProfile {
         protocol,
         tenant: Some(tenant.into()),
         encoding,
     });
-    let script = SCRIPT.map(|(share, act)| Due {
+    let script = SCRIPT.map(|(share, act)| ScheduledAction {
         at: options.duration.mul_f64(share),
         act,
     });
     Scenario {
-        traffic: Traffic {
+        traffic: TrafficMix {
             signals: Signal::ALL.into(),
             senders: senders.into(),
             items: ITEMS,
@@ -160,8 +172,8 @@ fn scenario(options: &Options) -> Scenario {
         script: script.into(),
         drain: options.duration.mul_f64(1.0 - LOAD_SHARE).max(DRAIN_MIN),
         ledger: vec![
-            (Protocol::Grpc, GRPC_EXPORTER.into()),
-            (Protocol::Http, HTTP_EXPORTER.into()),
+            (OtlpProtocol::Grpc, GRPC_EXPORTER.into()),
+            (OtlpProtocol::Http, HTTP_EXPORTER.into()),
         ],
         keep: options.keep,
     }

@@ -7,15 +7,16 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Options, Outcome, ask,
-    disk::Disk,
-    files::{Files, Seen},
-    rig::{DESTINATIONS, Parts, READY_LIMIT, Rig},
+    FaultOptions, ScenarioOutcome,
+    disk::TestDisk,
+    files::{FileChanges, WalFileWatcher},
+    harness::{DESTINATIONS, FaultHarness, HarnessOptions, READY_LIMIT},
+    probe,
 };
 use crate::{
     Error,
-    backend::{self, Hint, Refusal},
-    client::Protocol,
+    backend::{self, ErrorStatus, RetryHint},
+    client::OtlpProtocol,
     scenario::print_progress,
     test_bed::TestBed,
 };
@@ -89,7 +90,7 @@ pub(super) enum CrashKind {
 
 /// The phase in which the crash occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Moment {
+enum CrashPhase {
     Load,
     Reload,
     Shutdown,
@@ -107,7 +108,7 @@ enum Moment {
     HandOver,
 }
 
-impl Moment {
+impl CrashPhase {
     const ALL: [(Self, &'static str); 10] = [
         (Self::Load, "under load"),
         (Self::Reload, "in a reload"),
@@ -148,7 +149,7 @@ impl Moment {
     }
 
     /// Whether the WAL's files show that this phase has started.
-    fn is_in(self, seen: Seen) -> bool {
+    fn is_in(self, seen: FileChanges) -> bool {
         match self {
             Self::Rotation => seen.segment,
             Self::Flush => seen.log,
@@ -161,11 +162,11 @@ impl Moment {
 
 /// Statistics of a run.
 #[derive(Default)]
-struct Tally {
+struct CrashStats {
     /// Crashes that hit a running process, by phase.
-    hits: [u64; Moment::ALL.len()],
+    hits: [u64; CrashPhase::ALL.len()],
     /// The number of steps by which the delay was reduced, by phase.
-    sooner: [i32; Moment::ALL.len()],
+    sooner: [i32; CrashPhase::ALL.len()],
     /// Shutdowns that finished before the crash. These count as power cuts, but not as kills.
     ended: u64,
     /// Crashes during which an SST file was partly written.
@@ -183,15 +184,15 @@ struct Tally {
     meddled: u64,
 }
 
-impl Tally {
+impl CrashStats {
     /// A random delay from the start of a phase until the crash.
-    fn short(&self, moment: Moment, rng: &mut StdRng) -> Duration {
+    fn short(&self, moment: CrashPhase, rng: &mut StdRng) -> Duration {
         let most = SHORT_MAX.mul_f64(SOONER.powi(self.sooner[moment as usize]));
         most.mul_f64(rng.random())
     }
 
     /// Counts a crash for its target phase or, if it was late, for the phase that followed.
-    fn note(&mut self, moment: Moment, late: bool) {
+    fn record(&mut self, moment: CrashPhase, late: bool) {
         let sooner = &mut self.sooner[moment as usize];
         *sooner = if late {
             *sooner + 2
@@ -199,8 +200,8 @@ impl Tally {
             (*sooner - 1).max(0)
         };
         match moment {
-            Moment::Shutdown if late => self.ended += 1,
-            _ if late => self.hits[Moment::Load as usize] += 1,
+            CrashPhase::Shutdown if late => self.ended += 1,
+            _ if late => self.hits[CrashPhase::Load as usize] += 1,
             _ => self.hits[moment as usize] += 1,
         }
     }
@@ -213,15 +214,15 @@ impl Tally {
 
 /// Runs the configured number of crashes.
 pub(super) async fn run(
-    options: &Options,
+    options: &FaultOptions,
     crash_kind: CrashKind,
-    outcome: &mut Outcome,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let mut rng = StdRng::seed_from_u64(options.seed);
-    let mut tally = Tally::default();
+    let mut tally = CrashStats::default();
     let first_starts = options.count.div_ceil(FIRST_STARTS);
-    let mut rig = Rig::set(options, parts(crash_kind).await?).await?;
+    let mut rig = FaultHarness::set(options, parts(crash_kind).await?).await?;
     let rest = options.count - first_starts;
     if let Err(error) = crash_repeatedly(&mut rig, rest, &mut rng, &mut tally, progress).await {
         return Err(rig.keep(error));
@@ -229,7 +230,7 @@ pub(super) async fn run(
     tally.acked_without_storage += rig.test_bed.oracle().power().acked_without_storage();
     rig.finish(outcome, progress).await?;
     for number in 1.. {
-        let hit = tally.hits[Moment::FirstStart as usize] > 0;
+        let hit = tally.hits[CrashPhase::FirstStart as usize] > 0;
         if number > first_starts && (hit || number > FIRST_STARTS_MAX) {
             break;
         }
@@ -240,30 +241,31 @@ pub(super) async fn run(
     Ok(())
 }
 
-async fn parts(crash_kind: CrashKind) -> Result<Parts, Error> {
+async fn parts(crash_kind: CrashKind) -> Result<HarnessOptions, Error> {
     let disk = match crash_kind {
         CrashKind::Kill => None,
-        CrashKind::PowerCut => Some(Disk::make(DISK_BYTES).await?),
+        CrashKind::PowerCut => Some(TestDisk::make(DISK_BYTES).await?),
     };
-    Ok(Parts {
+    Ok(HarnessOptions {
         disk,
-        ..Parts::default()
+        ..HarnessOptions::default()
     })
 }
 
 async fn crash_repeatedly(
-    rig: &mut Rig,
+    rig: &mut FaultHarness,
     count: u64,
     rng: &mut StdRng,
-    tally: &mut Tally,
+    tally: &mut CrashStats,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let start = Instant::now();
     for number in 1..=count + RETRIES_MAX {
-        let mut moments = Moment::ALL.into_iter().map(|(moment, _)| moment);
-        let missed = moments.find(|it| *it != Moment::FirstStart && tally.hits[*it as usize] == 0);
+        let mut moments = CrashPhase::ALL.into_iter().map(|(moment, _)| moment);
+        let missed =
+            moments.find(|it| *it != CrashPhase::FirstStart && tally.hits[*it as usize] == 0);
         let moment = match missed {
-            _ if number <= count => Moment::draw(number, rng),
+            _ if number <= count => CrashPhase::draw(number, rng),
             Some(moment) => moment,
             None => break,
         };
@@ -272,7 +274,7 @@ async fn crash_repeatedly(
         let mut is_late = false;
         relieve(rig).await?;
         meddle(rig, rng, tally).await?;
-        if moment != Moment::Start {
+        if moment != CrashPhase::Start {
             let before = rig.acked();
             tally
                 .ready
@@ -284,35 +286,36 @@ async fn crash_repeatedly(
             }
         }
         match moment {
-            Moment::Load => {
+            CrashPhase::Load => {
                 rig.wait(life).await?;
                 tally.asked += 1;
-                tally.replayed += ask::replayed(rig).await?;
+                tally.replayed += probe::replayed(rig).await?;
             }
-            Moment::Reload => {
+            CrashPhase::Reload => {
                 rig.wait(life / 4).await?;
                 rig.reload()?;
                 rig.wait(short).await?;
             }
-            Moment::Shutdown => {
+            CrashPhase::Shutdown => {
                 rig.wait(life / 4).await?;
                 rig.test_bed.system().ask_to_end()?;
                 tokio::time::sleep(short).await;
             }
-            Moment::Start | Moment::FirstStart => {
+            CrashPhase::Start | CrashPhase::FirstStart => {
                 is_late = is_ready_within(rig, short).await?;
             }
-            Moment::Rotation
-            | Moment::Checkpoint
-            | Moment::Flush
-            | Moment::Compaction
-            | Moment::HandOver => {
+            CrashPhase::Rotation
+            | CrashPhase::Checkpoint
+            | CrashPhase::Flush
+            | CrashPhase::Compaction
+            | CrashPhase::HandOver => {
                 is_late = !reach(rig, moment, rng).await?;
             }
         }
         strike(rig, moment, is_late, tally).await?;
         if rig.end_burst() {
-            rig.inject(Protocol::Http, backend::Fault::Healthy).await?;
+            rig.inject(OtlpProtocol::Http, backend::BackendFault::Healthy)
+                .await?;
         }
         rig.test_bed.system().restart()?;
         if number % TELL == 0 {
@@ -335,13 +338,13 @@ async fn crash_repeatedly(
 }
 
 /// Waits for the backlog to shrink if it is too large.
-async fn relieve(rig: &mut Rig) -> Result<(), Error> {
+async fn relieve(rig: &mut FaultHarness) -> Result<(), Error> {
     if rig.test_bed.outstanding() < BACKLOG_MAX {
         return Ok(());
     }
     rig.test_bed.wait_ready(READY_LIMIT).await?;
     for protocol in DESTINATIONS {
-        rig.inject(protocol, backend::Fault::Healthy).await?;
+        rig.inject(protocol, backend::BackendFault::Healthy).await?;
     }
     let less = |test_bed: &TestBed| test_bed.outstanding() < BACKLOG_MAX / 2;
     if rig.wait_until(RELIEF_LIMIT, less).await? {
@@ -356,17 +359,22 @@ async fn relieve(rig: &mut Rig) -> Result<(), Error> {
 
 /// Sends at the maximum rate with one backend down, until the WAL's files show the phase and for a
 /// short time after. Returns whether the phase was reached.
-async fn reach(rig: &mut Rig, moment: Moment, rng: &mut StdRng) -> Result<bool, Error> {
-    rig.inject(Protocol::Http, backend::Fault::Down).await?;
+async fn reach(
+    rig: &mut FaultHarness,
+    moment: CrashPhase,
+    rng: &mut StdRng,
+) -> Result<bool, Error> {
+    rig.inject(OtlpProtocol::Http, backend::BackendFault::Down)
+        .await?;
     rig.crashed();
-    let mut files = Files::of(rig.storage());
+    let mut files = WalFileWatcher::of(rig.storage());
     match moment {
-        Moment::HandOver => rig.burst(1, LARGE_BURST),
-        Moment::Flush | Moment::Compaction => rig.burst(TENANTS, 1),
+        CrashPhase::HandOver => rig.burst(1, LARGE_BURST),
+        CrashPhase::Flush | CrashPhase::Compaction => rig.burst(TENANTS, 1),
         _ => rig.burst(1, SMALL_BURST),
     }
     let end = Instant::now() + BURST_LIMIT;
-    while !moment.is_in(files.look()) {
+    while !moment.is_in(files.scan()) {
         if Instant::now() >= end {
             return Ok(false);
         }
@@ -378,22 +386,22 @@ async fn reach(rig: &mut Rig, moment: Moment, rng: &mut StdRng) -> Result<bool, 
 
 /// Crashes a gateway during its first start, and checks that data accepted afterwards arrives.
 async fn first_start(
-    options: &Options,
+    options: &FaultOptions,
     crash_kind: CrashKind,
     is_retry: bool,
     rng: &mut StdRng,
-    tally: &mut Tally,
-    outcome: &mut Outcome,
+    tally: &mut CrashStats,
+    outcome: &mut ScenarioOutcome,
 ) -> Result<(), Error> {
-    let mut rig = Rig::begin(options, parts(crash_kind).await?).await?;
+    let mut rig = FaultHarness::begin(options, parts(crash_kind).await?).await?;
     // Preparing the load can take longer than the start, so a retry starts it after the crash.
     if !is_retry {
         rig.start_load();
     }
-    let short = tally.short(Moment::FirstStart, rng);
+    let short = tally.short(CrashPhase::FirstStart, rng);
     let struck = async {
         let is_late = is_ready_within(&mut rig, short).await?;
-        strike(&mut rig, Moment::FirstStart, is_late, tally).await?;
+        strike(&mut rig, CrashPhase::FirstStart, is_late, tally).await?;
         if is_retry {
             rig.start_load();
         }
@@ -420,7 +428,7 @@ async fn first_start(
 }
 
 /// Waits for up to `time`, and returns whether the gateway became ready.
-async fn is_ready_within(rig: &mut Rig, time: Duration) -> Result<bool, Error> {
+async fn is_ready_within(rig: &mut FaultHarness, time: Duration) -> Result<bool, Error> {
     match timeout(time, rig.test_bed.wait_ready(READY_LIMIT)).await {
         Ok(ready) => ready.map(|_| true),
         Err(_) => Ok(false),
@@ -429,15 +437,15 @@ async fn is_ready_within(rig: &mut Rig, time: Duration) -> Result<bool, Error> {
 
 /// Crashes the gateway if it is still running, and restores its disk for the next start.
 async fn strike(
-    rig: &mut Rig,
-    moment: Moment,
+    rig: &mut FaultHarness,
+    moment: CrashPhase,
     is_late: bool,
-    tally: &mut Tally,
+    tally: &mut CrashStats,
 ) -> Result<(), Error> {
-    tally.half_files += u64::from(Files::of(rig.storage()).has_half_a_file());
+    tally.half_files += u64::from(WalFileWatcher::of(rig.storage()).has_half_a_file());
     let Ok(disk) = rig.disk() else {
         let ended = end(rig, moment).await?;
-        tally.note(moment, is_late || ended);
+        tally.record(moment, is_late || ended);
         rig.crashed();
         return Ok(());
     };
@@ -448,11 +456,11 @@ async fn strike(
     power.failed();
     let system = rig.test_bed.system();
     match system.exited()? {
-        Some(_) => tally.note(moment, is_late || moment == Moment::Shutdown),
+        Some(_) => tally.record(moment, is_late || moment == CrashPhase::Shutdown),
         None => {
             // Ignore its exit status, because it may be about to fail on the disk error.
             system.kill().await?;
-            tally.note(moment, is_late);
+            tally.record(moment, is_late);
         }
     }
     rig.crashed();
@@ -467,14 +475,14 @@ async fn strike(
 }
 
 /// Kills the gateway. Returns true if it had already finished a requested shutdown.
-async fn end(rig: &mut Rig, moment: Moment) -> Result<bool, Error> {
+async fn end(rig: &mut FaultHarness, moment: CrashPhase) -> Result<bool, Error> {
     let system = rig.test_bed.system();
     let status = match system.exited()? {
         Some(status) => status,
         // It may exit by itself before the signal arrives.
         None => system.kill().await?,
     };
-    let (killed, asked) = (status.signal() == Some(9), moment == Moment::Shutdown);
+    let (killed, asked) = (status.signal() == Some(9), moment == CrashPhase::Shutdown);
     if killed || (asked && status.success()) {
         return Ok(!killed);
     }
@@ -484,19 +492,23 @@ async fn end(rig: &mut Rig, moment: Moment) -> Result<bool, Error> {
 }
 
 /// Randomly injects or clears backend faults, so that the gateway has a backlog when it crashes.
-async fn meddle(rig: &mut Rig, rng: &mut StdRng, tally: &mut Tally) -> Result<(), Error> {
+async fn meddle(
+    rig: &mut FaultHarness,
+    rng: &mut StdRng,
+    tally: &mut CrashStats,
+) -> Result<(), Error> {
     for protocol in DESTINATIONS {
         if !rng.random_bool(MEDDLE) {
             continue;
         }
         let fault = match rng.random_range(0..5) {
-            0 => backend::Fault::Down,
-            1 => backend::Fault::Refuse(Refusal::unavailable(Hint::None)),
-            2 => backend::Fault::Refuse(Refusal::throttled(Hint::Seconds(0.5))),
-            _ => backend::Fault::Healthy,
+            0 => backend::BackendFault::Down,
+            1 => backend::BackendFault::Refuse(ErrorStatus::unavailable(RetryHint::None)),
+            2 => backend::BackendFault::Refuse(ErrorStatus::throttled(RetryHint::Seconds(0.5))),
+            _ => backend::BackendFault::Healthy,
         };
-        let cuts_off = fault == backend::Fault::Down;
-        tally.meddled += u64::from(fault != backend::Fault::Healthy);
+        let cuts_off = fault == backend::BackendFault::Down;
+        tally.meddled += u64::from(fault != backend::BackendFault::Healthy);
         rig.inject(protocol, fault).await?;
         if cuts_off {
             // Responses in flight are lost too.
@@ -506,14 +518,14 @@ async fn meddle(rig: &mut Rig, rng: &mut StdRng, tally: &mut Tally) -> Result<()
     Ok(())
 }
 
-fn evaluate(crash_kind: CrashKind, tally: &Tally, outcome: &mut Outcome) {
+fn evaluate(crash_kind: CrashKind, tally: &CrashStats, outcome: &mut ScenarioOutcome) {
     let (name, names) = match crash_kind {
         CrashKind::Kill => ("kill", "kills"),
         CrashKind::PowerCut => ("power cut", "power cuts"),
     };
     let struck = tally.struck(crash_kind);
     let mut parts = Vec::new();
-    for (moment, name) in Moment::ALL {
+    for (moment, name) in CrashPhase::ALL {
         let hits = tally.hits[moment as usize];
         parts.push(format!("{hits} {name}"));
         outcome.require(hits > 0, || format!("vacuous: none {name}"));

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::{io::AsyncReadExt, process::Command, time::sleep};
 
 use super::shell::run;
-use crate::{Error, error::Context};
+use crate::{Error, error::ErrorContext};
 
 /// Shuts down the file system named by the first argument, without flushing it.
 const SHUT_DOWN: &str =
@@ -49,7 +49,7 @@ const UNMOUNT_WAIT: Duration = Duration::from_millis(20);
 const FILL_BYTES_MIN: u64 = 4096;
 
 /// A mounted file system. Dropping it unmounts and removes it.
-pub(super) struct Disk {
+pub(super) struct TestDisk {
     directory: TempDir,
     /// The number of unsynced files written.
     witnesses: AtomicU64,
@@ -57,7 +57,7 @@ pub(super) struct Disk {
     mounts: AtomicU64,
 }
 
-impl Disk {
+impl TestDisk {
     /// Checks that this host can create such a disk. The error names the missing requirement.
     pub(super) async fn probe() -> Result<(), Error> {
         run("perl", ["-e1"]).await?;
@@ -214,7 +214,7 @@ impl Disk {
     }
 }
 
-impl Drop for Disk {
+impl Drop for TestDisk {
     fn drop(&mut self) {
         for _ in 0..self.mounts.load(Relaxed) {
             // A failed unmount only prevents the removal of the directory.

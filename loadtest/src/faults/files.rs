@@ -21,7 +21,7 @@ const FLUSH_FILES: usize = 2;
 
 /// Changes since the last scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct FileChanges {
     /// A new segment was prepared, so the writer has just switched segments.
     pub(super) segment: bool,
     /// A RocksDB log file was created.
@@ -33,7 +33,7 @@ pub(super) struct Seen {
 }
 
 /// The files of a WAL.
-pub(super) struct Files {
+pub(super) struct WalFileWatcher {
     store: PathBuf,
     outbox: PathBuf,
     segments: PathBuf,
@@ -44,7 +44,7 @@ pub(super) struct Files {
     flushed: Option<usize>,
 }
 
-impl Files {
+impl WalFileWatcher {
     /// Scans a storage path for the first time.
     pub(super) fn of(storage: &Path) -> Self {
         let mut files = Self {
@@ -56,14 +56,14 @@ impl Files {
             data: BTreeSet::new(),
             flushed: None,
         };
-        files.look();
+        files.scan();
         // Existing files do not count as activity.
         files.flushed = None;
         files
     }
 
     /// Scans again and returns the changes.
-    pub(super) fn look(&mut self) -> Seen {
+    pub(super) fn scan(&mut self) -> FileChanges {
         let logs = named(&self.store, "log");
         let data = named(&self.store, "sst");
         let log = logs.difference(&self.logs).next().is_some();
@@ -74,7 +74,7 @@ impl Files {
         let newest = names(&self.segments).max();
         let segment = newest > self.newest;
         self.newest = self.newest.take().max(newest);
-        Seen {
+        FileChanges {
             segment,
             log,
             rewrite: begun > 0 && self.flushed.is_some_and(|files| files > FLUSH_FILES),
@@ -130,38 +130,38 @@ mod tests {
         fs::create_dir(&outbox).unwrap();
         let write = |name: &str, bytes: &[u8]| fs::write(store.join(name), bytes).unwrap();
         write("000004.log", b"");
-        let mut files = Files::of(storage);
-        assert_eq!(files.look(), Seen::default());
+        let mut files = WalFileWatcher::of(storage);
+        assert_eq!(files.scan(), FileChanges::default());
 
         fs::create_dir(storage.join("segments")).unwrap();
         fs::write(storage.join("segments/00000001-01.segment"), b"").unwrap();
-        assert!(files.look().segment);
+        assert!(files.scan().segment);
         write("000005.log", b"");
-        let log = Seen {
+        let log = FileChanges {
             log: true,
-            ..Seen::default()
+            ..FileChanges::default()
         };
-        assert_eq!(files.look(), log);
+        assert_eq!(files.scan(), log);
         write("000006.sst", b"");
-        assert_eq!(files.look(), Seen::default());
+        assert_eq!(files.scan(), FileChanges::default());
         assert!(files.has_half_a_file());
         write("000006.sst", &END);
         assert!(!files.has_half_a_file());
 
         write("000007.sst", &[&b"more"[..], &END].concat());
-        assert_eq!(files.look(), Seen::default());
+        assert_eq!(files.scan(), FileChanges::default());
         write("000008.sst", &END);
-        let rewrite = Seen {
+        let rewrite = FileChanges {
             rewrite: true,
-            ..Seen::default()
+            ..FileChanges::default()
         };
-        assert_eq!(files.look(), rewrite);
+        assert_eq!(files.scan(), rewrite);
 
         fs::write(outbox.join("1-7"), b"").unwrap();
-        let outbox = Seen {
+        let outbox = FileChanges {
             outbox: true,
-            ..Seen::default()
+            ..FileChanges::default()
         };
-        assert_eq!(files.look(), outbox);
+        assert_eq!(files.scan(), outbox);
     }
 }

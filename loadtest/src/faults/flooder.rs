@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, interval},
 };
 
-use crate::{Error, error::Context};
+use crate::{Error, error::ErrorContext};
 
 /// Datagrams per second.
 const DATAGRAMS_PER_SECOND: u32 = 10_000;
@@ -30,13 +30,13 @@ const BYTES_MAX: usize = 65_507;
 /// How many captured datagrams are kept for replay.
 const CAPTURED_MAX: usize = 256;
 
-pub(super) struct Flooder {
+pub(super) struct GossipFlooder {
     socket: Arc<UdpSocket>,
     heard: Arc<Mutex<Vec<Vec<u8>>>>,
     listener: JoinHandle<()>,
 }
 
-impl Flooder {
+impl GossipFlooder {
     /// Listens on an address that is in the nodes' join list.
     pub(super) async fn listen(address: SocketAddr) -> Result<Self, Error> {
         let socket = UdpSocket::bind(address).await;
@@ -83,9 +83,9 @@ impl Flooder {
                         } else {
                             1400
                         };
-                        let mut rubbish = vec![0; rng.random_range(0..=longest)];
-                        rng.fill(&mut rubbish[..]);
-                        rubbish
+                        let mut garbage = vec![0; rng.random_range(0..=longest)];
+                        rng.fill(&mut garbage[..]);
+                        garbage
                     }
                 };
                 if !datagram.is_empty() && rng.random_bool(0.5) {
@@ -101,7 +101,7 @@ impl Flooder {
     }
 }
 
-impl Drop for Flooder {
+impl Drop for GossipFlooder {
     fn drop(&mut self) {
         self.listener.abort();
     }

@@ -8,14 +8,15 @@ use std::{io::Write, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    Options, Outcome, ask,
-    disk::Disk,
-    rig::{Parts, Rig},
+    FaultOptions, ScenarioOutcome,
+    disk::TestDisk,
+    harness::{FaultHarness, HarnessOptions},
+    probe,
 };
 use crate::{
     Error,
-    backend::Fault,
-    client::{Answer, Protocol},
+    backend::BackendFault,
+    client::{OtlpProtocol, SendOutcome},
     scenario::print_progress,
 };
 
@@ -44,7 +45,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 const RESUME_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-struct Tally {
+struct FullDiskStats {
     cycles: u64,
     refusals: u64,
     drained: u64,
@@ -54,16 +55,16 @@ struct Tally {
 
 /// Runs the configured number of fill and free cycles.
 pub(super) async fn run(
-    options: &Options,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let parts = Parts {
-        disk: Some(Disk::make(DISK_BYTES).await?),
-        ..Parts::default()
+    let parts = HarnessOptions {
+        disk: Some(TestDisk::make(DISK_BYTES).await?),
+        ..HarnessOptions::default()
     };
-    let mut rig = Rig::set(options, parts).await?;
-    let mut tally = Tally::default();
+    let mut rig = FaultHarness::set(options, parts).await?;
+    let mut tally = FullDiskStats::default();
     for number in 1..=options.count {
         if let Err(error) = cycle(&mut rig, &mut tally, outcome).await {
             return Err(rig.keep(error));
@@ -102,33 +103,37 @@ pub(super) async fn run(
     Ok(())
 }
 
-async fn cycle(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result<(), Error> {
-    rig.inject(Protocol::Http, Fault::Down).await?;
+async fn cycle(
+    rig: &mut FaultHarness,
+    tally: &mut FullDiskStats,
+    outcome: &mut ScenarioOutcome,
+) -> Result<(), Error> {
+    rig.inject(OtlpProtocol::Http, BackendFault::Down).await?;
     rig.crashed();
-    rig.take(BACKLOG_ITEMS).await?;
+    rig.wait_for_accepted(BACKLOG_ITEMS).await?;
     rig.disk()?.fill()?;
     let free = rig.disk()?.free_bytes()?;
     outcome.require(free < FREE_MAX, || {
         format!("vacuous: {free} bytes are free")
     });
-    if ask::until_taken(rig, false, FULL_LIMIT).await?.is_none() {
+    if probe::until_taken(rig, false, FULL_LIMIT).await?.is_none() {
         outcome.fail(format!(
             "data is still accepted {FULL_LIMIT:?} after the disk was filled"
         ));
     }
     for turn in 0..REFUSALS {
-        let (answer, took) = ask::answer(rig, turn).await?;
+        let (answer, took) = probe::answer(rig, turn).await?;
         tally.refusals += 1;
         tally.slowest_refusal = tally.slowest_refusal.max(took);
         // Delivery would free space, but the backend is down.
-        if let Some(fault) = ask::fault_of_refusal(&answer) {
+        if let Some(fault) = probe::fault_of_refusal(&answer) {
             outcome.fail(format!("with the disk full, {fault}"));
         }
         outcome.require(took <= REFUSAL_LIMIT, || {
             format!("a refusal took {took:.2?} when the disk was full")
         });
     }
-    let (status, words) = ask::health(rig).await?;
+    let (status, words) = probe::health(rig).await?;
     // The message comes from the WAL, or from the operating system if a write failed.
     let says_why = words.contains("full") || words.contains("No space left");
     outcome.require(status >= 500 && says_why, || {
@@ -137,7 +142,7 @@ async fn cycle(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
     drain(rig, tally, outcome).await?;
 
     rig.disk()?.free()?;
-    match ask::until_taken(rig, true, RESUME_LIMIT).await? {
+    match probe::until_taken(rig, true, RESUME_LIMIT).await? {
         Some(took) => tally.resumed.push(took),
         None => outcome.fail(format!(
             "no data is accepted {RESUME_LIMIT:?} after space was freed"
@@ -148,9 +153,14 @@ async fn cycle(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
 }
 
 /// Restores the backend while the disk is still full, and checks that the backlog arrives.
-async fn drain(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result<(), Error> {
+async fn drain(
+    rig: &mut FaultHarness,
+    tally: &mut FullDiskStats,
+    outcome: &mut ScenarioOutcome,
+) -> Result<(), Error> {
     let owed = rig.test_bed.outstanding();
-    rig.inject(Protocol::Http, Fault::Healthy).await?;
+    rig.inject(OtlpProtocol::Http, BackendFault::Healthy)
+        .await?;
     let start = Instant::now();
     let drained = rig
         .wait_until(DRAIN_LIMIT, |test_bed| test_bed.outstanding() == 0)
@@ -161,8 +171,8 @@ async fn drain(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
         let left = rig.test_bed.outstanding();
         format!("of {owed} queued items {left} did not arrive with the disk full")
     });
-    let (answer, _) = ask::answer(rig, 0).await?;
-    outcome.require(!matches!(answer, Answer::Acked { .. }), || {
+    let (answer, _) = probe::answer(rig, 0).await?;
+    outcome.require(!matches!(answer, SendOutcome::Acked { .. }), || {
         format!("vacuous: data was accepted {:?} later", start.elapsed())
     });
     Ok(())

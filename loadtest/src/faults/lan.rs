@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::shell::run;
-use crate::{Error, process::Command};
+use crate::{Error, process::ProcessCommand};
 
 /// A MAC address that no interface has.
 const UNUSED_MAC: &str = "02:00:00:00:00:01";
@@ -25,13 +25,13 @@ const HERE: u8 = 254;
 static MADE: AtomicU8 = AtomicU8::new(0);
 
 /// A network with hosts numbered from 1. Dropping it deletes it.
-pub(super) struct Lan {
+pub(super) struct VirtualNetwork {
     name: String,
     subnet: [u8; 2],
     hosts: u8,
 }
 
-impl Lan {
+impl VirtualNetwork {
     /// Checks that this host can create such a network. The error names the missing requirement.
     pub(super) async fn probe() -> Result<(), Error> {
         let lan = Self::make(1).await?;
@@ -82,11 +82,11 @@ impl Lan {
     }
 
     /// Wraps a command to run on a host.
-    pub(super) fn on(&self, host: u8, command: Command) -> Command {
+    pub(super) fn on(&self, host: u8, command: ProcessCommand) -> ProcessCommand {
         let mut arguments = vec!["netns".into(), "exec".into(), self.space(host).into()];
         arguments.push(command.program.into());
         arguments.extend(command.arguments);
-        Command {
+        ProcessCommand {
             program: "ip".into(),
             arguments,
             ..command
@@ -146,7 +146,7 @@ impl Lan {
     }
 }
 
-impl Drop for Lan {
+impl Drop for VirtualNetwork {
     fn drop(&mut self) {
         let delete = |arguments: &[&str]| {
             // Ignore errors, because setup may have failed partway.

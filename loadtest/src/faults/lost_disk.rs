@@ -8,11 +8,12 @@ use std::{io::Write, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    Options, Outcome, ask,
-    disk::Disk,
-    rig::{Parts, Rig},
+    FaultOptions, ScenarioOutcome,
+    disk::TestDisk,
+    harness::{FaultHarness, HarnessOptions},
+    probe,
 };
-use crate::{Error, client::Answer, scenario::print_progress};
+use crate::{Error, client::SendOutcome, scenario::print_progress};
 
 /// The disk size.
 const DISK_BYTES: u64 = 1 << 30;
@@ -27,7 +28,7 @@ const AWAY: Duration = Duration::from_secs(2);
 const RESUME_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-struct Tally {
+struct LostDiskStats {
     lost: u64,
     lost_bytes: u64,
     refusals: u64,
@@ -38,16 +39,16 @@ struct Tally {
 
 /// Runs the configured number of disk failures.
 pub(super) async fn run(
-    options: &Options,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let parts = Parts {
-        disk: Some(Disk::make(DISK_BYTES).await?),
-        ..Parts::default()
+    let parts = HarnessOptions {
+        disk: Some(TestDisk::make(DISK_BYTES).await?),
+        ..HarnessOptions::default()
     };
-    let mut rig = Rig::set(options, parts).await?;
-    let mut tally = Tally::default();
+    let mut rig = FaultHarness::set(options, parts).await?;
+    let mut tally = LostDiskStats::default();
     for number in 1..=options.count {
         if let Err(error) = lose(&mut rig, &mut tally, outcome).await {
             return Err(rig.keep(error));
@@ -82,8 +83,12 @@ pub(super) async fn run(
     Ok(())
 }
 
-async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result<(), Error> {
-    rig.take(BEFORE).await?;
+async fn lose(
+    rig: &mut FaultHarness,
+    tally: &mut LostDiskStats,
+    outcome: &mut ScenarioOutcome,
+) -> Result<(), Error> {
+    rig.wait_for_accepted(BEFORE).await?;
     rig.disk()?.write_unsynced()?;
     rig.test_bed.oracle().power().fail();
     rig.disk()?.cut().await?;
@@ -93,17 +98,17 @@ async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result
     let end = Instant::now() + AWAY;
     let mut turn = 0;
     while Instant::now() < end {
-        let (answer, _) = ask::answer(rig, turn).await?;
-        match ask::fault_of_refusal(&answer) {
+        let (answer, _) = probe::answer(rig, turn).await?;
+        match probe::fault_of_refusal(&answer) {
             None => tally.refusals += 1,
             // The oracle counts this as acknowledged without a disk.
-            Some(_) if matches!(answer, Answer::Acked { .. }) => {}
+            Some(_) if matches!(answer, SendOutcome::Acked { .. }) => {}
             Some(fault) => outcome.fail(format!("without a disk, {fault}")),
         }
         rig.wait(Duration::from_millis(50)).await?;
         turn += 1;
     }
-    let (status, words) = ask::health(rig).await?;
+    let (status, words) = probe::health(rig).await?;
     outcome.require(status >= 500, || {
         format!("/-/healthy returned {status} {words:?} without a disk")
     });
@@ -117,10 +122,10 @@ async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result
     tally.lost_bytes += lost;
     tally.lost += 1;
     rig.test_bed.oracle().power().back();
-    match ask::until_taken(rig, true, RESUME_LIMIT).await? {
+    match probe::until_taken(rig, true, RESUME_LIMIT).await? {
         Some(took) => tally.resumed.push(took),
         None => {
-            let (_, words) = ask::health(rig).await?;
+            let (_, words) = probe::health(rig).await?;
             outcome.fail(format!(
                 "no data is accepted {RESUME_LIMIT:?} after the disk is back, and /-/healthy \
                  returns {words:?}"

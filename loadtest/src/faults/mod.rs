@@ -3,40 +3,40 @@
 //! A scenario first proves that its fault occurred, or fails as vacuous. It then checks that no
 //! acknowledged item is missing, corrupted or fabricated, that duplicates do not exceed the data in
 //! flight, and that the ledger balances. The tests and the long `make` runs use the same scenarios
-//! with different [`Options`].
+//! with different [`FaultOptions`].
 //!
 //! Disk and network scenarios need root, and are skipped with a reason without it.
 
-mod ask;
+mod cluster;
 mod crashes;
 mod disk;
 mod files;
 mod flooder;
 mod full_disk;
+mod harness;
 mod lan;
 mod lost_disk;
 mod outage;
 mod outcome;
-mod rig;
+mod probe;
 mod shell;
 mod slow_disk;
 mod soak;
 mod storm;
-mod tier;
 
 use std::{fmt, io::Write, path::PathBuf, str::FromStr, time::Duration};
 
-pub use outcome::Outcome;
+pub use outcome::ScenarioOutcome;
 
 use crate::Error;
+use cluster::ClusterFault;
 use crashes::CrashKind;
-use disk::Disk;
-use lan::Lan;
-use tier::Act;
+use disk::TestDisk;
+use lan::VirtualNetwork;
 
 /// A scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum FaultScenario {
     /// SIGKILL at random times, including during startup, reload and shutdown.
     Kills,
     /// Power cuts at the same times, which discard unsynced data.
@@ -60,7 +60,7 @@ pub enum Fault {
     Rolls,
 }
 
-impl Fault {
+impl FaultScenario {
     /// Every scenario, with its name on command lines.
     pub const ALL: [(Self, &'static str); 10] = [
         (Self::Kills, "kills"),
@@ -76,7 +76,7 @@ impl Fault {
     ];
 
     /// The default options for a long run.
-    pub fn options(self, gateway: PathBuf) -> Options {
+    pub fn options(self, gateway: PathBuf) -> FaultOptions {
         let (count, duration, rate) = match self {
             Self::Kills => (1000, Duration::ZERO, 2000.0),
             Self::PowerCuts => (200, Duration::ZERO, 2000.0),
@@ -89,7 +89,7 @@ impl Fault {
             Self::Tier => (30, Duration::from_secs(20), 500.0),
             Self::Rolls => (10, Duration::ZERO, 500.0),
         };
-        Options {
+        FaultOptions {
             gateway,
             seed: 1,
             count,
@@ -99,14 +99,14 @@ impl Fault {
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for FaultScenario {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let found = Self::ALL.iter().find(|(fault, _)| fault == self);
         out.write_str(found.map_or("unknown", |(_, name)| name))
     }
 }
 
-impl FromStr for Fault {
+impl FromStr for FaultScenario {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
@@ -123,7 +123,7 @@ impl FromStr for Fault {
 
 /// The settings of a scenario.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct FaultOptions {
     /// The gateway's executable.
     pub gateway: PathBuf,
     /// The seed for generated data and timing.
@@ -139,21 +139,25 @@ pub struct Options {
 /// Runs a scenario and writes its progress to `progress`. An error means that it could not run. The
 /// outcome states whether the gateway passed.
 pub async fn run(
-    fault: Fault,
-    options: &Options,
+    fault: FaultScenario,
+    options: &FaultOptions,
     progress: &mut (dyn Write + Send),
-) -> Result<Outcome, Error> {
-    let mut outcome = Outcome::new(format!(
+) -> Result<ScenarioOutcome, Error> {
+    let mut outcome = ScenarioOutcome::new(format!(
         "{fault} from seed {}: {} times, {:?} each, {:.0} items/s of each signal",
         options.seed, options.count, options.duration, options.rate
     ));
     let can_be = match fault {
-        Fault::Kills | Fault::Outage | Fault::Storm | Fault::Soak => Ok(()),
-        Fault::PowerCuts | Fault::FullDisk | Fault::LostDisk | Fault::SlowDisk => {
-            Disk::probe().await
-        }
-        Fault::Tier | Fault::Rolls => match Disk::probe().await {
-            Ok(()) => Lan::probe().await,
+        FaultScenario::Kills
+        | FaultScenario::Outage
+        | FaultScenario::Storm
+        | FaultScenario::Soak => Ok(()),
+        FaultScenario::PowerCuts
+        | FaultScenario::FullDisk
+        | FaultScenario::LostDisk
+        | FaultScenario::SlowDisk => TestDisk::probe().await,
+        FaultScenario::Tier | FaultScenario::Rolls => match TestDisk::probe().await {
+            Ok(()) => VirtualNetwork::probe().await,
             error => error,
         },
     };
@@ -162,18 +166,24 @@ pub async fn run(
         return Ok(outcome);
     }
     match fault {
-        Fault::Kills => crashes::run(options, CrashKind::Kill, &mut outcome, progress).await?,
-        Fault::PowerCuts => {
+        FaultScenario::Kills => {
+            crashes::run(options, CrashKind::Kill, &mut outcome, progress).await?
+        }
+        FaultScenario::PowerCuts => {
             crashes::run(options, CrashKind::PowerCut, &mut outcome, progress).await?
         }
-        Fault::FullDisk => full_disk::run(options, &mut outcome, progress).await?,
-        Fault::LostDisk => lost_disk::run(options, &mut outcome, progress).await?,
-        Fault::SlowDisk => slow_disk::run(options, &mut outcome, progress).await?,
-        Fault::Outage => outage::run(options, &mut outcome, progress).await?,
-        Fault::Storm => storm::run(options, &mut outcome, progress).await?,
-        Fault::Soak => soak::run(options, &mut outcome, progress).await?,
-        Fault::Tier => tier::run(options, &Act::ALL, &mut outcome, progress).await?,
-        Fault::Rolls => tier::run(options, &[Act::Roll], &mut outcome, progress).await?,
+        FaultScenario::FullDisk => full_disk::run(options, &mut outcome, progress).await?,
+        FaultScenario::LostDisk => lost_disk::run(options, &mut outcome, progress).await?,
+        FaultScenario::SlowDisk => slow_disk::run(options, &mut outcome, progress).await?,
+        FaultScenario::Outage => outage::run(options, &mut outcome, progress).await?,
+        FaultScenario::Storm => storm::run(options, &mut outcome, progress).await?,
+        FaultScenario::Soak => soak::run(options, &mut outcome, progress).await?,
+        FaultScenario::Tier => {
+            cluster::run(options, &ClusterFault::ALL, &mut outcome, progress).await?
+        }
+        FaultScenario::Rolls => {
+            cluster::run(options, &[ClusterFault::Roll], &mut outcome, progress).await?
+        }
     }
     Ok(outcome)
 }

@@ -8,10 +8,12 @@ use std::{io::Write, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    Options, Outcome, disk,
-    rig::{Parts, READY_LIMIT, Rig},
+    FaultOptions, ScenarioOutcome, disk,
+    harness::{FaultHarness, HarnessOptions, READY_LIMIT},
 };
-use crate::{Error, backend::Fault, client::Protocol, scenario::print_progress, test_bed::TestBed};
+use crate::{
+    Error, backend::BackendFault, client::OtlpProtocol, scenario::print_progress, test_bed::TestBed,
+};
 
 /// The warm-up before the outage, so that the memory baseline is taken under load.
 const BEFORE: Duration = Duration::from_secs(3);
@@ -39,7 +41,7 @@ const CATCH_UP: u32 = 4;
 /// The sampling interval for memory and lag.
 const SAMPLE: Duration = Duration::from_millis(250);
 
-struct Seen {
+struct OutagePeaks {
     resident: u64,
     lag: u64,
     disk: u64,
@@ -48,11 +50,11 @@ struct Seen {
 /// Stops the HTTP backend for the configured duration, and kills the gateway the configured number
 /// of times.
 pub(super) async fn run(
-    options: &Options,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let mut rig = Rig::set(options, Parts::default()).await?;
+    let mut rig = FaultHarness::set(options, HarnessOptions::default()).await?;
     let played = play(options, &mut rig, outcome, progress).await;
     if let Err(error) = played {
         return Err(rig.keep(error));
@@ -62,9 +64,9 @@ pub(super) async fn run(
 }
 
 async fn play(
-    options: &Options,
-    rig: &mut Rig,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    rig: &mut FaultHarness,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     rig.wait(BEFORE).await?;
@@ -74,7 +76,7 @@ async fn play(
         rig.test_bed.sent(),
         disk::allocated_bytes(rig.storage()),
     );
-    rig.inject(Protocol::Http, Fault::Down).await?;
+    rig.inject(OtlpProtocol::Http, BackendFault::Down).await?;
     rig.crashed();
     let parts = options.count + 1;
     let part = options.duration / u32::try_from(parts).unwrap_or(u32::MAX);
@@ -84,7 +86,10 @@ async fn play(
         rig.crashed();
         rig.test_bed.system().restart()?;
         let ready = rig.test_bed.wait_ready(READY_LIMIT).await?;
-        let owed = rig.test_bed.oracle().outstanding(Protocol::Http.as_str());
+        let owed = rig
+            .test_bed
+            .oracle()
+            .outstanding(OtlpProtocol::Http.as_str());
         print_progress(
             progress,
             &format!("killed, and ready after {ready:.2?} with {owed} items queued"),
@@ -92,7 +97,7 @@ async fn play(
         // Clients retry in a burst after the restart, which must not count as lag.
         rig.wait(BEFORE.min(part / 2)).await?;
         let later = watch(rig, part).await?;
-        seen = Seen {
+        seen = OutagePeaks {
             resident: seen.resident.max(later.resident),
             lag: seen.lag.max(later.lag),
             disk: later.disk,
@@ -111,17 +116,20 @@ async fn play(
 }
 
 /// Samples memory, lag and disk usage for part of the outage.
-async fn watch(rig: &mut Rig, time: Duration) -> Result<Seen, Error> {
+async fn watch(rig: &mut FaultHarness, time: Duration) -> Result<OutagePeaks, Error> {
     let end = Instant::now() + time;
     let (mut resident, mut lag) = (0, 0);
     while Instant::now() < end {
         rig.wait(SAMPLE).await?;
         resident = rig.test_bed.usage().resident.max(resident);
-        let behind = rig.test_bed.oracle().outstanding(Protocol::Grpc.as_str());
+        let behind = rig
+            .test_bed
+            .oracle()
+            .outstanding(OtlpProtocol::Grpc.as_str());
         lag = behind.max(lag);
     }
     let disk = disk::allocated_bytes(rig.storage());
-    Ok(Seen {
+    Ok(OutagePeaks {
         resident,
         lag,
         disk,
@@ -129,9 +137,9 @@ async fn watch(rig: &mut Rig, time: Duration) -> Result<Seen, Error> {
 }
 
 fn evaluate(
-    options: &Options,
-    outcome: &mut Outcome,
-    seen: &Seen,
+    options: &FaultOptions,
+    outcome: &mut ScenarioOutcome,
+    seen: &OutagePeaks,
     resident: u64,
     (owed, bytes, disk_before): (u64, u64, u64),
 ) {
@@ -166,19 +174,24 @@ fn evaluate(
 }
 
 /// Restores the backend, and checks that the backlog drains while the load continues.
-async fn catch_up(options: &Options, rig: &mut Rig, outcome: &mut Outcome) -> Result<(), Error> {
-    let name = Protocol::Http.as_str();
+async fn catch_up(
+    options: &FaultOptions,
+    rig: &mut FaultHarness,
+    outcome: &mut ScenarioOutcome,
+) -> Result<(), Error> {
+    let name = OtlpProtocol::Http.as_str();
     let backlog = rig.test_bed.oracle().outstanding(name);
-    let before = rig.test_bed.backend(Protocol::Http)?.counts().items;
+    let before = rig.test_bed.backend(OtlpProtocol::Http)?.counts().items;
     let (start, acked) = (Instant::now(), rig.acked());
-    rig.inject(Protocol::Http, Fault::Healthy).await?;
+    rig.inject(OtlpProtocol::Http, BackendFault::Healthy)
+        .await?;
     // The amount that is normally in flight.
     let little = (options.rate * 3.0 / 2.0) as u64;
     let caught_up = move |test_bed: &TestBed| test_bed.oracle().outstanding(name) <= little;
     let limit = options.duration * CATCH_UP + READY_LIMIT;
     let caught_up = rig.wait_until(limit, caught_up).await?;
     let took = start.elapsed().as_secs_f64();
-    let delivered = rig.test_bed.backend(Protocol::Http)?.counts().items - before;
+    let delivered = rig.test_bed.backend(OtlpProtocol::Http)?.counts().items - before;
     let ingested = rig.acked() - acked;
     let ratio = delivered as f64 / (ingested as f64).max(1.0);
     outcome.figure(format!(

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{oracle::Tally, report::Report};
+use crate::{oracle::OutcomeCounts, report::TestReport};
 
 /// The result of a scenario.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct ScenarioOutcome {
     /// The scenario and its seed.
     pub title: String,
     /// Measurements, one per line.
@@ -18,12 +18,12 @@ pub struct Outcome {
     /// Items acknowledged across all runs of the gateway.
     pub acked: u64,
     /// Their outcomes, summed over all destinations.
-    pub total: Tally,
+    pub total: OutcomeCounts,
     /// The duplicates at each destination, and the number that the faults explain.
     pub duplicates: BTreeMap<String, (u64, u64)>,
 }
 
-impl Outcome {
+impl ScenarioOutcome {
     pub(super) fn new(title: String) -> Self {
         Self {
             title,
@@ -51,7 +51,7 @@ impl Outcome {
     }
 
     /// Adds the final counts of a run.
-    pub(super) fn absorb(&mut self, report: &Report) {
+    pub(super) fn absorb(&mut self, report: &TestReport) {
         self.failures.extend(report.failures());
         for (index, verdict) in report.verdicts.iter().enumerate() {
             let total = verdict.total();
@@ -77,7 +77,7 @@ impl Outcome {
     }
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for ScenarioOutcome {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(out, "{}", self.title)?;
         if let Some(reason) = &self.skipped {

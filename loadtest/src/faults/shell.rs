@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 
 use tokio::process::Command;
 
-use crate::{Error, error::Context};
+use crate::{Error, error::ErrorContext};
 
 /// Runs a command and returns its standard output. Fails if it is missing or exits with an error.
 pub(super) async fn run<S: AsRef<OsStr>>(

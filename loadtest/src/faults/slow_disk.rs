@@ -8,9 +8,9 @@ use std::{io::Write, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Options, Outcome,
-    disk::Disk,
-    rig::{Parts, Rig},
+    FaultOptions, ScenarioOutcome,
+    disk::TestDisk,
+    harness::{FaultHarness, HarnessOptions},
 };
 use crate::{Error, fetch, scenario::print_progress};
 
@@ -44,16 +44,16 @@ const IN_FLIGHT: usize = 192;
 
 /// Runs the configured number and duration of stalls.
 pub(super) async fn run(
-    options: &Options,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let parts = Parts {
-        disk: Some(Disk::make(DISK_BYTES).await?),
+    let parts = HarnessOptions {
+        disk: Some(TestDisk::make(DISK_BYTES).await?),
         arguments: vec![MEMORY_BUDGET.into()],
         in_flight: Some(IN_FLIGHT),
     };
-    let mut rig = Rig::set(options, parts).await?;
+    let mut rig = FaultHarness::set(options, parts).await?;
     let played = play(options, &mut rig, outcome, progress).await;
     if let Err(error) = played {
         return Err(rig.keep(error));
@@ -66,9 +66,9 @@ pub(super) async fn run(
 }
 
 async fn play(
-    options: &Options,
-    rig: &mut Rig,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    rig: &mut FaultHarness,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     rig.wait(BEFORE).await?;
@@ -87,7 +87,7 @@ async fn play(
             format!("{meanwhile} items were acknowledged while nothing could be written")
         });
         print_progress(progress, &format!("stall {number} of {took:.2?} is over"))?;
-        rig.take(1).await?;
+        rig.wait_for_accepted(1).await?;
     }
     let after = rig.test_bed.usage();
     let growth = after.resident.saturating_sub(before.resident) >> 20;
@@ -121,7 +121,7 @@ async fn play(
 
 /// Runs the long stall, and returns its duration and the items acknowledged during it. Fails if the
 /// admin server stops responding.
-async fn long_stall(rig: &Rig) -> Result<(Duration, u64), Error> {
+async fn long_stall(rig: &FaultHarness) -> Result<(Duration, u64), Error> {
     let meanwhile = async {
         let (start, refusals) = (Instant::now(), rig.test_bed.sent().refusals);
         // Data that was synced before the stall can still be acknowledged.
@@ -138,7 +138,7 @@ async fn long_stall(rig: &Rig) -> Result<(Duration, u64), Error> {
 }
 
 /// Stalls the disk for `time`, and returns the actual duration.
-async fn stall(rig: &mut Rig, time: Duration) -> Result<Duration, Error> {
+async fn stall(rig: &mut FaultHarness, time: Duration) -> Result<Duration, Error> {
     let start = Instant::now();
     rig.disk()?.stall(sleep(time)).await?;
     rig.wait(Duration::ZERO).await?;

@@ -6,12 +6,12 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::Instant;
 
 use super::{
-    Options, Outcome,
-    rig::{DESTINATIONS, Parts, Rig},
+    FaultOptions, ScenarioOutcome,
+    harness::{DESTINATIONS, FaultHarness, HarnessOptions},
 };
 use crate::{
     Error, HandleCounts,
-    backend::{Fault, Hint, Refusal},
+    backend::{BackendFault, ErrorStatus, RetryHint},
     scenario::print_progress,
 };
 
@@ -40,18 +40,18 @@ const SLOPE_MAX: f64 = 16_777_216.0;
 const STEP_MAX: u64 = 96 << 20;
 
 /// A memory sample.
-struct Sample {
+struct MemorySample {
     at: Duration,
     resident: u64,
 }
 
 /// Runs random faults for the configured duration.
 pub(super) async fn run(
-    options: &Options,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let mut rig = Rig::set(options, Parts::default()).await?;
+    let mut rig = FaultHarness::set(options, HarnessOptions::default()).await?;
     let played = play(options, &mut rig, outcome, progress).await;
     if let Err(error) = played {
         return Err(rig.keep(error));
@@ -61,9 +61,9 @@ pub(super) async fn run(
 }
 
 async fn play(
-    options: &Options,
-    rig: &mut Rig,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    rig: &mut FaultHarness,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let mut rng = StdRng::seed_from_u64(options.seed);
@@ -88,7 +88,7 @@ async fn play(
             rig.crashed();
         }
         spells += 1;
-        samples.push(Sample {
+        samples.push(MemorySample {
             at: start.elapsed(),
             resident: rig.test_bed.usage().resident,
         });
@@ -103,7 +103,7 @@ async fn play(
         }
     }
     for protocol in DESTINATIONS {
-        rig.inject(protocol, Fault::Healthy).await?;
+        rig.inject(protocol, BackendFault::Healthy).await?;
     }
     let drained = |test_bed: &crate::test_bed::TestBed| test_bed.outstanding() < 5000;
     rig.wait_until(Duration::from_secs(60), drained).await?;
@@ -124,24 +124,28 @@ async fn play(
     Ok(())
 }
 
-fn draw(rng: &mut StdRng) -> Fault {
+fn draw(rng: &mut StdRng) -> BackendFault {
     let faults = [
-        Fault::Healthy,
-        Fault::Healthy,
-        Fault::Healthy,
-        Fault::Down,
-        Fault::RefuseConnections,
-        Fault::Slow(Duration::from_millis(200)),
-        Fault::Refuse(Refusal::unavailable(Hint::None)),
-        Fault::Refuse(Refusal::throttled(Hint::Seconds(0.3))),
-        Fault::Reset,
-        Fault::LoseResponse,
-        Fault::ResetMidResponse,
+        BackendFault::Healthy,
+        BackendFault::Healthy,
+        BackendFault::Healthy,
+        BackendFault::Down,
+        BackendFault::RefuseConnections,
+        BackendFault::Slow(Duration::from_millis(200)),
+        BackendFault::Refuse(ErrorStatus::unavailable(RetryHint::None)),
+        BackendFault::Refuse(ErrorStatus::throttled(RetryHint::Seconds(0.3))),
+        BackendFault::Reset,
+        BackendFault::LoseResponse,
+        BackendFault::ResetMidResponse,
     ];
-    faults.choose(rng).cloned().unwrap_or(Fault::Healthy)
+    faults.choose(rng).cloned().unwrap_or(BackendFault::Healthy)
 }
 
-fn evaluate_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome) {
+fn evaluate_memory(
+    options: &FaultOptions,
+    samples: &[MemorySample],
+    outcome: &mut ScenarioOutcome,
+) {
     let quarter = samples.len() / 4;
     if quarter == 0 {
         return outcome.fail("vacuous: the run is too short to check memory");
@@ -175,10 +179,10 @@ fn evaluate_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome)
 }
 
 /// The memory slope in bytes per second, by least squares.
-fn slope(samples: &[Sample]) -> f64 {
+fn slope(samples: &[MemorySample]) -> f64 {
     let count = samples.len() as f64;
-    let time = |sample: &Sample| sample.at.as_secs_f64();
-    let resident = |sample: &Sample| sample.resident as f64;
+    let time = |sample: &MemorySample| sample.at.as_secs_f64();
+    let resident = |sample: &MemorySample| sample.resident as f64;
     let mean_time = samples.iter().map(time).sum::<f64>() / count;
     let mean_resident = samples.iter().map(resident).sum::<f64>() / count;
     let (mut above, mut below) = (0.0, 0.0);
@@ -196,7 +200,7 @@ mod tests {
     #[test]
     fn slope_is_in_bytes_per_second() {
         let samples: Vec<_> = (0..10)
-            .map(|second| Sample {
+            .map(|second| MemorySample {
                 at: Duration::from_secs(second),
                 resident: 1000 + 7 * second,
             })

@@ -8,13 +8,13 @@ use std::{io::Write, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    Options, Outcome,
-    rig::{DESTINATIONS, Parts, READY_LIMIT, Rig},
+    FaultOptions, ScenarioOutcome,
+    harness::{DESTINATIONS, FaultHarness, HarnessOptions, READY_LIMIT},
 };
 use crate::{
     Error,
-    backend::{Fault, Hint, Refusal},
-    client::Protocol,
+    backend::{BackendFault, ErrorStatus, RetryHint},
+    client::OtlpProtocol,
     scenario::print_progress,
 };
 
@@ -25,10 +25,10 @@ const BEFORE: Duration = Duration::from_millis(400);
 const IN_FLIGHT_TIME: Duration = Duration::from_millis(700);
 
 /// The delay that refusals ask for.
-const DELAY: Hint = Hint::Seconds(2.0);
+const DELAY: RetryHint = RetryHint::Seconds(2.0);
 
 /// The delay as a date. Dates have whole seconds, so it can be up to one second shorter.
-const DATE: Hint = Hint::Date(Duration::from_secs(3));
+const DATE: RetryHint = RetryHint::Date(Duration::from_secs(3));
 
 /// The part of the delay in which no request may arrive, allowing for requests in flight.
 const QUIET: Duration = Duration::from_millis(1200);
@@ -42,15 +42,20 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// A kind of refusal. `quiet` means that it asks for a delay, `absurd` that the delay is
 /// unreasonably long.
-struct Kind {
+struct ThrottleKind {
     name: &'static str,
-    refusal: fn() -> Refusal,
+    refusal: fn() -> ErrorStatus,
     quiet: bool,
     absurd: bool,
 }
 
-const fn kind(name: &'static str, refusal: fn() -> Refusal, quiet: bool, absurd: bool) -> Kind {
-    Kind {
+const fn kind(
+    name: &'static str,
+    refusal: fn() -> ErrorStatus,
+    quiet: bool,
+    absurd: bool,
+) -> ThrottleKind {
+    ThrottleKind {
         name,
         refusal,
         quiet,
@@ -60,43 +65,53 @@ const fn kind(name: &'static str, refusal: fn() -> Refusal, quiet: bool, absurd:
 
 /// The refusals tested with both protocols. In gRPC, 429 and 503 are RESOURCE_EXHAUSTED and
 /// UNAVAILABLE, with or without RetryInfo.
-const KINDS: [Kind; 8] = [
-    kind("429 in seconds", || Refusal::throttled(DELAY), true, false),
-    kind("429 as a date", || Refusal::throttled(DATE), true, false),
+const KINDS: [ThrottleKind; 8] = [
+    kind(
+        "429 in seconds",
+        || ErrorStatus::throttled(DELAY),
+        true,
+        false,
+    ),
+    kind(
+        "429 as a date",
+        || ErrorStatus::throttled(DATE),
+        true,
+        false,
+    ),
     kind(
         "503 in seconds",
-        || Refusal::unavailable(DELAY),
+        || ErrorStatus::unavailable(DELAY),
         true,
         false,
     ),
     kind(
         "503 without a delay",
-        || Refusal::unavailable(Hint::None),
+        || ErrorStatus::unavailable(RetryHint::None),
         false,
         false,
     ),
     kind(
         "429 without a delay",
-        || Refusal::throttled(Hint::None),
+        || ErrorStatus::throttled(RetryHint::None),
         false,
         false,
     ),
     kind(
         "503 in the past",
-        || Refusal::unavailable(Hint::Seconds(-5.0)),
+        || ErrorStatus::unavailable(RetryHint::Seconds(-5.0)),
         false,
         false,
     ),
     kind(
         "429 with an invalid delay",
-        || Refusal::throttled(Hint::Text("soon".into())),
+        || ErrorStatus::throttled(RetryHint::Text("soon".into())),
         false,
         false,
     ),
     // Must be last: the delay is capped at one hour, which only a restart ends.
     kind(
         "429 in thirty years",
-        || Refusal::throttled(Hint::Seconds(1e9)),
+        || ErrorStatus::throttled(RetryHint::Seconds(1e9)),
         true,
         true,
     ),
@@ -104,11 +119,11 @@ const KINDS: [Kind; 8] = [
 
 /// Injects each kind of refusal, as often and for as long as the options specify.
 pub(super) async fn run(
-    options: &Options,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let mut rig = Rig::set(options, Parts::default()).await?;
+    let mut rig = FaultHarness::set(options, HarnessOptions::default()).await?;
     for _ in 0..options.count {
         for kind in &KINDS {
             if let Err(error) = storm(options, &mut rig, kind, outcome, progress).await {
@@ -121,16 +136,16 @@ pub(super) async fn run(
 }
 
 async fn storm(
-    options: &Options,
-    rig: &mut Rig,
-    kind: &Kind,
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    rig: &mut FaultHarness,
+    kind: &ThrottleKind,
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     rig.wait(BEFORE).await?;
     let before = DESTINATIONS.map(|one| refused(rig, one));
     for protocol in DESTINATIONS {
-        let fault = Fault::Refuse((kind.refusal)());
+        let fault = BackendFault::Refuse((kind.refusal)());
         rig.inject(protocol, fault).await?;
     }
     let start = Instant::now();
@@ -158,7 +173,7 @@ async fn storm(
             format!("vacuous: {protocol} never refused with {}", kind.name)
         });
         attempts.push(format!("{count} by {protocol}"));
-        rig.inject(protocol, Fault::Healthy).await?;
+        rig.inject(protocol, BackendFault::Healthy).await?;
     }
     let attempts = attempts.join(" and ");
     if kind.absurd {
@@ -185,13 +200,13 @@ async fn storm(
     Ok(())
 }
 
-fn refused(rig: &Rig, protocol: Protocol) -> u64 {
+fn refused(rig: &FaultHarness, protocol: OtlpProtocol) -> u64 {
     let backend = rig.test_bed.backend(protocol);
     backend.map_or(0, |backend| backend.counts().refused)
 }
 
 /// Waits until the backlog for both backends is small, and returns the time that took.
-async fn recover(rig: &mut Rig) -> Result<Option<Duration>, Error> {
+async fn recover(rig: &mut FaultHarness) -> Result<Option<Duration>, Error> {
     let start = Instant::now();
     let little = (rig.scenario.traffic.rate * 3.0) as u64;
     let flows = move |test_bed: &crate::test_bed::TestBed| test_bed.outstanding() <= little;

@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::{
 use prost::Message;
 use rand::{Rng, rngs::StdRng};
 
-use super::{BASE_TIME, Profile, integer, item_size, resource, scope, shares, string, text};
+use super::{BASE_TIME, RequestProfile, integer, item_size, resource, scope, shares, string, text};
 
 /// Severities, repeated by frequency: mostly INFO, with a few warnings and errors.
 const SEVERITIES: [(i32, &str); 8] = [
@@ -23,7 +23,7 @@ const SEVERITIES: [(i32, &str); 8] = [
 ];
 
 /// Appends an encoded request to `out`.
-pub(super) fn encode(profile: &Profile, rng: &mut StdRng, out: &mut Vec<u8>) {
+pub(super) fn encode(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u8>) {
     let resource_logs = shares(profile)
         .map(|items| ResourceLogs {
             resource: Some(resource(rng)),
@@ -39,7 +39,7 @@ pub(super) fn encode(profile: &Profile, rng: &mut StdRng, out: &mut Vec<u8>) {
     request.encode(out).expect("a Vec has room for any message");
 }
 
-fn record(profile: &Profile, rng: &mut StdRng) -> LogRecord {
+fn record(profile: &RequestProfile, rng: &mut StdRng) -> LogRecord {
     let (severity_number, severity_text) = SEVERITIES[rng.random_range(0..SEVERITIES.len())];
     let time = BASE_TIME + rng.random_range(0..1_000_000_000);
     let mut record = LogRecord {

@@ -19,9 +19,9 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
     Signal,
-    number::Number,
-    skim::{self, Place},
-    wire::{Cursor, Kind},
+    number::ItemNumber,
+    skim::{self, ItemOffsets},
+    wire::{FieldCursor, Kind},
 };
 
 /// Distinct bodies per profile. With fewer, a compressor or branch predictor would learn them. More
@@ -43,7 +43,7 @@ const BASE_TIME: u64 = 1_767_225_600_000_000_000;
 
 /// The shape of the generated requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Profile {
+pub struct RequestProfile {
     /// The signal.
     pub signal: Signal,
     /// Items per request, at least 1.
@@ -57,7 +57,7 @@ pub struct Profile {
     pub continues_series: bool,
 }
 
-impl Profile {
+impl RequestProfile {
     /// Creates a profile of `items` items per request, with the item size that published benchmarks
     /// use for `signal`.
     pub const fn new(signal: Signal, items: usize) -> Self {
@@ -77,14 +77,14 @@ impl Profile {
 }
 
 /// A profile's bodies, ready to be numbered and sent.
-pub struct Generator {
-    profile: Profile,
-    templates: Vec<Template>,
+pub struct RequestGenerator {
+    profile: RequestProfile,
+    templates: Vec<BodyTemplate>,
 }
 
-impl Generator {
+impl RequestGenerator {
     /// Builds the bodies of a profile. The result is deterministic.
-    pub fn new(profile: Profile) -> Self {
+    pub fn new(profile: RequestProfile) -> Self {
         Self::with_bodies(profile, BODIES)
     }
 
@@ -93,55 +93,55 @@ impl Generator {
     pub fn for_stream(&self, stream: u32) -> Option<Self> {
         let is_needed = self.profile.continues_series && self.profile.signal == Signal::Metrics;
         let seed = self.profile.seed ^ ((u64::from(stream) + 1) << 32);
-        let profile = Profile {
+        let profile = RequestProfile {
             seed,
             ..self.profile
         };
         is_needed.then(|| Self::with_bodies(profile, SENDER_BODIES))
     }
 
-    fn with_bodies(profile: Profile, bodies: usize) -> Self {
+    fn with_bodies(profile: RequestProfile, bodies: usize) -> Self {
         let items = profile.items.max(1);
-        let profile = Profile { items, ..profile };
+        let profile = RequestProfile { items, ..profile };
         let templates = (0..bodies)
             .map(|index| {
                 let seed = profile.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ index as u64;
-                Template::new(&profile, &mut StdRng::seed_from_u64(seed))
+                BodyTemplate::new(&profile, &mut StdRng::seed_from_u64(seed))
             })
             .collect();
         Self { profile, templates }
     }
 
     /// Returns the profile.
-    pub fn profile(&self) -> &Profile {
+    pub fn profile(&self) -> &RequestProfile {
         &self.profile
     }
 
     /// Returns an encoded request, preceded by [`HEADROOM`] zero bytes. Its items are numbered from
     /// `first` and stamped with `time` (Unix nanoseconds). The result is deterministic.
-    pub fn request(&self, first: Number, time: u64) -> Vec<u8> {
+    pub fn request(&self, first: ItemNumber, time: u64) -> Vec<u8> {
         let turn = first.sequence / self.profile.items as u64 + u64::from(first.stream);
         self.templates[(turn % self.templates.len() as u64) as usize].stamp(first, time)
     }
 }
 
 /// One record's slots in a template.
-struct Slot {
+struct RecordSlot {
     record: Range<usize>,
-    place: Place,
+    place: ItemOffsets,
     context: u64,
 }
 
 /// An encoded body whose numbers, times and checksums are still to be written.
-struct Template {
+struct BodyTemplate {
     bytes: Vec<u8>,
-    slots: Vec<Slot>,
+    slots: Vec<RecordSlot>,
     /// The position of each timestamp and its offset from the request's time.
     times: Vec<(usize, u64)>,
 }
 
-impl Template {
-    fn new(profile: &Profile, rng: &mut StdRng) -> Self {
+impl BodyTemplate {
+    fn new(profile: &RequestProfile, rng: &mut StdRng) -> Self {
         let mut bytes = vec![0; HEADROOM];
         match profile.signal {
             Signal::Logs => logs::encode(profile, rng, &mut bytes),
@@ -155,7 +155,7 @@ impl Template {
                 .place
                 .expect("every built item has a place for its number");
             times.extend(find_times(profile.signal, body, item.record.clone()));
-            slots.push(Slot {
+            slots.push(RecordSlot {
                 record: item.record,
                 place,
                 context: item.context,
@@ -174,14 +174,14 @@ impl Template {
         }
     }
 
-    fn stamp(&self, first: Number, time: u64) -> Vec<u8> {
+    fn stamp(&self, first: ItemNumber, time: u64) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         let body = &mut bytes[HEADROOM..];
         for (at, offset) in &self.times {
             body[*at..*at + 8].copy_from_slice(&(time + offset).to_le_bytes());
         }
         for (slot, sequence) in self.slots.iter().zip(first.sequence..) {
-            skim::write_number(body, slot.place, Number { sequence, ..first });
+            skim::write_number(body, slot.place, ItemNumber { sequence, ..first });
             let sum = skim::checksum(&body[slot.record.clone()], slot.context);
             skim::write_checksum(body, slot.place, sum);
         }
@@ -197,7 +197,7 @@ fn find_times(signal: Signal, body: &[u8], record: Range<usize>) -> Vec<(usize, 
         Signal::Metrics => &[3],
     };
     let mut times = Vec::new();
-    let mut fields = Cursor::new(body, record);
+    let mut fields = FieldCursor::new(body, record);
     while let Ok(Some(field)) = fields.next() {
         if field.kind == Kind::Fixed64 && numbers.contains(&field.number) {
             let mut time = [0; 8];
@@ -210,13 +210,13 @@ fn find_times(signal: Signal, body: &[u8], record: Range<usize>) -> Vec<(usize, 
 }
 
 /// Returns a random item size within 20% of the profile's mean.
-fn item_size(profile: &Profile, rng: &mut StdRng) -> usize {
+fn item_size(profile: &RequestProfile, rng: &mut StdRng) -> usize {
     let fifth = profile.item_bytes / 5;
     rng.random_range(profile.item_bytes - fifth..=profile.item_bytes + fifth)
 }
 
 /// Returns the number of items in each resource of a request.
-fn shares(profile: &Profile) -> impl Iterator<Item = usize> + use<> {
+fn shares(profile: &RequestProfile) -> impl Iterator<Item = usize> + use<> {
     let items = profile.items;
     (0..items)
         .step_by(ITEMS_PER_RESOURCE)

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::{
 use prost::Message;
 use rand::{Rng, rngs::StdRng};
 
-use super::{BASE_TIME, Profile, item_size, resource, scope, shares, string, text};
+use super::{BASE_TIME, RequestProfile, item_size, resource, scope, shares, string, text};
 use crate::number::{ATTRIBUTE, ATTRIBUTE_LENGTH};
 
 /// Data points (label combinations) per metric.
@@ -21,7 +21,7 @@ const POINTS_PER_METRIC: usize = 8;
 const BOUNDS: [f64; 5] = [0.01, 0.1, 0.5, 1.0, 5.0];
 
 /// Appends an encoded request to `out`.
-pub(super) fn encode(profile: &Profile, rng: &mut StdRng, out: &mut Vec<u8>) {
+pub(super) fn encode(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u8>) {
     let resource_metrics = shares(profile)
         .map(|items| ResourceMetrics {
             resource: Some(resource(rng)),
@@ -40,7 +40,7 @@ pub(super) fn encode(profile: &Profile, rng: &mut StdRng, out: &mut Vec<u8>) {
     request.encode(out).expect("a Vec has room for any message");
 }
 
-fn metric(profile: &Profile, rng: &mut StdRng, points: usize) -> Metric {
+fn metric(profile: &RequestProfile, rng: &mut StdRng, points: usize) -> Metric {
     let temporality = AggregationTemporality::Cumulative as i32;
     let (name, unit, data) = match rng.random_range(0..10) {
         0..6 => {
@@ -81,17 +81,21 @@ fn metric(profile: &Profile, rng: &mut StdRng, points: usize) -> Metric {
     }
 }
 
-fn count(profile: &Profile, rng: &mut StdRng) -> NumberDataPoint {
+fn count(profile: &RequestProfile, rng: &mut StdRng) -> NumberDataPoint {
     let value = number_data_point::Value::AsInt(rng.random_range(0..1_000_000));
     number(profile, rng, value)
 }
 
-fn gauge(profile: &Profile, rng: &mut StdRng) -> NumberDataPoint {
+fn gauge(profile: &RequestProfile, rng: &mut StdRng) -> NumberDataPoint {
     let value = number_data_point::Value::AsDouble(f64::from(rng.random_range(0..1 << 30)));
     number(profile, rng, value)
 }
 
-fn number(profile: &Profile, rng: &mut StdRng, value: number_data_point::Value) -> NumberDataPoint {
+fn number(
+    profile: &RequestProfile,
+    rng: &mut StdRng,
+    value: number_data_point::Value,
+) -> NumberDataPoint {
     let mut point = NumberDataPoint {
         attributes: attributes(profile, rng),
         exemplars: exemplars(profile),
@@ -105,7 +109,7 @@ fn number(profile: &Profile, rng: &mut StdRng, value: number_data_point::Value) 
     point
 }
 
-fn histogram(profile: &Profile, rng: &mut StdRng) -> HistogramDataPoint {
+fn histogram(profile: &RequestProfile, rng: &mut StdRng) -> HistogramDataPoint {
     let buckets: Vec<u64> = (0..=BOUNDS.len())
         .map(|_| rng.random_range(0..5000))
         .collect();
@@ -126,7 +130,7 @@ fn histogram(profile: &Profile, rng: &mut StdRng) -> HistogramDataPoint {
 }
 
 /// The number attribute comes first, so that the reader finds it quickly.
-fn attributes(profile: &Profile, rng: &mut StdRng) -> Vec<KeyValue> {
+fn attributes(profile: &RequestProfile, rng: &mut StdRng) -> Vec<KeyValue> {
     let identity = if profile.continues_series {
         string("client.id", text::hex(rng, 16))
     } else {
@@ -142,7 +146,7 @@ fn attributes(profile: &Profile, rng: &mut StdRng) -> Vec<KeyValue> {
 }
 
 /// An exemplar can carry the number without making each point a new series.
-fn exemplars(profile: &Profile) -> Vec<Exemplar> {
+fn exemplars(profile: &RequestProfile) -> Vec<Exemplar> {
     let exemplar = || Exemplar {
         time_unix_nano: BASE_TIME,
         value: Some(exemplar::Value::AsInt(1)),

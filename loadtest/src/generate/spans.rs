@@ -7,10 +7,10 @@ use opentelemetry_proto::tonic::{
 use prost::Message;
 use rand::{Rng, rngs::StdRng};
 
-use super::{BASE_TIME, Profile, integer, item_size, resource, scope, shares, string, text};
+use super::{BASE_TIME, RequestProfile, integer, item_size, resource, scope, shares, string, text};
 
 /// Appends an encoded request to `out`.
-pub(super) fn encode(profile: &Profile, rng: &mut StdRng, out: &mut Vec<u8>) {
+pub(super) fn encode(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u8>) {
     let resource_spans = shares(profile)
         .map(|items| ResourceSpans {
             resource: Some(resource(rng)),
@@ -26,7 +26,7 @@ pub(super) fn encode(profile: &Profile, rng: &mut StdRng, out: &mut Vec<u8>) {
     request.encode(out).expect("a Vec has room for any message");
 }
 
-fn record(profile: &Profile, rng: &mut StdRng) -> Span {
+fn record(profile: &RequestProfile, rng: &mut StdRng) -> Span {
     let route = text::ROUTES[rng.random_range(0..text::ROUTES.len())];
     let start = BASE_TIME + rng.random_range(0..1_000_000_000);
     let end = start + rng.random_range(100_000..400_000_000);

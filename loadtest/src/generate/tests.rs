@@ -8,11 +8,11 @@ use prost::Message;
 
 use super::*;
 use crate::{
-    Encoding, Oracle,
-    delivery::{Check, Delivery},
+    BodyEncoding, DeliveryOracle,
+    delivery::{CheckLevel, DeliveredItems},
 };
 
-const FIRST: Number = Number {
+const FIRST: ItemNumber = ItemNumber {
     run: 3,
     stream: 9,
     sequence: 1000,
@@ -35,17 +35,20 @@ fn round_trip(signal: Signal, body: &[u8]) -> Vec<u8> {
 #[test]
 fn items_have_realistic_size_and_entropy() {
     for signal in Signal::ALL {
-        let profile = Profile::new(signal, 512);
-        let generator = Generator::new(profile);
+        let profile = RequestProfile::new(signal, 512);
+        let generator = RequestGenerator::new(profile);
         let (mut bytes, mut compressed) = (0, 0);
         for turn in 0..8 {
-            let first = Number {
+            let first = ItemNumber {
                 sequence: turn * 512,
                 ..FIRST
             };
             let request = generator.request(first, BASE_TIME);
             bytes += request.len() - HEADROOM;
-            compressed += Encoding::Gzip.compress(&request[HEADROOM..]).unwrap().len();
+            compressed += BodyEncoding::Gzip
+                .compress(&request[HEADROOM..])
+                .unwrap()
+                .len();
         }
         let size = bytes as f64 / (8.0 * 512.0);
         let nominal = profile.item_bytes as f64;
@@ -61,11 +64,14 @@ fn items_have_realistic_size_and_entropy() {
 #[test]
 fn bodies_are_deterministic_distinct_and_canonical() {
     for signal in Signal::ALL {
-        let profile = Profile::new(signal, 10);
-        let (one, other) = (Generator::new(profile), Generator::new(profile));
+        let profile = RequestProfile::new(signal, 10);
+        let (one, other) = (
+            RequestGenerator::new(profile),
+            RequestGenerator::new(profile),
+        );
         let mut seen = std::collections::HashSet::new();
         for turn in 0..BODIES as u64 {
-            let first = Number {
+            let first = ItemNumber {
                 sequence: turn * 10,
                 ..FIRST
             };
@@ -85,9 +91,10 @@ fn bodies_are_deterministic_distinct_and_canonical() {
 #[test]
 fn numbers_are_consecutive_and_checksums_verify() {
     for signal in Signal::ALL {
-        let generator = Generator::new(Profile::new(signal, 300));
+        let generator = RequestGenerator::new(RequestProfile::new(signal, 300));
         let request = generator.request(FIRST, BASE_TIME);
-        let delivery = Delivery::read(signal, &request[HEADROOM..], Check::Verify).unwrap();
+        let delivery =
+            DeliveredItems::read(signal, &request[HEADROOM..], CheckLevel::Verify).unwrap();
         assert_eq!(
             (delivery.items, delivery.corrupted, delivery.strangers),
             (300, 0, 0)
@@ -105,23 +112,24 @@ fn numbers_are_consecutive_and_checksums_verify() {
 #[test]
 fn every_bit_flip_is_detected() {
     for signal in Signal::ALL {
-        let generator = Generator::new(Profile {
+        let generator = RequestGenerator::new(RequestProfile {
             item_bytes: 150,
-            ..Profile::new(signal, 2)
+            ..RequestProfile::new(signal, 2)
         });
-        let oracle = Oracle::new(3, &["backend"]);
+        let oracle = DeliveryOracle::new(3, &["backend"]);
         let stream = oracle.open_stream(signal, None);
         let first = stream.claim(2);
         let request = generator.request(first, BASE_TIME);
         let body = &request[HEADROOM..];
-        let whole = Delivery::read(signal, body, Check::Verify).unwrap();
+        let whole = DeliveredItems::read(signal, body, CheckLevel::Verify).unwrap();
         assert_eq!((whole.items, whole.corrupted), (2, 0));
 
         for at in 0..body.len() {
             for bit in 0..8 {
                 let mut damaged = body.to_vec();
                 damaged[at] ^= 1 << bit;
-                let Ok(delivery) = Delivery::read(signal, &damaged, Check::Verify) else {
+                let Ok(delivery) = DeliveredItems::read(signal, &damaged, CheckLevel::Verify)
+                else {
                     continue;
                 };
                 let good = delivery.corrupted == 0

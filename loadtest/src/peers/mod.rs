@@ -1,7 +1,7 @@
 //! Compares the gateway with the fastest other program for each workload in one run, and reports
 //! ratios.
 //!
-//! The other programs are executables in a directory, named as in [`Program`]. Rows for missing
+//! The other programs are executables in a directory, named as in [`PeerProgram`]. Rows for missing
 //! programs are omitted.
 
 mod otlp;
@@ -15,14 +15,14 @@ use std::{
 
 use clap::ValueEnum;
 
-pub use row::{Row, Unit, markdown};
+pub use row::{ComparisonRow, MeasurementUnit, markdown};
 
 use crate::{
     Error,
-    error::Context,
+    error::ErrorContext,
     scenario::print_progress,
     scrape,
-    system::{Kind, System},
+    system::{SystemKind, SystemUnderTest},
     throughput,
 };
 
@@ -31,7 +31,7 @@ const PROFILE_BYTES: u64 = 600_000_000;
 
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Work {
+pub enum Workload {
     /// OTLP with and without a WAL.
     Otlp,
     /// OTLP forwarded to the owning node.
@@ -46,7 +46,7 @@ pub enum Work {
 
 /// A program to compare with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Program {
+pub enum PeerProgram {
     /// `df_engine`
     Dataflow,
     /// `otelcol`
@@ -59,7 +59,7 @@ pub enum Program {
 
 /// The options of a comparison.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ComparisonOptions {
     /// The gateway's executable.
     pub gateway: PathBuf,
     /// This program's executable, which provides the bare server.
@@ -72,7 +72,7 @@ pub struct Options {
     pub duration: Duration,
 }
 
-impl Program {
+impl PeerProgram {
     /// All programs.
     pub const ALL: [Self; 4] = [Self::Dataflow, Self::Collector, Self::Vmagent, Self::Alloy];
 
@@ -94,27 +94,31 @@ impl Program {
 
 /// Measures one workload and writes each result to `progress`.
 pub async fn measure(
-    work: Work,
-    options: &Options,
+    work: Workload,
+    options: &ComparisonOptions,
     progress: &mut (dyn Write + Send),
-) -> Result<Vec<Row>, Error> {
+) -> Result<Vec<ComparisonRow>, Error> {
     match work {
-        Work::Otlp => otlp::forwarding(options, progress).await,
-        Work::Cluster => otlp::cluster(options, progress).await,
-        Work::Profiles => profiles(options, progress).await,
-        Work::Scrape => scraping(options, 200, Duration::from_secs(15), progress).await,
-        Work::Million => scraping(options, 1000, Duration::from_secs(30), progress).await,
+        Workload::Otlp => otlp::forwarding(options, progress).await,
+        Workload::Cluster => otlp::cluster(options, progress).await,
+        Workload::Profiles => profiles(options, progress).await,
+        Workload::Scrape => scraping(options, 200, Duration::from_secs(15), progress).await,
+        Workload::Million => scraping(options, 1000, Duration::from_secs(30), progress).await,
     }
 }
 
 /// Returns the gateway and the other program, if that is installed.
-fn both(options: &Options, program: Program, kind: Kind) -> Option<[System; 2]> {
-    let ours = System {
-        kind: Kind::Corten,
+fn both(
+    options: &ComparisonOptions,
+    program: PeerProgram,
+    kind: SystemKind,
+) -> Option<[SystemUnderTest; 2]> {
+    let ours = SystemUnderTest {
+        kind: SystemKind::Corten,
         program: options.gateway.clone(),
     };
     let program = program.find(&options.folder)?;
-    Some([ours, System { kind, program }])
+    Some([ours, SystemUnderTest { kind, program }])
 }
 
 fn directory() -> Result<tempfile::TempDir, Error> {
@@ -122,7 +126,7 @@ fn directory() -> Result<tempfile::TempDir, Error> {
 }
 
 /// Fails if items were lost, which invalidates the measurement.
-fn complete(system: &System, given: u64, arrived: u64) -> Result<(), Error> {
+fn complete(system: &SystemUnderTest, given: u64, arrived: u64) -> Result<(), Error> {
     if arrived >= given {
         Ok(())
     } else {
@@ -133,14 +137,17 @@ fn complete(system: &System, given: u64, arrived: u64) -> Result<(), Error> {
     }
 }
 
-async fn profiles(options: &Options, progress: &mut (dyn Write + Send)) -> Result<Vec<Row>, Error> {
-    let Some(systems) = both(options, Program::Alloy, Kind::Alloy) else {
+async fn profiles(
+    options: &ComparisonOptions,
+    progress: &mut (dyn Write + Send),
+) -> Result<Vec<ComparisonRow>, Error> {
+    let Some(systems) = both(options, PeerProgram::Alloy, SystemKind::Alloy) else {
         return Ok(Vec::new());
     };
     let mut rates = [Vec::new(), Vec::new()];
     for _ in 0..options.repeats {
         for (system, rates) in systems.iter().zip(&mut rates) {
-            let (work, directory) = (throughput::Work::Profiles, directory()?);
+            let (work, directory) = (throughput::Workload::Profiles, directory()?);
             let figures =
                 throughput::measure(work, PROFILE_BYTES, system, directory.path()).await?;
             complete(system, figures.given, figures.arrived)?;
@@ -151,20 +158,21 @@ async fn profiles(options: &Options, progress: &mut (dyn Write + Send)) -> Resul
         }
     }
     Ok(vec![
-        Row::new("profiles", Unit::Rate, &rates[0]).compared_with("Alloy", &rates[1]),
+        ComparisonRow::new("profiles", MeasurementUnit::Rate, &rates[0])
+            .compared_with("Alloy", &rates[1]),
     ])
 }
 
 async fn scraping(
-    options: &Options,
+    options: &ComparisonOptions,
     targets: usize,
     interval: Duration,
     progress: &mut (dyn Write + Send),
-) -> Result<Vec<Row>, Error> {
-    let Some(systems) = both(options, Program::Vmagent, Kind::Vmagent) else {
+) -> Result<Vec<ComparisonRow>, Error> {
+    let Some(systems) = both(options, PeerProgram::Vmagent, SystemKind::Vmagent) else {
         return Ok(Vec::new());
     };
-    let load = scrape::Options {
+    let load = scrape::ScrapeOptions {
         targets,
         series: 1000,
         interval,
@@ -186,10 +194,14 @@ async fn scraping(
         rates.push(1e6 / figures.cpu_per_million());
     }
     let row = |work: &str, unit, figures: &[f64]| {
-        Row::new(work, unit, &figures[..1]).compared_with("vmagent", &figures[1..])
+        ComparisonRow::new(work, unit, &figures[..1]).compared_with("vmagent", &figures[1..])
     };
     Ok(vec![
-        row(&format!("{work}, peak memory"), Unit::Mebibytes, &peaks),
-        row(&work, Unit::Rate, &rates),
+        row(
+            &format!("{work}, peak memory"),
+            MeasurementUnit::Mebibytes,
+            &peaks,
+        ),
+        row(&work, MeasurementUnit::Rate, &rates),
     ])
 }

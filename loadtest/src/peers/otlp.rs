@@ -2,10 +2,10 @@
 
 use std::io::Write;
 
-use super::{Options, Program, Row, Unit};
+use super::{ComparisonOptions, ComparisonRow, MeasurementUnit, PeerProgram};
 use crate::{
-    Encoding, Error, Signal,
-    bench::{self, Cell, Kind, Peer, Sample, System, median},
+    BodyEncoding, Error, Signal,
+    bench::{self, BenchSample, BenchSystem, MeasurementKey, PeerGateway, SystemKind, median},
 };
 
 /// Nodes of the cluster.
@@ -21,53 +21,53 @@ const TONIC: &str = "a bare tonic server";
 
 /// The shape of the requests.
 #[derive(Clone, Copy)]
-struct Requests {
+struct RequestShape {
     signal: Signal,
     items: usize,
-    encoding: Encoding,
+    encoding: BodyEncoding,
     /// Requests in flight on each of four connections.
     in_flight: usize,
 }
 
-const LOGS: Requests = Requests {
+const LOGS: RequestShape = RequestShape {
     signal: Signal::Logs,
     items: 512,
-    encoding: Encoding::Identity,
+    encoding: BodyEncoding::Identity,
     in_flight: 8,
 };
 
-const GZIP: Requests = Requests {
-    encoding: Encoding::Gzip,
+const GZIP: RequestShape = RequestShape {
+    encoding: BodyEncoding::Gzip,
     ..LOGS
 };
 
-const SMALL: Requests = Requests { items: 10, ..LOGS };
+const SMALL: RequestShape = RequestShape { items: 10, ..LOGS };
 
 /// Simulates hundreds of applications, whose requests share a sync.
-const MANY_SMALL: Requests = Requests {
+const MANY_SMALL: RequestShape = RequestShape {
     in_flight: 64,
     ..SMALL
 };
 
-const SPANS: Requests = Requests {
+const SPANS: RequestShape = RequestShape {
     signal: Signal::Traces,
     ..LOGS
 };
 
 /// The samples of systems measured in turn, by system name.
-struct Measured(Vec<(String, Vec<Sample>)>);
+struct SystemSamples(Vec<(String, Vec<BenchSample>)>);
 
-impl Measured {
-    fn values(&self, system: &str, figure: impl Fn(&Sample) -> f64) -> Vec<f64> {
+impl SystemSamples {
+    fn values(&self, system: &str, figure: impl Fn(&BenchSample) -> f64) -> Vec<f64> {
         let own = self.0.iter().filter(|(name, _)| name == system);
         own.flat_map(|(_, samples)| samples).map(figure).collect()
     }
 
     /// Returns a row that compares one system with each of the others.
-    fn rows(&self, work: &str, ours: &str) -> Vec<Row> {
-        let rates = |system| self.values(system, Sample::rate_per_core);
+    fn rows(&self, work: &str, ours: &str) -> Vec<ComparisonRow> {
+        let rates = |system| self.values(system, BenchSample::rate_per_core);
         let others = self.0.iter().filter(|(name, _)| name != ours);
-        let row = Row::new(work, Unit::Rate, &rates(ours));
+        let row = ComparisonRow::new(work, MeasurementUnit::Rate, &rates(ours));
         others
             .map(|(name, _)| row.clone().compared_with(name, &rates(name)))
             .collect()
@@ -75,9 +75,9 @@ impl Measured {
 }
 
 pub(super) async fn forwarding(
-    options: &Options,
+    options: &ComparisonOptions,
     progress: &mut (dyn Write + Send),
-) -> Result<Vec<Row>, Error> {
+) -> Result<Vec<ComparisonRow>, Error> {
     let (passing, durable) = (
         gateway(options, FORWARDING, false, false),
         gateway(options, DURABLE, true, false),
@@ -101,7 +101,10 @@ pub(super) async fn forwarding(
     rows.extend(large.rows("durable: logs, 512 per request", DURABLE));
 
     let program = options.loadtest.clone();
-    let ours = [durable, System::new(TONIC, Kind::TonicServer { program })];
+    let ours = [
+        durable,
+        BenchSystem::new(TONIC, SystemKind::TonicServer { program }),
+    ];
     let systems = [ours.to_vec(), peers(options, true)].concat();
     let small = measure(options, &systems, SMALL, None, progress).await?;
     rows.extend(small.rows("durable: logs, 10 per request", DURABLE));
@@ -111,19 +114,23 @@ pub(super) async fn forwarding(
         DURABLE,
     ));
 
-    let half = median(large.values(DURABLE, Sample::rate)) / 2.0;
+    let half = median(large.values(DURABLE, BenchSample::rate)) / 2.0;
     let paced = measure(options, &ours[..1], LOGS, Some(half), progress).await?;
     let waits = paced.values(DURABLE, |sample| sample.p99.as_secs_f64() * 1e3);
     let work = "durable: logs, 512 per request, p99 at half load";
-    rows.push(Row::new(work, Unit::Milliseconds, &waits));
+    rows.push(ComparisonRow::new(
+        work,
+        MeasurementUnit::Milliseconds,
+        &waits,
+    ));
     Ok(rows)
 }
 
 pub(super) async fn cluster(
-    options: &Options,
+    options: &ComparisonOptions,
     progress: &mut (dyn Write + Send),
-) -> Result<Vec<Row>, Error> {
-    let nodes = |name, clustered| System {
+) -> Result<Vec<ComparisonRow>, Error> {
+    let nodes = |name, clustered| BenchSystem {
         nodes: NODES,
         ..gateway(options, name, true, clustered)
     };
@@ -136,9 +143,9 @@ pub(super) async fn cluster(
         .zip(&own)
         .map(|(mixed, own)| foreign(*mixed, *own))
         .collect();
-    let row = Row::new(
+    let row = ComparisonRow::new(
         "a span forwarded to another node",
-        Unit::Microseconds,
+        MeasurementUnit::Microseconds,
         &foreign,
     );
     Ok(vec![row.compared_with("a local span", &own)])
@@ -150,48 +157,48 @@ fn foreign(mixed: f64, own: f64) -> f64 {
     (mixed * NODES as f64 - own) / (NODES - 1) as f64
 }
 
-fn gateway(options: &Options, name: &str, durable: bool, clustered: bool) -> System {
-    let kind = Kind::Gateway {
+fn gateway(options: &ComparisonOptions, name: &str, durable: bool, clustered: bool) -> BenchSystem {
+    let kind = SystemKind::Gateway {
         program: options.gateway.clone(),
         durable,
         clustered,
     };
-    System::new(name, kind)
+    BenchSystem::new(name, kind)
 }
 
 /// Returns the installed programs. The dataflow engine is most CPU-efficient on a single core.
-fn peers(options: &Options, durable: bool) -> Vec<System> {
-    let dataflow = |cores| Peer::Dataflow { cores };
+fn peers(options: &ComparisonOptions, durable: bool) -> Vec<BenchSystem> {
+    let dataflow = |cores| PeerGateway::Dataflow { cores };
     let known = [
-        ("DFE", Program::Dataflow, dataflow(None)),
-        ("DFE on one core", Program::Dataflow, dataflow(Some(1))),
-        ("Collector", Program::Collector, Peer::Collector),
+        ("DFE", PeerProgram::Dataflow, dataflow(None)),
+        ("DFE on one core", PeerProgram::Dataflow, dataflow(Some(1))),
+        ("Collector", PeerProgram::Collector, PeerGateway::Collector),
     ];
     let there = known.into_iter().filter_map(|(name, program, peer)| {
-        let kind = Kind::Peer {
+        let kind = SystemKind::Peer {
             program: program.find(&options.folder)?,
             peer,
             durable,
         };
-        Some(System::new(name, kind))
+        Some(BenchSystem::new(name, kind))
     });
     there.collect()
 }
 
 async fn measure(
-    options: &Options,
-    systems: &[System],
-    requests: Requests,
+    options: &ComparisonOptions,
+    systems: &[BenchSystem],
+    requests: RequestShape,
     rate: Option<f64>,
     progress: &mut (dyn Write + Send),
-) -> Result<Measured, Error> {
-    let Requests {
+) -> Result<SystemSamples, Error> {
+    let RequestShape {
         signal,
         items,
         encoding,
         in_flight,
     } = requests;
-    let bench = bench::Options {
+    let bench = bench::BenchOptions {
         systems: systems.to_vec(),
         signals: vec![signal],
         items: vec![items],
@@ -208,7 +215,7 @@ async fn measure(
         return Err(Error::new(format!("items were lost:\n{table}")));
     }
     let samples = systems.iter().map(|system| {
-        let cell = Cell {
+        let cell = MeasurementKey {
             signal,
             items,
             encoding,
@@ -217,7 +224,7 @@ async fn measure(
         let samples = table.samples(&cell).to_vec();
         (cell.system, samples)
     });
-    Ok(Measured(samples.collect()))
+    Ok(SystemSamples(samples.collect()))
 }
 
 #[cfg(test)]

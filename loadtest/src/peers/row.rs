@@ -6,7 +6,7 @@ use crate::bench::median;
 
 /// The unit of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
+pub enum MeasurementUnit {
     /// Items per second of the system's CPU time.
     Rate,
     /// Microseconds of CPU time per item.
@@ -20,15 +20,15 @@ pub enum Unit {
 /// The gateway's results for a workload, one per repetition, and those of another program measured
 /// in turn.
 #[derive(Clone, Debug)]
-pub struct Row {
+pub struct ComparisonRow {
     work: String,
-    unit: Unit,
+    unit: MeasurementUnit,
     ours: Vec<f64>,
     other: Option<(String, Vec<f64>)>,
 }
 
-impl Row {
-    pub(super) fn new(work: &str, unit: Unit, ours: &[f64]) -> Self {
+impl ComparisonRow {
+    pub(super) fn new(work: &str, unit: MeasurementUnit, ours: &[f64]) -> Self {
         Self {
             work: work.to_owned(),
             unit,
@@ -42,21 +42,21 @@ impl Row {
         Self { other, ..self }
     }
 
-    fn show(&self, figures: &[f64]) -> String {
+    fn format_values(&self, figures: &[f64]) -> String {
         let figure = median(figures.iter().copied());
         match self.unit {
-            Unit::Rate if figure < 10_000.0 => format!("{figure:.0}"),
-            Unit::Rate => format!("{:.0} k", figure / 1000.0),
-            Unit::Microseconds => format!("{figure:.1} µs"),
-            Unit::Milliseconds => format!("{figure:.1} ms"),
-            Unit::Mebibytes => format!("{figure:.0} MiB"),
+            MeasurementUnit::Rate if figure < 10_000.0 => format!("{figure:.0}"),
+            MeasurementUnit::Rate => format!("{:.0} k", figure / 1000.0),
+            MeasurementUnit::Microseconds => format!("{figure:.1} µs"),
+            MeasurementUnit::Milliseconds => format!("{figure:.1} ms"),
+            MeasurementUnit::Mebibytes => format!("{figure:.0} MiB"),
         }
     }
 }
 
 /// Formats the rows as a table. The ratio is the median of the per-repetition ratios, so that a
 /// slow period affects both sides.
-pub fn markdown(rows: &[Row]) -> String {
+pub fn markdown(rows: &[ComparisonRow]) -> String {
     let mut text =
         String::from("| workload | Corten | compared with | | ratio |\n|---|--:|---|--:|--:|\n");
     for row in rows {
@@ -65,11 +65,16 @@ pub fn markdown(rows: &[Row]) -> String {
             |(name, figures)| {
                 let ratios = row.ours.iter().zip(figures);
                 let ratio = median(ratios.map(|(ours, theirs)| ours / theirs));
-                format!("{name} | {} | {ratio:.2}", row.show(figures))
+                format!("{name} | {} | {ratio:.2}", row.format_values(figures))
             },
         );
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "| {} | {} | {other} |", row.work, row.show(&row.ours));
+        let _ = writeln!(
+            text,
+            "| {} | {} | {other} |",
+            row.work,
+            row.format_values(&row.ours)
+        );
     }
     text
 }
@@ -81,9 +86,9 @@ mod tests {
     #[test]
     fn ratio_is_computed_per_repetition() {
         let rows = [
-            Row::new("logs", Unit::Rate, &[20e3, 60e3, 40e3])
+            ComparisonRow::new("logs", MeasurementUnit::Rate, &[20e3, 60e3, 40e3])
                 .compared_with("x", &[10e3, 30e3, 50e3]),
-            Row::new("p99", Unit::Milliseconds, &[4.0, 6.0]),
+            ComparisonRow::new("p99", MeasurementUnit::Milliseconds, &[4.0, 6.0]),
         ];
         let text = markdown(&rows);
         assert!(

@@ -2,29 +2,31 @@
 
 use std::{fmt::Write, net::SocketAddr, path::Path, time::Duration};
 
-use super::{Options, Targets};
+use super::{MockTargets, ScrapeOptions};
 use crate::{
     Error,
-    process::Command,
-    system::{Kind, System},
+    process::ProcessCommand,
+    system::{SystemKind, SystemUnderTest},
 };
 
 /// The command that starts a system.
 pub(super) fn prepare(
-    system: &System,
-    options: &Options,
-    targets: &Targets,
+    system: &SystemUnderTest,
+    options: &ScrapeOptions,
+    targets: &MockTargets,
     sink: SocketAddr,
     admin: SocketAddr,
     directory: &Path,
-) -> Result<Command, Error> {
+) -> Result<ProcessCommand, Error> {
     let (text, more) = match system.kind {
-        Kind::Corten | Kind::Alloy => (alloy(options.interval, targets, sink, false), vec![]),
-        Kind::Prometheus => {
+        SystemKind::Corten | SystemKind::Alloy => {
+            (alloy(options.interval, targets, sink, false), vec![])
+        }
+        SystemKind::Prometheus => {
             let write = format!("remote_write:\n  - url: {}\n", url(sink));
             (prometheus(options, targets) + &write, vec![])
         }
-        Kind::Vmagent => {
+        SystemKind::Vmagent => {
             let more = vec![
                 format!("-remoteWrite.url={}", url(sink)),
                 // The sink does not support the VictoriaMetrics protocol.
@@ -43,7 +45,7 @@ fn url(sink: SocketAddr) -> String {
 /// Returns a configuration for Corten or Alloy. With `clustered`, the nodes shard the targets.
 pub(crate) fn alloy(
     interval: Duration,
-    targets: &Targets,
+    targets: &MockTargets,
     sink: SocketAddr,
     clustered: bool,
 ) -> String {
@@ -71,7 +73,7 @@ pub(crate) fn alloy(
     )
 }
 
-fn prometheus(options: &Options, targets: &Targets) -> String {
+fn prometheus(options: &ScrapeOptions, targets: &MockTargets) -> String {
     let address = targets.address();
     let milliseconds = options.interval.as_millis();
     let mut text = format!(

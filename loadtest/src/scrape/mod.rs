@@ -13,15 +13,15 @@ use std::{path::Path, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Error, Usage,
-    error::Context,
+    Error, ResourceUsage,
+    error::ErrorContext,
     ports,
-    process::{Process, Ready},
-    sink::Sink,
-    system::System,
+    process::{ChildProcess, ReadinessCheck},
+    sink::CountingSink,
+    system::SystemUnderTest,
 };
 pub(crate) use configuration::alloy;
-use targets::Targets;
+use targets::MockTargets;
 
 /// Time limit for a system to start on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(300);
 
 /// The size and duration of the benchmark.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct ScrapeOptions {
     /// The number of targets.
     pub targets: usize,
     /// Series per target.
@@ -52,7 +52,7 @@ pub struct Options {
 
 /// The results for one system.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Measurements {
+pub struct ScrapeMeasurements {
     /// Samples that arrived during the measurement.
     pub samples: u64,
     /// Their compressed size in bytes.
@@ -69,7 +69,7 @@ pub struct Measurements {
     pub arrived: u64,
 }
 
-impl Measurements {
+impl ScrapeMeasurements {
     /// CPU seconds per million samples.
     pub fn cpu_per_million(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.samples.max(1) as f64
@@ -83,22 +83,22 @@ impl Measurements {
 
 /// Measures one system, which has exclusive use of `directory`.
 pub async fn measure(
-    options: &Options,
-    system: &System,
+    options: &ScrapeOptions,
+    system: &SystemUnderTest,
     directory: &Path,
-) -> Result<Measurements, Error> {
+) -> Result<ScrapeMeasurements, Error> {
     let addresses = ports::free(3)?;
     let [targets, sink, admin] = addresses[..] else {
         return Err(Error::new("cannot find three free ports"));
     };
     let (targets, sink) = (
-        Targets::start(targets, options.targets, options.series).await?,
-        Sink::start(sink, samples::count).await?,
+        MockTargets::start(targets, options.targets, options.series).await?,
+        CountingSink::start(sink, samples::count).await?,
     );
     let command =
         configuration::prepare(system, options, &targets, sink.address(), admin, directory)?;
-    let mut process = Process::start(command)?;
-    let ready = Ready::Http {
+    let mut process = ChildProcess::start(command)?;
+    let ready = ReadinessCheck::Http {
         address: admin.to_string(),
         path: "/-/ready".to_owned(),
     };
@@ -107,19 +107,19 @@ pub async fn measure(
     let before = (process.usage(), sink.items(), sink.bytes());
     sleep(options.duration).await;
     let after = (process.usage(), sink.items(), sink.bytes());
-    let mut figures = Measurements {
+    let mut figures = ScrapeMeasurements {
         samples: after.1 - before.1,
         bytes: after.2 - before.2,
         cpu: after.0.cpu.saturating_sub(before.0.cpu),
         resident: [before.0.resident, after.0.resident],
-        ..Measurements::default()
+        ..ScrapeMeasurements::default()
     };
     if !options.outage.is_zero() {
         outage(options, &sink, &mut process, &ready).await?;
     }
     targets.stop();
     drain(&targets, &sink).await;
-    let Usage { resident_peak, .. } = process.usage();
+    let ResourceUsage { resident_peak, .. } = process.usage();
     process.terminate(STOP_LIMIT).await?;
     (figures.resident_peak, figures.shown, figures.arrived) =
         (resident_peak, targets.shown(), sink.items());
@@ -128,10 +128,10 @@ pub async fn measure(
 
 /// Simulates a sink outage and restarts the system halfway through it.
 async fn outage(
-    options: &Options,
-    sink: &Arc<Sink>,
-    process: &mut Process,
-    ready: &Ready,
+    options: &ScrapeOptions,
+    sink: &Arc<CountingSink>,
+    process: &mut ChildProcess,
+    ready: &ReadinessCheck,
 ) -> Result<(), Error> {
     sink.refuse(true);
     sleep(options.outage / 2).await;
@@ -144,7 +144,7 @@ async fn outage(
 }
 
 /// Waits until all served samples have arrived or arrivals stop.
-async fn drain(targets: &Targets, sink: &Sink) {
+async fn drain(targets: &MockTargets, sink: &CountingSink) {
     let deadline = Instant::now() + DRAIN_LIMIT;
     let (mut before, mut still) = (0, 0);
     // Remote write waits a few seconds for a batch to fill, and backs off for half a minute.

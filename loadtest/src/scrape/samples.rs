@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::{compress, sink::Found};
+use crate::{compress, sink::RequestCounts};
 
 /// The prefix of the targets' metric names. Series that a system adds are not counted.
 const PREFIX: &str = "load_";
@@ -40,7 +40,7 @@ struct Sample {
 }
 
 /// Counts the targets' samples and staleness markers in a request.
-pub(crate) fn count(body: &[u8]) -> Option<Found> {
+pub(crate) fn count(body: &[u8]) -> Option<RequestCounts> {
     let plain = compress::unsnap(body)?;
     let request = WriteRequest::decode(&plain[..]).ok()?;
     let of_targets = |series: &&Series| {
@@ -48,7 +48,7 @@ pub(crate) fn count(body: &[u8]) -> Option<Found> {
         name.is_some_and(|name| name.value.starts_with(PREFIX))
     };
     let series = request.series.iter().filter(of_targets);
-    let mut found = Found::default();
+    let mut found = RequestCounts::default();
     for sample in series.flat_map(|series| &series.samples) {
         found.items += u64::from(!sample.value.is_nan());
         found.ends += u64::from(sample.value.to_bits() == ENDED);
@@ -82,7 +82,7 @@ mod tests {
         let body = snap::raw::Encoder::new()
             .compress_vec(&request.encode_to_vec())
             .unwrap();
-        assert_eq!(count(&body), Some(Found { items: 2, ends: 1 }));
+        assert_eq!(count(&body), Some(RequestCounts { items: 2, ends: 1 }));
         assert_eq!(count(b"rubbish"), None);
     }
 }

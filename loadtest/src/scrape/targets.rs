@@ -22,13 +22,13 @@ use hyper_util::{
 use tokio::{net::TcpListener, time::Instant};
 
 use super::gaps::{ScrapeEvent, ScrapeGaps};
-use crate::{Error, error::Context};
+use crate::{Error, error::ErrorContext};
 
 /// Series per metric family, so that TYPE and HELP lines are realistically frequent.
 const FAMILY: usize = 10;
 
 /// A set of running targets.
-pub(crate) struct Targets {
+pub(crate) struct MockTargets {
     address: SocketAddr,
     series: usize,
     /// The scrapes of each target, in order.
@@ -38,7 +38,7 @@ pub(crate) struct Targets {
     stopped: AtomicBool,
 }
 
-impl Targets {
+impl MockTargets {
     pub(crate) async fn start(
         address: SocketAddr,
         count: usize,
@@ -134,7 +134,7 @@ fn text(series: usize, round: u64) -> String {
     text
 }
 
-async fn serve(listener: TcpListener, targets: Arc<Targets>) {
+async fn serve(listener: TcpListener, targets: Arc<MockTargets>) {
     loop {
         // An accept error concerns only that connection.
         let Ok((stream, from)) = listener.accept().await else {

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use prost::Message;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::{Encoding, Error, compress, sink::Found};
+use crate::{BodyEncoding, Error, compress, sink::RequestCounts};
 
 /// Lines per push request: about 1 MiB, as agents send.
 pub(super) const LINES_OF_REQUEST: usize = 6000;
@@ -19,19 +19,19 @@ const FUNCTIONS: u64 = 1200;
 #[derive(Clone, PartialEq, Message)]
 struct PushRequest {
     #[prost(message, repeated, tag = "1")]
-    streams: Vec<Stream>,
+    streams: Vec<LogStream>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Stream {
+struct LogStream {
     #[prost(string, tag = "1")]
     labels: String,
     #[prost(message, repeated, tag = "2")]
-    entries: Vec<Entry>,
+    entries: Vec<LogEntry>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Entry {
+struct LogEntry {
     #[prost(message, optional, tag = "1")]
     timestamp: Option<Timestamp>,
     #[prost(string, tag = "2")]
@@ -48,13 +48,13 @@ struct Timestamp {
 
 /// `push.v1.PushRequest`.
 #[derive(Clone, PartialEq, Message)]
-struct Profiles {
+struct ProfilePushRequest {
     #[prost(message, repeated, tag = "1")]
-    series: Vec<Series>,
+    series: Vec<ProfileSeries>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Series {
+struct ProfileSeries {
     #[prost(message, repeated, tag = "1")]
     labels: Vec<Label>,
     #[prost(message, repeated, tag = "2")]
@@ -77,15 +77,15 @@ struct RawProfile {
 
 /// The generated fields of `perftools.profiles.Profile`.
 #[derive(Clone, PartialEq, Message)]
-struct Profile {
+struct PprofProfile {
     #[prost(message, repeated, tag = "1")]
-    kinds: Vec<Pair>,
+    kinds: Vec<ValueType>,
     #[prost(message, repeated, tag = "2")]
-    samples: Vec<Sample>,
+    samples: Vec<PprofSample>,
     #[prost(message, repeated, tag = "4")]
-    locations: Vec<Location>,
+    locations: Vec<PprofLocation>,
     #[prost(message, repeated, tag = "5")]
-    functions: Vec<Function>,
+    functions: Vec<PprofFunction>,
     #[prost(string, repeated, tag = "6")]
     texts: Vec<String>,
     #[prost(int64, tag = "9")]
@@ -93,14 +93,14 @@ struct Profile {
     #[prost(int64, tag = "10")]
     duration_nanos: i64,
     #[prost(message, optional, tag = "11")]
-    period_kind: Option<Pair>,
+    period_kind: Option<ValueType>,
     #[prost(int64, tag = "12")]
     period: i64,
 }
 
 /// A type and its unit.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct Pair {
+struct ValueType {
     #[prost(int64, tag = "1")]
     kind: i64,
     #[prost(int64, tag = "2")]
@@ -108,7 +108,7 @@ struct Pair {
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-struct Sample {
+struct PprofSample {
     #[prost(uint64, repeated, tag = "1")]
     locations: Vec<u64>,
     #[prost(int64, repeated, tag = "2")]
@@ -116,17 +116,17 @@ struct Sample {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Location {
+struct PprofLocation {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(uint64, tag = "3")]
     address: u64,
     #[prost(message, repeated, tag = "4")]
-    lines: Vec<Line>,
+    lines: Vec<PprofLine>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct Line {
+struct PprofLine {
     #[prost(uint64, tag = "1")]
     function: u64,
     #[prost(int64, tag = "2")]
@@ -134,7 +134,7 @@ struct Line {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct Function {
+struct PprofFunction {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(int64, tag = "2")]
@@ -142,9 +142,9 @@ struct Function {
 }
 
 /// An endless, deterministic sequence of request log lines.
-pub(super) struct Lines(StdRng);
+pub(super) struct LogLineGenerator(StdRng);
 
-impl Lines {
+impl LogLineGenerator {
     pub(super) fn new(seed: u64) -> Self {
         Self(StdRng::seed_from_u64(seed))
     }
@@ -173,7 +173,7 @@ impl Lines {
 
 /// Returns a push request of [`LINES_OF_REQUEST`] lines and the total size of the lines.
 pub(super) fn push_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
-    let mut lines = Lines::new(seed);
+    let mut lines = LogLineGenerator::new(seed);
     let entries = (0..LINES_OF_REQUEST).map(|_| {
         let mut line = String::new();
         lines.write(&mut line);
@@ -181,9 +181,9 @@ pub(super) fn push_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
             seconds: 1_767_366_000,
             nanos: 0,
         });
-        Entry { timestamp, line }
+        LogEntry { timestamp, line }
     });
-    let stream = Stream {
+    let stream = LogStream {
         labels: format!("{{job=\"load\", pod=\"load-{seed}\"}}"),
         entries: entries.collect(),
     };
@@ -199,7 +199,7 @@ pub(super) fn push_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
 }
 
 /// Counts the lines of a push request.
-pub(super) fn count_lines(body: &[u8]) -> Option<Found> {
+pub(super) fn count_lines(body: &[u8]) -> Option<RequestCounts> {
     let request = PushRequest::decode(&compress::unsnap(body)?[..]).ok()?;
     let lines = request.streams.iter().map(|stream| stream.entries.len());
     Some(found(lines.sum()))
@@ -216,10 +216,13 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
         (0..FUNCTIONS)
             .map(|n| format!("example.com/shop/internal/part{}.(*Type{n}).Method", n % 40)),
     );
-    let profile = Profile {
-        kinds: vec![Pair { kind: 1, unit: 2 }, Pair { kind: 3, unit: 4 }],
+    let profile = PprofProfile {
+        kinds: vec![
+            ValueType { kind: 1, unit: 2 },
+            ValueType { kind: 3, unit: 4 },
+        ],
         samples: (0..STACKS)
-            .map(|_| Sample {
+            .map(|_| PprofSample {
                 locations: (0..DEPTH)
                     .map(|_| random.random_range(1..=FUNCTIONS))
                     .collect(),
@@ -227,17 +230,17 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
             })
             .collect(),
         locations: (1..=FUNCTIONS)
-            .map(|id| Location {
+            .map(|id| PprofLocation {
                 id,
                 address: 0x40_0000 + id * 64,
-                lines: vec![Line {
+                lines: vec![PprofLine {
                     function: id,
                     line: 10,
                 }],
             })
             .collect(),
         functions: (1..=FUNCTIONS)
-            .map(|id| Function {
+            .map(|id| PprofFunction {
                 id,
                 name: (first_name + id - 1) as i64,
             })
@@ -245,7 +248,7 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
         texts,
         time_nanos: 1_767_366_000_000_000_000 + seed as i64,
         duration_nanos: 15_000_000_000,
-        period_kind: Some(Pair { kind: 3, unit: 4 }),
+        period_kind: Some(ValueType { kind: 3, unit: 4 }),
         period: 10_000_000,
     };
     let plain = profile.encode_to_vec();
@@ -253,16 +256,16 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
         name: name.to_owned(),
         value,
     };
-    let series = Series {
+    let series = ProfileSeries {
         labels: vec![
             label("__name__", "process_cpu".to_owned()),
             label("service_name", format!("load-{}", seed % 100)),
         ],
         samples: vec![RawProfile {
-            pprof: Encoding::Gzip.compress(&plain)?,
+            pprof: BodyEncoding::Gzip.compress(&plain)?,
         }],
     };
-    let request = Profiles {
+    let request = ProfilePushRequest {
         series: vec![series],
     };
     Ok((request.encode_to_vec(), plain.len() as u64))
@@ -270,21 +273,21 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
 
 /// Counts the profiles of a push request. Gzip is detected by its magic bytes, which no valid
 /// message starts with.
-pub(super) fn count_profiles(body: &[u8]) -> Option<Found> {
+pub(super) fn count_profiles(body: &[u8]) -> Option<RequestCounts> {
     let encoding = if body.starts_with(&[0x1f, 0x8b]) {
-        Encoding::Gzip
+        BodyEncoding::Gzip
     } else {
-        Encoding::Identity
+        BodyEncoding::Identity
     };
-    let request = Profiles::decode(&encoding.decompress(body).ok()?[..]).ok()?;
+    let request = ProfilePushRequest::decode(&encoding.decompress(body).ok()?[..]).ok()?;
     let profiles = request.series.iter().map(|series| series.samples.len());
     Some(found(profiles.sum()))
 }
 
-fn found(items: usize) -> Found {
-    Found {
+fn found(items: usize) -> RequestCounts {
+    RequestCounts {
         items: items as u64,
-        ..Found::default()
+        ..RequestCounts::default()
     }
 }
 
@@ -300,7 +303,7 @@ mod tests {
         let (body, _) = profile_request(1).unwrap();
         assert_eq!(count_profiles(&body), Some(found(1)));
         assert_eq!(
-            count_profiles(&Encoding::Gzip.compress(&body).unwrap()),
+            count_profiles(&BodyEncoding::Gzip.compress(&body).unwrap()),
             Some(found(1))
         );
         assert_eq!(count_lines(b"rubbish"), None);

@@ -11,12 +11,12 @@ use std::{path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Error, Usage, ports,
-    process::{Process, Ready},
-    sink::Sink,
-    system::System,
+    Error, ResourceUsage, ports,
+    process::{ChildProcess, ReadinessCheck},
+    sink::CountingSink,
+    system::SystemUnderTest,
 };
-pub use work::Work;
+pub use work::Workload;
 
 /// How long a system may take to start.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The results for one system.
 #[derive(Clone, Copy, Debug)]
-pub struct Measurements {
+pub struct ThroughputMeasurements {
     /// Lines or profiles sent to the system.
     pub given: u64,
     /// How many of them arrived.
@@ -44,26 +44,27 @@ pub struct Measurements {
     /// The time from the first item to the last.
     pub time: Duration,
     /// The system's resource usage during that time.
-    pub usage: Usage,
+    pub usage: ResourceUsage,
 }
 
 /// Measures one system with about `bytes` of a workload. The system has exclusive use of
 /// `directory`.
 pub async fn measure(
-    work: Work,
+    work: Workload,
     bytes: u64,
-    system: &System,
+    system: &SystemUnderTest,
     directory: &Path,
-) -> Result<Measurements, Error> {
+) -> Result<ThroughputMeasurements, Error> {
     let addresses = ports::free(3)?;
     let [sink, input, admin] = addresses[..] else {
         return Err(Error::new("cannot find three free ports"));
     };
-    let sink = Sink::start(sink, work.count()).await?;
+    let sink = CountingSink::start(sink, work.count()).await?;
     let given = work.prepare(bytes, directory)?;
     let configuration = work.configuration(directory, input, sink.address());
-    let mut process = Process::start(system.command(&configuration, &[], admin, directory)?)?;
-    let ready = Ready::Http {
+    let mut process =
+        ChildProcess::start(system.command(&configuration, &[], admin, directory)?)?;
+    let ready = ReadinessCheck::Http {
         address: admin.to_string(),
         path: "/-/ready".to_owned(),
     };
@@ -88,7 +89,7 @@ pub async fn measure(
     usage.cpu = usage.cpu.saturating_sub(before);
     let time = since.duration_since(start);
     process.terminate(STOP_LIMIT).await?;
-    Ok(Measurements {
+    Ok(ThroughputMeasurements {
         given: given.items,
         arrived: sink.items(),
         bytes: given.bytes,

@@ -19,8 +19,8 @@ use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, task::JoinSet, time::sleep};
 
-use super::input::{self, LINES_OF_REQUEST, Lines};
-use crate::{Error, error::Context, sink::Count};
+use super::input::{self, LINES_OF_REQUEST, LogLineGenerator};
+use crate::{Error, error::ErrorContext, sink::Count};
 
 /// The number of prepared requests, which are sent repeatedly.
 const REQUESTS: u64 = 16;
@@ -33,7 +33,7 @@ const REFUSED_DELAY: Duration = Duration::from_millis(100);
 
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum Workload {
     /// Lines tailed from a file.
     Tailed,
     /// Lines tailed from a file and processed by five stages.
@@ -46,12 +46,12 @@ pub enum Work {
 
 /// The size of a workload.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Amount {
+pub(super) struct WorkloadSize {
     pub(super) items: u64,
     pub(super) bytes: u64,
 }
 
-impl FromStr for Work {
+impl FromStr for Workload {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
@@ -63,7 +63,7 @@ impl FromStr for Work {
     }
 }
 
-impl Work {
+impl Workload {
     /// All workloads.
     pub const ALL: [Self; 4] = [Self::Tailed, Self::Staged, Self::Pushed, Self::Profiles];
 
@@ -90,15 +90,15 @@ impl Work {
 
     /// Writes the input file of a tailed workload. Returns its size, or the target size of a pushed
     /// workload.
-    pub(super) fn prepare(self, bytes: u64, directory: &Path) -> Result<Amount, Error> {
+    pub(super) fn prepare(self, bytes: u64, directory: &Path) -> Result<WorkloadSize, Error> {
         if self.is_pushed() {
-            return Ok(Amount { items: 0, bytes });
+            return Ok(WorkloadSize { items: 0, bytes });
         }
         let path = directory.join("load.log");
         let doing = || format!("write {}", path.display());
         let mut file = BufWriter::new(File::create(&path).context(doing)?);
-        let (mut lines, mut line) = (Lines::new(0), String::new());
-        let mut amount = Amount::default();
+        let (mut lines, mut line) = (LogLineGenerator::new(0), String::new());
+        let mut amount = WorkloadSize::default();
         while amount.bytes < bytes {
             line.clear();
             lines.write(&mut line);
@@ -149,7 +149,11 @@ impl Work {
     }
 
     /// Pushes the target amount and returns the amount accepted.
-    pub(super) async fn push(self, amount: Amount, to: SocketAddr) -> Result<Amount, Error> {
+    pub(super) async fn push(
+        self,
+        amount: WorkloadSize,
+        to: SocketAddr,
+    ) -> Result<WorkloadSize, Error> {
         let (path, items) = match self {
             Self::Tailed | Self::Staged => return Ok(amount),
             Self::Pushed => ("/loki/api/v1/push", LINES_OF_REQUEST as u64),
@@ -168,7 +172,7 @@ impl Work {
         for _ in 0..SENDERS {
             let (requests, next) = (Arc::clone(&requests), Arc::clone(&next));
             senders.spawn(async move {
-                let mut sender = Sender::connect(to, path).await?;
+                let mut sender = PushSender::connect(to, path).await?;
                 loop {
                     let number = next.fetch_add(1, Ordering::Relaxed);
                     if number >= count {
@@ -181,7 +185,7 @@ impl Work {
         while let Some(sender) = senders.join_next().await {
             sender.context(|| "push".to_owned())??;
         }
-        Ok(Amount {
+        Ok(WorkloadSize {
             items: count * items,
             bytes: count * size,
         })
@@ -189,13 +193,13 @@ impl Work {
 }
 
 /// One connection that pushes.
-struct Sender {
+struct PushSender {
     path: &'static str,
     address: SocketAddr,
     connection: hyper::client::conn::http1::SendRequest<Full<Bytes>>,
 }
 
-impl Sender {
+impl PushSender {
     async fn connect(address: SocketAddr, path: &'static str) -> Result<Self, Error> {
         let doing = || format!("connect to {address}");
         let stream = TcpStream::connect(address).await.context(doing)?;
@@ -279,9 +283,9 @@ mod tests {
 
     #[test]
     fn workload_names_round_trip() {
-        for work in Work::ALL {
-            assert_eq!(work.name().parse::<Work>().unwrap(), work);
+        for work in Workload::ALL {
+            assert_eq!(work.name().parse::<Workload>().unwrap(), work);
         }
-        assert!("other".parse::<Work>().is_err());
+        assert!("other".parse::<Workload>().is_err());
     }
 }

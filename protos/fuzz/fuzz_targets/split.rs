@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use protos::{Budget, Grain, SplitPart, Signal, check, merge, split, split_bytes, split_items};
+use protos::{Budget, SplitGranularity, SplitPart, Signal, check, merge, split, split_bytes, split_items};
 
 fn verify(signal: Signal, items: u64, parts: &[SplitPart]) {
     for part in parts {
@@ -27,7 +27,7 @@ fuzz_target!(|input: (u8, u8, &[u8])| {
         let Ok(counts) = check(signal, &body, &Budget::UNLIMITED) else {
             continue;
         };
-        for grain in [Grain::Resource, Grain::Entry, Grain::Item] {
+        for grain in [SplitGranularity::Resource, SplitGranularity::Entry, SplitGranularity::Item] {
             let key = |leaf: &[u8]| leaf.iter().map(|&byte| u64::from(byte)).sum::<u64>() % 3;
             verify(signal, counts.items, &split(signal, &body, grain, key));
         }

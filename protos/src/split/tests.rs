@@ -132,7 +132,7 @@ fn items<R: Flattener>(signal: Signal, parts: &[SplitPart]) -> Result<Vec<R>, Te
 fn by_key<R: Flattener + PartialEq + Clone + Debug>(
     signal: Signal,
     request: &R,
-    grain: Grain,
+    grain: SplitGranularity,
 ) -> Result<(), TestCaseError> {
     let body = Bytes::from(request.encode_to_vec());
     let key = |leaf: &[u8]| leaf.iter().map(|&byte| u64::from(byte)).sum::<u64>() % 3;
@@ -198,26 +198,26 @@ proptest! {
 
     #[test]
     fn traces_split_losslessly(request in arbitrary::traces(), items_max in 1u64..6, bytes_max in 0usize..2000) {
-        by_key(Signal::Traces, &request, Grain::Resource)?;
-        by_key(Signal::Traces, &request, Grain::Scope)?;
-        by_key(Signal::Traces, &request, Grain::Entry)?;
+        by_key(Signal::Traces, &request, SplitGranularity::Resource)?;
+        by_key(Signal::Traces, &request, SplitGranularity::Scope)?;
+        by_key(Signal::Traces, &request, SplitGranularity::Entry)?;
         by_limit(Signal::Traces, &request, items_max, bytes_max)?;
     }
 
     #[test]
     fn logs_split_losslessly(request in arbitrary::logs(), items_max in 1u64..6, bytes_max in 0usize..2000) {
-        by_key(Signal::Logs, &request, Grain::Resource)?;
-        by_key(Signal::Logs, &request, Grain::Scope)?;
-        by_key(Signal::Logs, &request, Grain::Item)?;
+        by_key(Signal::Logs, &request, SplitGranularity::Resource)?;
+        by_key(Signal::Logs, &request, SplitGranularity::Scope)?;
+        by_key(Signal::Logs, &request, SplitGranularity::Item)?;
         by_limit(Signal::Logs, &request, items_max, bytes_max)?;
     }
 
     #[test]
     fn metrics_split_losslessly(request in arbitrary::metrics(), items_max in 1u64..6, bytes_max in 0usize..2000) {
-        by_key(Signal::Metrics, &request, Grain::Resource)?;
-        by_key(Signal::Metrics, &request, Grain::Scope)?;
-        by_key(Signal::Metrics, &request, Grain::Entry)?;
-        by_key(Signal::Metrics, &request, Grain::Item)?;
+        by_key(Signal::Metrics, &request, SplitGranularity::Resource)?;
+        by_key(Signal::Metrics, &request, SplitGranularity::Scope)?;
+        by_key(Signal::Metrics, &request, SplitGranularity::Entry)?;
+        by_key(Signal::Metrics, &request, SplitGranularity::Item)?;
         by_limit(Signal::Metrics, &request, items_max, bytes_max)?;
     }
 }
@@ -252,7 +252,7 @@ fn unknown_fields_are_copied_to_every_part() {
     let body = body_with_unknown_fields();
     check(Signal::Traces, &body, &Budget::default()).unwrap();
     let trace = |span| u64::from(crate::Span::new(span).trace_id()[0]);
-    let parts = split(Signal::Traces, &body, Grain::Entry, trace);
+    let parts = split(Signal::Traces, &body, SplitGranularity::Entry, trace);
     let span = |trace: u8| {
         wrap(
             2,
@@ -282,7 +282,7 @@ fn unknown_fields_are_copied_to_every_part() {
 #[test]
 fn single_part_is_not_copied() {
     let body = body_with_unknown_fields();
-    let parts = split(Signal::Traces, &body, Grain::Entry, |_| 7);
+    let parts = split(Signal::Traces, &body, SplitGranularity::Entry, |_| 7);
     assert_eq!(
         parts,
         [SplitPart {
@@ -329,7 +329,7 @@ fn many_parts_take_linear_time() {
     };
     let body = Bytes::from(request.encode_to_vec());
     let mut next = 0;
-    let parts = split(Signal::Traces, &body, Grain::Entry, |_| {
+    let parts = split(Signal::Traces, &body, SplitGranularity::Entry, |_| {
         next += 7919;
         next % 100_000
     });

@@ -12,15 +12,15 @@
 use std::io::IoSlice;
 use std::ops::Range;
 
-use crate::format::fields::{Reader, Writer};
+use crate::format::fields::{FieldReader, FieldWriter};
 use crate::format::metadata::MetadataKey;
-use crate::format::record::{LARGE, RecordKey, Stored};
+use crate::format::record::{LARGE, RecordKey, StoredRecord};
 
 /// The alignment of direct I/O, which is a multiple of every common sector size.
 pub(crate) const BLOCK: usize = 4096;
 
 /// Bytes before the index: the segment's salt (8), a checksum over all that follows up to the end of the index (4), the
-/// lengths of index (4) and frame (8), and a [`Header`] (32).
+/// lengths of index (4) and frame (8), and a [`FrameHeader`] (32).
 const HEADER: usize = 56;
 
 /// The offset at which the checksummed bytes start.
@@ -32,7 +32,7 @@ const ENTRY: usize = 24;
 /// A batch that is applied atomically.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    pub(crate) records: Vec<Stored>,
+    pub(crate) records: Vec<StoredRecord>,
     pub(crate) notes: Vec<(MetadataKey, Vec<u8>)>,
     pub(crate) forgotten: Vec<MetadataKey>,
     /// Streams, and the sequences `from..to` to delete in each.
@@ -43,7 +43,7 @@ pub(crate) struct Changes {
 
 /// The position of a frame in the sequence of frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct FrameHeader {
     /// One more than the previous frame's number.
     pub(crate) number: u64,
     /// The last frame that had been fsynced when this one was written.
@@ -53,7 +53,7 @@ pub(crate) struct Header {
 }
 
 /// The layout of a frame that is about to be written.
-pub(crate) struct Layout<'a> {
+pub(crate) struct FrameLayout<'a> {
     changes: &'a Changes,
     index: Vec<u8>,
     offsets: Vec<usize>,
@@ -62,8 +62,8 @@ pub(crate) struct Layout<'a> {
 
 /// A decoded frame, without its records.
 #[derive(Debug)]
-pub(crate) struct Frame {
-    pub(crate) header: Header,
+pub(crate) struct DecodedFrame {
+    pub(crate) header: FrameHeader,
     pub(crate) length: u64,
     pub(crate) changes: Changes,
     /// The offset in the frame and the length of each record.
@@ -74,14 +74,14 @@ pub(crate) struct Frame {
 
 /// Ties records to their frame. If only the index reached the disk, it may be followed by intact
 /// records with the same sequence numbers, from a frame that an earlier crash tore.
-pub(crate) fn digest(records: &[Stored]) -> u32 {
-    let sums = records.iter().map(Stored::checksum);
+pub(crate) fn digest(records: &[StoredRecord]) -> u32 {
+    let sums = records.iter().map(StoredRecord::checksum);
     sums.fold(0, u32::wrapping_add)
 }
 
-impl<'a> Layout<'a> {
+impl<'a> FrameLayout<'a> {
     pub(crate) fn new(changes: &'a Changes) -> Self {
-        let mut index = Writer(Vec::with_capacity(512 + ENTRY * changes.records.len()));
+        let mut index = FieldWriter(Vec::with_capacity(512 + ENTRY * changes.records.len()));
         index.u32(changes.notes.len() as u32);
         for (key, note) in &changes.notes {
             index.bytes(&key.bytes()).bytes(note);
@@ -127,10 +127,10 @@ impl<'a> Layout<'a> {
     pub(crate) fn slices<'s>(
         &'s self,
         salt: u64,
-        header: &Header,
+        header: &FrameHeader,
         staging: &'s mut Vec<u8>,
     ) -> Vec<IoSlice<'s>> {
-        let values = self.changes.records.iter().map(Stored::pieces);
+        let values = self.changes.records.iter().map(StoredRecord::pieces);
         let in_place: usize = values.clone().map(|(_, rest)| cut(rest).1.len()).sum();
         staging.clear();
         // Reserve once, because a reallocation would change the alignment.
@@ -138,7 +138,7 @@ impl<'a> Layout<'a> {
         let start = to_block(staging);
         staging.resize(start, 0);
 
-        let mut fields = Writer(Vec::with_capacity(HEADER));
+        let mut fields = FieldWriter(Vec::with_capacity(HEADER));
         fields.u32(self.index.len() as u32).u64(self.length());
         fields.u64(header.number).u64(header.synced);
         fields.u64(header.sequences.start).u64(header.sequences.end);
@@ -191,10 +191,10 @@ fn cut(value: &[u8]) -> (&[u8], &[u8], &[u8]) {
     (head, blocks, tail)
 }
 
-impl Frame {
+impl DecodedFrame {
     /// The length of header and index, if `block` starts a frame of the segment with this salt.
     pub(crate) fn index_end(block: &[u8], salt: u64) -> Option<usize> {
-        let mut fields = Reader(block);
+        let mut fields = FieldReader(block);
         (fields.u64()? == salt).then_some(())?;
         fields.u32()?;
         Some(HEADER + fields.u32()? as usize)
@@ -202,12 +202,12 @@ impl Frame {
 
     /// Decodes the header and the index. Returns `None` if they are corrupt.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut fields = Reader(bytes);
+        let mut fields = FieldReader(bytes);
         fields.u64()?;
         (fields.u32()? == crc32c::crc32c(&bytes[COVERED..])).then_some(())?;
         fields.u32()?;
         let length = fields.u64().filter(|length| *length > 0)?;
-        let header = Header {
+        let header = FrameHeader {
             number: fields.u64()?,
             synced: fields.u64()?,
             sequences: fields.u64()?..fields.u64()?,
@@ -249,12 +249,12 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
-    use crate::format::record::{Draft, Record};
+    use crate::format::record::{Record, UnsequencedRecord};
     use crate::index::counts::Counts;
 
     const SALT: u64 = 0x0123_4567_89ab_cdef;
 
-    const ITS_HEADER: Header = Header {
+    const ITS_HEADER: FrameHeader = FrameHeader {
         number: 7,
         synced: 5,
         sequences: 20..23,
@@ -271,7 +271,9 @@ mod tests {
                 items: 1,
                 accepted_at: std::time::UNIX_EPOCH,
             };
-            let draft = [Draft::sharing, Draft::new][sequence as usize % 2](&record);
+            let draft = [UnsequencedRecord::sharing, UnsequencedRecord::new][sequence as usize % 2](
+                &record,
+            );
             draft.seal(RecordKey::new(3, sequence), 0, Counts::default())
         };
         Changes {
@@ -287,7 +289,7 @@ mod tests {
     }
 
     fn written(changes: &Changes) -> Vec<u8> {
-        let (layout, mut staging) = (Layout::new(changes), Vec::new());
+        let (layout, mut staging) = (FrameLayout::new(changes), Vec::new());
         let mut bytes = Vec::new();
         for slice in layout.slices(SALT, &ITS_HEADER, &mut staging) {
             assert_eq!((to_block(&slice), slice.len() % BLOCK), (0, 0));
@@ -297,8 +299,8 @@ mod tests {
         bytes
     }
 
-    fn found(bytes: &[u8]) -> Option<Frame> {
-        Frame::decode(bytes.get(..Frame::index_end(bytes, SALT)?)?)
+    fn found(bytes: &[u8]) -> Option<DecodedFrame> {
+        DecodedFrame::decode(bytes.get(..DecodedFrame::index_end(bytes, SALT)?)?)
     }
 
     proptest! {
@@ -334,14 +336,14 @@ mod tests {
     fn large_record_is_not_copied() {
         let changes = changes(&[(1 << 20, 100)]);
         let mut staging = Vec::new();
-        Layout::new(&changes).slices(SALT, &ITS_HEADER, &mut staging);
+        FrameLayout::new(&changes).slices(SALT, &ITS_HEADER, &mut staging);
         assert!(staging.len() < 4 * BLOCK, "{}", staging.len());
     }
 
     #[test]
     fn every_flipped_bit_before_the_records_is_detected() {
         let mut bytes = written(&changes(&[(100, 0)]));
-        for bit in 0..Frame::index_end(&bytes, SALT).unwrap() * 8 {
+        for bit in 0..DecodedFrame::index_end(&bytes, SALT).unwrap() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(found(&bytes).is_none(), "bit {bit}");
             bytes[bit / 8] ^= 1 << (bit % 8);

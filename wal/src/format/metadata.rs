@@ -3,9 +3,9 @@
 //!
 //! Unreadable metadata is an error when the WAL is opened; it is never guessed.
 
-use crate::format::fields::{Reader, Writer};
+use crate::format::fields::{FieldReader, FieldWriter};
 use crate::index::counts::Counts;
-use crate::index::ledger::Ledger;
+use crate::index::ledger::QueueLedger;
 use crate::index::window::AckedRange;
 
 /// The on-disk format version. Increment it when an older release could misread what a newer one
@@ -20,17 +20,17 @@ pub(crate) const KEYS: u8 = b'k';
 pub(crate) enum MetadataKey {
     /// `u32`: the format version.
     Format,
-    /// [`Clock`].
+    /// [`IdAllocator`].
     Clock,
     /// `u64`: the first frame in the segments that RocksDB does not have.
     Checkpoint,
     /// The name of a queue.
     Queue(u32),
-    /// [`Progress`] of a queue.
+    /// [`QueueProgress`] of a queue.
     Progress(u32),
     /// The queues of a stream.
     Stream(u32),
-    /// [`Head`] of a stream.
+    /// [`StreamHead`] of a stream.
     Head(u32),
     /// The value and name of a persistent counter.
     Tally(u32),
@@ -82,13 +82,13 @@ impl MetadataKey {
 
 /// The next sequence number and IDs to assign. None is ever reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Clock {
+pub(crate) struct IdAllocator {
     pub(crate) sequence: u64,
     pub(crate) queue: u32,
     pub(crate) stream: u32,
 }
 
-impl Clock {
+impl IdAllocator {
     /// The field-wise maximum.
     pub(crate) fn max(self, other: Self) -> Self {
         Self {
@@ -99,7 +99,7 @@ impl Clock {
     }
 }
 
-impl Default for Clock {
+impl Default for IdAllocator {
     fn default() -> Self {
         Self {
             sequence: 1,
@@ -111,7 +111,7 @@ impl Default for Clock {
 
 /// The end of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct StreamHead {
     /// The last sequence in the stream, or 0 if it never had a record.
     pub(crate) sequence: u64,
     /// The totals of all records ever appended to the stream.
@@ -120,14 +120,14 @@ pub(crate) struct Head {
 
 /// The persisted position of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct QueueProgress {
     /// All records below this are acknowledged.
     pub(crate) cursor: u64,
     /// All records below this were dispatched. Those from the cursor up to here are redelivered
     /// after a restart.
     pub(crate) handed: u64,
     /// All accepted items, and the delivered and dropped items below the cursor.
-    pub(crate) ledger: Ledger,
+    pub(crate) ledger: QueueLedger,
     /// The totals below the cursor, per stream.
     pub(crate) below: Vec<(u32, Counts)>,
     /// Records acknowledged above the cursor; written only at a clean shutdown. The field is last
@@ -135,15 +135,15 @@ pub(crate) struct Progress {
     pub(crate) acked: Vec<AckedRange>,
 }
 
-impl Clock {
+impl IdAllocator {
     pub(crate) fn encode(self) -> Vec<u8> {
-        let mut writer = Writer::default();
+        let mut writer = FieldWriter::default();
         writer.u64(self.sequence).u32(self.queue).u32(self.stream);
         writer.0
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
+        let mut reader = FieldReader(bytes);
         Some(Self {
             sequence: reader.u64()?,
             queue: reader.u32()?,
@@ -152,15 +152,15 @@ impl Clock {
     }
 }
 
-impl Head {
+impl StreamHead {
     pub(crate) fn encode(self) -> Vec<u8> {
-        let mut writer = Writer::default();
+        let mut writer = FieldWriter::default();
         writer.u64(self.sequence).counts(self.total);
         writer.0
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
+        let mut reader = FieldReader(bytes);
         Some(Self {
             sequence: reader.u64()?,
             total: reader.counts()?,
@@ -168,9 +168,9 @@ impl Head {
     }
 }
 
-impl Progress {
+impl QueueProgress {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::default();
+        let mut writer = FieldWriter::default();
         writer.u64(self.cursor).u64(self.handed);
         writer.u64(self.ledger.accepted).u64(self.ledger.delivered);
         writer.u32(self.ledger.dropped.len() as u32);
@@ -192,7 +192,7 @@ impl Progress {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
+        let mut reader = FieldReader(bytes);
         let mut progress = Self {
             cursor: reader.u64()?,
             handed: reader.u64()?,
@@ -224,19 +224,19 @@ impl Progress {
 }
 
 pub(crate) fn encode_tally(name: &str, count: u64) -> Vec<u8> {
-    let mut writer = Writer::default();
+    let mut writer = FieldWriter::default();
     writer.u64(count).bytes(name.as_bytes());
     writer.0
 }
 
 pub(crate) fn decode_tally(bytes: &[u8]) -> Option<(String, u64)> {
-    let mut reader = Reader(bytes);
+    let mut reader = FieldReader(bytes);
     let count = reader.u64()?;
     Some((reader.text()?.to_owned(), count))
 }
 
 pub(crate) fn encode_members(members: &[u32]) -> Vec<u8> {
-    let mut writer = Writer::default();
+    let mut writer = FieldWriter::default();
     for member in members {
         writer.u32(*member);
     }
@@ -259,10 +259,10 @@ mod tests {
 
     #[test]
     fn metadata_round_trips() {
-        let mut ledger = Ledger {
+        let mut ledger = QueueLedger {
             accepted: 9,
             delivered: 4,
-            ..Ledger::default()
+            ..QueueLedger::default()
         };
         ledger.drop_items("expired", 2);
         ledger.drop_items("refused", 1);
@@ -271,7 +271,7 @@ mod tests {
             items: 2,
             bytes: 3,
         };
-        let progress = Progress {
+        let progress = QueueProgress {
             cursor: 7,
             handed: 8,
             ledger,
@@ -279,26 +279,26 @@ mod tests {
             acked: Vec::new(),
         };
         let bytes = progress.encode();
-        assert_eq!(Progress::decode(&bytes), Some(progress));
+        assert_eq!(QueueProgress::decode(&bytes), Some(progress));
         for length in 0..bytes.len() {
             assert_eq!(
-                Progress::decode(&bytes[..length]),
+                QueueProgress::decode(&bytes[..length]),
                 None,
                 "truncated at {length}"
             );
         }
 
-        let clock = Clock {
+        let clock = IdAllocator {
             sequence: 1 << 40,
             queue: 2,
             stream: 3,
         };
-        assert_eq!(Clock::decode(&clock.encode()), Some(clock));
-        let head = Head {
+        assert_eq!(IdAllocator::decode(&clock.encode()), Some(clock));
+        let head = StreamHead {
             sequence: 5,
             total: counts,
         };
-        assert_eq!(Head::decode(&head.encode()), Some(head));
+        assert_eq!(StreamHead::decode(&head.encode()), Some(head));
         assert_eq!(decode_members(&encode_members(&[1, 9])), Some(vec![1, 9]));
         assert_eq!(decode_members(&[1, 2, 3]), None);
     }

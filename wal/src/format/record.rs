@@ -67,7 +67,7 @@ impl RecordKey {
 
 /// An encoded record that has no position yet.
 #[derive(Debug)]
-pub(crate) struct Draft {
+pub(crate) struct UnsequencedRecord {
     value: Vec<u8>,
     shared: Bytes,
     attributes: usize,
@@ -77,7 +77,7 @@ pub(crate) struct Draft {
 
 /// A record with a position, either sealed by the writer or read from disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Stored {
+pub(crate) struct StoredRecord {
     pub(crate) place: RecordKey,
     /// The header, the attributes, and the payload unless it is shared.
     value: Bytes,
@@ -113,13 +113,13 @@ impl fmt::Display for DecodeError {
     }
 }
 
-impl Draft {
+impl UnsequencedRecord {
     /// Encodes a copy of a record.
     pub(crate) fn new(record: &Record) -> Self {
         Self::of(record, &record.payload, Bytes::new())
     }
 
-    /// Like [`Draft::new`], but does not copy a large payload.
+    /// Like [`UnsequencedRecord::new`], but does not copy a large payload.
     pub(crate) fn sharing(record: &Record) -> Self {
         if record.payload.len() >= LARGE {
             Self::of(record, &[], record.payload.clone())
@@ -160,7 +160,7 @@ impl Draft {
     }
 
     /// Assigns the record's position after `previous`, in a stream whose totals were `before`.
-    pub(crate) fn seal(mut self, place: RecordKey, previous: u64, before: Counts) -> Stored {
+    pub(crate) fn seal(mut self, place: RecordKey, previous: u64, before: Counts) -> StoredRecord {
         let counts = self.counts();
         let total = before + counts;
         for (at, number) in [
@@ -173,7 +173,7 @@ impl Draft {
         }
         let sum = header_checksum(place, &self.value);
         self.value[4..8].copy_from_slice(&sum.to_le_bytes());
-        Stored {
+        StoredRecord {
             place,
             value: Bytes::from(self.value),
             shared: self.shared,
@@ -186,7 +186,7 @@ impl Draft {
     }
 }
 
-impl Stored {
+impl StoredRecord {
     /// Validates and decodes the value stored at `place`.
     pub(crate) fn open(place: RecordKey, value: Bytes) -> Result<Self, DecodeError> {
         if value.len() < HEADER {
@@ -307,7 +307,7 @@ mod tests {
         sequence: 9,
     };
 
-    fn sealed() -> (Record, Stored) {
+    fn sealed() -> (Record, StoredRecord) {
         let record = Record {
             payload: Bytes::from_static(b"payload"),
             attributes: Bytes::from_static(b"tenant"),
@@ -319,13 +319,16 @@ mod tests {
             items: 20,
             bytes: 200,
         };
-        (record.clone(), Draft::new(&record).seal(PLACE, 7, before))
+        (
+            record.clone(),
+            UnsequencedRecord::new(&record).seal(PLACE, 7, before),
+        )
     }
 
     #[test]
     fn record_round_trips() {
         let (record, sealed) = sealed();
-        let opened = Stored::open(PLACE, sealed.value).unwrap();
+        let opened = StoredRecord::open(PLACE, sealed.value).unwrap();
         assert_eq!(opened.record(), record);
         assert_eq!(opened.previous, 7);
         assert_eq!(
@@ -348,8 +351,11 @@ mod tests {
                 payload: vec![7; length].into(),
                 ..sealed().0
             };
-            let seal = |draft: Draft| draft.seal(PLACE, 7, Counts::default());
-            let (copy, shared) = (seal(Draft::new(&record)), seal(Draft::sharing(&record)));
+            let seal = |draft: UnsequencedRecord| draft.seal(PLACE, 7, Counts::default());
+            let (copy, shared) = (
+                seal(UnsequencedRecord::new(&record)),
+                seal(UnsequencedRecord::sharing(&record)),
+            );
             assert!(shared.joined() == copy.joined() && shared.record() == record);
             assert_eq!((shared.counts, shared.bytes()), (copy.counts, copy.bytes()));
             let payload = shared.record().payload;
@@ -363,11 +369,14 @@ mod tests {
         for bit in 0..sealed.value.len() * 8 {
             let mut value = sealed.value.to_vec();
             value[bit / 8] ^= 1 << (bit % 8);
-            assert!(Stored::open(PLACE, value.into()).is_err(), "bit {bit}");
+            assert!(
+                StoredRecord::open(PLACE, value.into()).is_err(),
+                "bit {bit}"
+            );
         }
         for length in 0..sealed.value.len() {
             assert!(
-                Stored::open(PLACE, sealed.value.slice(..length)).is_err(),
+                StoredRecord::open(PLACE, sealed.value.slice(..length)).is_err(),
                 "truncated at {length}"
             );
         }
@@ -381,7 +390,7 @@ mod tests {
             sequence: 10,
         };
         assert_eq!(
-            Stored::open(elsewhere, sealed.value).unwrap_err(),
+            StoredRecord::open(elsewhere, sealed.value).unwrap_err(),
             DecodeError::Header
         );
     }

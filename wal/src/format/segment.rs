@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use crate::format::frame::{BLOCK, Frame, Header, Layout};
+use crate::format::frame::{BLOCK, DecodedFrame, FrameHeader, FrameLayout};
 
 /// The segment directory within the WAL directory.
 pub(crate) const FOLDER: &str = "segments";
@@ -22,12 +22,12 @@ const EXTENSION: &str = ".segment";
 
 /// A segment's number and salt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Name {
+pub(crate) struct SegmentName {
     number: u64,
     salt: u64,
 }
 
-impl Name {
+impl SegmentName {
     pub(crate) fn draw(number: u64) -> Self {
         // Never zero, because unwritten blocks contain zeros.
         let salt = RandomState::new().hash_one(number) | 1;
@@ -55,31 +55,36 @@ impl Name {
 }
 
 /// Lists a WAL's segments, oldest first.
-pub(crate) fn list(log: &Path) -> io::Result<Vec<Name>> {
+pub(crate) fn list(log: &Path) -> io::Result<Vec<SegmentName>> {
     let entries = match fs::read_dir(log.join(FOLDER)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
     let mut names = Vec::new();
     for entry in entries {
-        names.extend(entry?.file_name().to_str().and_then(Name::parse));
+        names.extend(entry?.file_name().to_str().and_then(SegmentName::parse));
     }
     names.sort_unstable();
     Ok(names)
 }
 
 /// A segment that is open for writing.
-pub(crate) struct Segment {
+pub(crate) struct SegmentWriter {
     file: File,
-    name: Name,
+    name: SegmentName,
     /// The offset of the next frame.
     end: u64,
 }
 
-impl Segment {
+impl SegmentWriter {
     /// Creates a segment of `bytes` bytes, recycling the file of `old` if given. The directory must
     /// be fsynced before the first write.
-    pub(crate) fn begin(log: &Path, name: Name, old: Option<Name>, bytes: u64) -> io::Result<Self> {
+    pub(crate) fn begin(
+        log: &Path,
+        name: SegmentName,
+        old: Option<SegmentName>,
+        bytes: u64,
+    ) -> io::Result<Self> {
         let path = log.join(name.path());
         if let Some(old) = old {
             fs::rename(log.join(old.path()), &path)?;
@@ -101,7 +106,12 @@ impl Segment {
 
     /// Resumes writing at `end`. The frames at the offsets `torn` are erased, because new frames
     /// reuse their numbers.
-    pub(crate) fn resume(log: &Path, name: Name, end: u64, torn: &[u64]) -> io::Result<Self> {
+    pub(crate) fn resume(
+        log: &Path,
+        name: SegmentName,
+        end: u64,
+        torn: &[u64],
+    ) -> io::Result<Self> {
         let file = File::options().write(true).open(log.join(name.path()))?;
         for at in torn {
             file.write_all_at(&[0; BLOCK], *at)?;
@@ -111,7 +121,7 @@ impl Segment {
         Ok(Self { file, name, end })
     }
 
-    pub(crate) fn name(&self) -> Name {
+    pub(crate) fn name(&self) -> SegmentName {
         self.name
     }
 
@@ -122,8 +132,8 @@ impl Segment {
 
     pub(crate) fn append(
         &mut self,
-        layout: &Layout<'_>,
-        header: &Header,
+        layout: &FrameLayout<'_>,
+        header: &FrameHeader,
         staging: &mut Vec<u8>,
     ) -> io::Result<()> {
         let mut slices = layout.slices(self.name.salt, header, staging);
@@ -177,36 +187,36 @@ fn set_direct(_: &File, _: bool) -> bool {
 }
 
 /// A segment that is open for reading.
-pub(crate) struct Written {
+pub(crate) struct SegmentReader {
     file: File,
-    name: Name,
+    name: SegmentName,
     length: u64,
 }
 
-impl Written {
-    pub(crate) fn open(log: &Path, name: Name) -> io::Result<Self> {
+impl SegmentReader {
+    pub(crate) fn open(log: &Path, name: SegmentName) -> io::Result<Self> {
         let file = File::open(log.join(name.path()))?;
         let length = file.metadata()?.len();
         Ok(Self { file, name, length })
     }
 
-    pub(crate) fn name(&self) -> Name {
+    pub(crate) fn name(&self) -> SegmentName {
         self.name
     }
 
     /// The frames and their offsets, with `None` for a frame whose index is corrupt. After
     /// corruption, every block is checked for a frame.
-    pub(crate) fn frames(&self) -> io::Result<Vec<(u64, Option<Frame>)>> {
+    pub(crate) fn frames(&self) -> io::Result<Vec<(u64, Option<DecodedFrame>)>> {
         let (mut frames, mut at) = (Vec::new(), 0);
         while at < self.length {
             let block = self.read(at, BLOCK)?;
-            let Some(end) = Frame::index_end(&block, self.name.salt) else {
+            let Some(end) = DecodedFrame::index_end(&block, self.name.salt) else {
                 at += BLOCK as u64;
                 continue;
             };
             let frame = match block.get(..end) {
-                Some(index) => Frame::decode(index),
-                None => Frame::decode(&self.read(at, end)?),
+                Some(index) => DecodedFrame::decode(index),
+                None => DecodedFrame::decode(&self.read(at, end)?),
             };
             let length = frame.as_ref().map_or(BLOCK as u64, |frame| frame.length);
             frames.push((at, frame));
@@ -232,21 +242,21 @@ mod tests {
     use crate::format::frame::Changes;
     use crate::format::metadata::MetadataKey;
 
-    fn append(segment: &mut Segment, number: u64) {
+    fn append(segment: &mut SegmentWriter, number: u64) {
         let changes = Changes {
             notes: vec![(MetadataKey::Queue(1), vec![7; 5000])],
             ..Changes::default()
         };
-        let header = Header {
+        let header = FrameHeader {
             number,
-            ..Header::default()
+            ..FrameHeader::default()
         };
-        let layout = Layout::new(&changes);
+        let layout = FrameLayout::new(&changes);
         segment.append(&layout, &header, &mut Vec::new()).unwrap();
     }
 
-    fn numbers(log: &Path, name: Name) -> Vec<u64> {
-        let frames = Written::open(log, name).unwrap().frames().unwrap();
+    fn numbers(log: &Path, name: SegmentName) -> Vec<u64> {
+        let frames = SegmentReader::open(log, name).unwrap().frames().unwrap();
         let frames = frames.into_iter().map(|(_, frame)| frame.unwrap());
         frames.map(|frame| frame.header.number).collect()
     }
@@ -256,12 +266,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path();
         fs::create_dir(log.join(FOLDER)).unwrap();
-        let (old, new) = (Name::draw(1), Name::draw(2));
-        let mut segment = Segment::begin(log, old, None, 1 << 20).unwrap();
+        let (old, new) = (SegmentName::draw(1), SegmentName::draw(2));
+        let mut segment = SegmentWriter::begin(log, old, None, 1 << 20).unwrap();
         (1..=3).for_each(|number| append(&mut segment, number));
         assert_eq!(numbers(log, old), [1, 2, 3]);
 
-        let mut segment = Segment::begin(log, new, Some(old), 1 << 20).unwrap();
+        let mut segment = SegmentWriter::begin(log, new, Some(old), 1 << 20).unwrap();
         assert_eq!(numbers(log, new), []);
         set_direct(&segment.file, false);
         append(&mut segment, 4);

@@ -15,7 +15,7 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// The shared value of a counter.
 #[derive(Debug)]
-pub(crate) struct Cell {
+pub(crate) struct CounterCell {
     pub(crate) name: Box<str>,
     count: AtomicU64,
 }
@@ -23,13 +23,13 @@ pub(crate) struct Cell {
 /// All counters, each with the number that is its metadata key.
 #[derive(Debug, Default)]
 pub(crate) struct PersistentCounters {
-    cells: Vec<(u32, Arc<Cell>, u64)>,
+    cells: Vec<(u32, Arc<CounterCell>, u64)>,
     by_name: BTreeMap<Box<str>, usize>,
 }
 
 // === impl Cell ===
 
-impl Cell {
+impl CounterCell {
     pub(crate) fn get(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
@@ -48,7 +48,7 @@ impl Cell {
 
 impl PersistentCounters {
     /// Returns the counter with this name, creating it at 0 if necessary.
-    pub(crate) fn open(&mut self, name: &str) -> Arc<Cell> {
+    pub(crate) fn open(&mut self, name: &str) -> Arc<CounterCell> {
         let number = self.cells.last().map_or(0, |(number, ..)| number + 1);
         self.insert(number, name, 0)
     }
@@ -58,7 +58,7 @@ impl PersistentCounters {
         self.insert(number, name, count);
     }
 
-    pub(crate) fn cells(&self) -> impl Iterator<Item = &Arc<Cell>> {
+    pub(crate) fn cells(&self) -> impl Iterator<Item = &Arc<CounterCell>> {
         self.cells.iter().map(|(_, cell, _)| cell)
     }
 
@@ -88,11 +88,11 @@ impl PersistentCounters {
         }
     }
 
-    fn insert(&mut self, number: u32, name: &str, count: u64) -> Arc<Cell> {
+    fn insert(&mut self, number: u32, name: &str, count: u64) -> Arc<CounterCell> {
         if let Some(at) = self.by_name.get(name) {
             return self.cells[*at].1.clone();
         }
-        let cell = Arc::new(Cell {
+        let cell = Arc::new(CounterCell {
             name: name.into(),
             count: AtomicU64::new(count),
         });

@@ -12,7 +12,7 @@ use std::time::SystemTime;
 
 use crate::format::record::to_millis;
 use crate::options::Options;
-use crate::store::Store;
+use crate::store::RocksStore;
 
 /// Identifies a request: equal for its retries, and different for any other request. A 128-bit hash
 /// of the tenant and body is sufficient, because the chance of a collision among a million keys is
@@ -37,7 +37,7 @@ const STALE_KEYS_MIN: usize = 1024;
 
 /// The keys of one group.
 #[derive(Debug)]
-struct Written {
+struct GroupKeys {
     /// The first sequence of the group.
     sequence: u64,
     at_ms: u64,
@@ -48,7 +48,7 @@ struct Written {
 #[derive(Debug, Default)]
 pub(crate) struct Deduplicator {
     keys: HashSet<u128>,
-    written: VecDeque<Written>,
+    written: VecDeque<GroupKeys>,
     keys_max: usize,
     age_ms: u64,
     /// The number of expired keys that are still on disk.
@@ -68,7 +68,7 @@ impl Deduplicator {
 
     /// Loads the window from a store. A failure only causes a few duplicates, so it does not
     /// prevent opening the WAL.
-    pub(crate) fn of(store: &Store, options: &Options) -> Self {
+    pub(crate) fn of(store: &RocksStore, options: &Options) -> Self {
         let mut once = Self::new(options);
         match store.request_keys() {
             Ok(keys) => once.restore(&keys, to_millis(SystemTime::now())),
@@ -96,7 +96,7 @@ impl Deduplicator {
                 return;
             }
             keys.retain(|key| self.keys.insert(*key));
-            self.written.push_front(Written {
+            self.written.push_front(GroupKeys {
                 sequence: *sequence,
                 at_ms,
                 keys: keys.into(),
@@ -126,7 +126,7 @@ impl Deduplicator {
         if keys.is_empty() {
             return;
         }
-        self.written.push_back(Written {
+        self.written.push_back(GroupKeys {
             sequence,
             at_ms,
             keys: keys.into(),

@@ -4,17 +4,17 @@
 //! A queue's `next` position is the single source of truth. Every dispatch advances it, so disk
 //! reads, the tail and eviction can overlap without returning a record twice.
 
-use crate::format::record::{Record, Stored};
-use crate::index::Index;
+use crate::format::record::{Record, StoredRecord};
+use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::ledger::Outcome;
-use crate::index::window::Known;
+use crate::index::window::SequenceStatus;
 use crate::options::READ_CHUNK_BYTES;
 use crate::recovery::corruption::Corruption;
 
 /// A record that is dispatched to a reader.
 #[derive(Debug)]
-pub(crate) struct Dispatched {
+pub(crate) struct DispatchedRecord {
     pub(crate) sequence: u64,
     pub(crate) record: Record,
     pub(crate) replayed: bool,
@@ -24,7 +24,7 @@ pub(crate) struct Dispatched {
 
 /// A range of the WAL to read from disk: `from <= sequence < to`.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ReadRange {
     pub(crate) streams: Vec<u32>,
     pub(crate) from: u64,
     pub(crate) to: u64,
@@ -42,10 +42,10 @@ fn missed(queue: &str, lost: Counts) -> Corruption {
     }
 }
 
-impl Index {
+impl WalIndex {
     /// Dispatches a record to a queue's reader. Returns `None` if it was already dispatched or
     /// acknowledged.
-    pub(crate) fn dispatch(&mut self, id: u32, stored: &Stored) -> Option<Dispatched> {
+    pub(crate) fn dispatch(&mut self, id: u32, stored: &StoredRecord) -> Option<DispatchedRecord> {
         let queue = self.queues.get_mut(&id)?;
         let sequence = stored.place.sequence;
         if sequence < queue.next {
@@ -55,7 +55,7 @@ impl Index {
         let lost = queue.read(stored, known);
         let replayed = sequence < queue.handed_before;
         let acked = queue.acked_before(sequence).cloned();
-        if replayed && known == Known::New && acked.is_none() {
+        if replayed && known == SequenceStatus::New && acked.is_none() {
             queue.replayed += stored.counts.items;
         }
         if lost.records > 0 {
@@ -72,7 +72,7 @@ impl Index {
                 "committed records are unreadable; they are counted as dropped"
             );
         }
-        if known == Known::Done {
+        if known == SequenceStatus::Done {
             return None;
         }
         if let Some(range) = acked {
@@ -83,7 +83,7 @@ impl Index {
         }
         let first = sequence >= queue.handed;
         queue.handed = queue.handed.max(sequence + 1);
-        Some(Dispatched {
+        Some(DispatchedRecord {
             sequence,
             record: stored.record(),
             replayed,
@@ -93,7 +93,7 @@ impl Index {
 
     /// Dispatches the first record of a queue's tail, unless older records must be read from disk
     /// first.
-    pub(crate) fn pop_tail(&mut self, id: u32) -> Option<Dispatched> {
+    pub(crate) fn pop_tail(&mut self, id: u32) -> Option<DispatchedRecord> {
         loop {
             let queue = self.queues.get_mut(&id)?;
             if !queue.is_caught_up() {
@@ -108,7 +108,7 @@ impl Index {
     }
 
     /// The first record of a queue's tail, if it is the next to dispatch.
-    pub(crate) fn tail_front(&self, id: u32) -> Option<&Stored> {
+    pub(crate) fn tail_front(&self, id: u32) -> Option<&StoredRecord> {
         let queue = self.queues.get(&id)?;
         queue.is_caught_up().then(|| queue.tail.front()).flatten()
     }
@@ -116,7 +116,7 @@ impl Index {
     /// The range that a queue must read from disk next, starting no earlier than `after`. Returns
     /// `None` if its next record is, or will be, in its tail. Near the end of the backlog it
     /// enables the tail, so that new commits need not be read back.
-    pub(crate) fn reading(&mut self, id: u32, after: u64, tail_bytes: usize) -> Option<Reading> {
+    pub(crate) fn reading(&mut self, id: u32, after: u64, tail_bytes: usize) -> Option<ReadRange> {
         let visible = self.visible;
         let queue = self.queues.get_mut(&id)?;
         let from = after.max(queue.next);
@@ -136,7 +136,7 @@ impl Index {
         let to = queue.tail.from().unwrap_or(visible);
         let streams = queue.below.keys().copied().collect();
         let bytes = READ_CHUNK_BYTES;
-        (from < to).then_some(Reading {
+        (from < to).then_some(ReadRange {
             streams,
             from,
             to,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::index::window::{Acknowledged, DAMAGED};
+use crate::index::window::{CORRUPT_REASON, SlotOutcome};
 
 /// Maximum distinct drop reasons per queue; further ones are counted together. Callers supply the
 /// reasons, and each is written with every group.
@@ -85,20 +85,20 @@ impl Outcome<'_> {
 
 /// Item counts by outcome, persisted with the queue's cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ledger {
+pub(crate) struct QueueLedger {
     pub(crate) accepted: u64,
     pub(crate) delivered: u64,
     pub(crate) dropped: BTreeMap<Box<str>, u64>,
 }
 
-impl Ledger {
+impl QueueLedger {
     /// Records the outcome of a record.
-    pub(crate) fn count(&mut self, settled: &Acknowledged) {
+    pub(crate) fn count(&mut self, settled: &SlotOutcome) {
         self.delivered += settled.delivered;
         for (reason, items) in &settled.dropped {
             self.drop_items(reason, *items);
         }
-        self.drop_items(DAMAGED, settled.lost);
+        self.drop_items(CORRUPT_REASON, settled.lost);
     }
 
     pub(crate) fn drop_items(&mut self, reason: &str, items: u64) {
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn reasons_are_bounded_and_all_items_are_counted() {
-        let mut ledger = Ledger::default();
+        let mut ledger = QueueLedger::default();
         for number in 0..100 {
             ledger.drop_items(&format!("reason {number}"), 2);
         }

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use crate::format::metadata::Progress;
-use crate::format::record::Stored;
+use crate::format::metadata::QueueProgress;
+use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
-use crate::index::ledger::{Ledger, Outcome};
+use crate::index::ledger::{Outcome, QueueLedger};
 use crate::index::pool::Pool;
-use crate::index::tail::Tail;
-use crate::index::window::{AckedRange, DAMAGED, Known, Slot, Window};
+use crate::index::tail::TailCache;
+use crate::index::window::{AckWindow, AckedRange, CORRUPT_REASON, SequenceStatus, WindowSlot};
 use crate::options::QueueLimits;
 
 /// A queue's position in one stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StreamPlace {
+pub(crate) struct StreamCursor {
     /// The totals below the cursor.
     pub(crate) below: Counts,
     /// The totals of the dispatched records.
@@ -40,7 +40,7 @@ pub(crate) struct QueueState {
     /// Notified when there are new records.
     pub(crate) wake: Arc<Notify>,
     /// Its position in each of its streams.
-    pub(crate) below: BTreeMap<u32, StreamPlace>,
+    pub(crate) below: BTreeMap<u32, StreamCursor>,
     /// All of its records below this were dispatched.
     pub(crate) next: u64,
     /// All records below this were dispatched before the last restart.
@@ -53,21 +53,21 @@ pub(crate) struct QueueState {
     pub(crate) replayed: u64,
     /// Stored bytes delivered since the WAL was opened.
     pub(crate) delivered_bytes: u64,
-    pub(crate) window: Window,
+    pub(crate) window: AckWindow,
     /// Records that were acknowledged above the cursor before a clean restart, in order. They are
     /// acknowledged again when the reader reaches them, without being dispatched.
     acked_before: Vec<AckedRange>,
-    pub(crate) tail: Tail,
+    pub(crate) tail: TailCache,
     /// The persisted ledger, which covers the records below the cursor.
-    pub(crate) kept: Ledger,
+    pub(crate) kept: QueueLedger,
     /// `kept` plus the acknowledgements above the cursor.
-    pub(crate) live: Ledger,
+    pub(crate) live: QueueLedger,
 }
 
 impl QueueState {
     /// Creates a queue that starts at `sequence`, with its tail enabled.
     pub(crate) fn new(name: &str, sequence: u64) -> Self {
-        let mut tail = Tail::default();
+        let mut tail = TailCache::default();
         tail.turn_on(sequence);
         Self {
             name: name.into(),
@@ -85,16 +85,16 @@ impl QueueState {
             unread_ms: None,
             replayed: 0,
             delivered_bytes: 0,
-            window: Window::default(),
+            window: AckWindow::default(),
             acked_before: Vec::new(),
             tail,
-            kept: Ledger::default(),
-            live: Ledger::default(),
+            kept: QueueLedger::default(),
+            live: QueueLedger::default(),
         }
     }
 
     /// Restores a persisted position. The tail is disabled until a reader catches up.
-    pub(crate) fn restore(&mut self, progress: Progress) {
+    pub(crate) fn restore(&mut self, progress: QueueProgress) {
         // Sequences beyond the end of the WAL were lost to corruption and may be assigned again.
         let end = self.next;
         self.acked_before = progress.acked;
@@ -105,7 +105,7 @@ impl QueueState {
         self.kept = progress.ledger;
         for (stream, below) in progress.below {
             if let Some(place) = self.below.get_mut(&stream) {
-                *place = StreamPlace { below, read: below };
+                *place = StreamCursor { below, read: below };
             }
         }
         self.tail.turn_off();
@@ -128,7 +128,7 @@ impl QueueState {
 
     /// Whether the record with this sequence still has to be dispatched.
     pub(crate) fn is_wanted(&self, sequence: u64) -> bool {
-        sequence >= self.next && self.window.known(sequence) != Known::Done
+        sequence >= self.next && self.window.known(sequence) != SequenceStatus::Done
     }
 
     /// Whether the next record is, or will be, in the tail.
@@ -147,13 +147,13 @@ impl QueueState {
     }
 
     /// Advances past a record, and returns what is missing from its stream before it.
-    pub(crate) fn read(&mut self, stored: &Stored, known: Known) -> Counts {
+    pub(crate) fn read(&mut self, stored: &StoredRecord, known: SequenceStatus) -> Counts {
         let place = self.below.entry(stored.place.stream).or_default();
-        let slot = Slot::new(stored, place.read);
+        let slot = WindowSlot::new(stored, place.read);
         place.read = stored.total;
         self.next = stored.place.sequence + 1;
         self.unread_ms = Some(stored.accepted_ms);
-        if known != Known::New {
+        if known != SequenceStatus::New {
             return Counts::default();
         }
         let lost = slot.lost;
@@ -167,7 +167,7 @@ impl QueueState {
         if place.read == total {
             return None;
         }
-        let slot = Slot::missing(stream, sequence, place.read, total);
+        let slot = WindowSlot::missing(stream, sequence, place.read, total);
         place.read = total;
         let lost = slot.lost;
         if !self.window.insert(slot) {
@@ -179,7 +179,7 @@ impl QueueState {
             items = lost.items,
             "the last records of a stream are unreadable and are counted as dropped"
         );
-        self.live.drop_items(DAMAGED, lost.items);
+        self.live.drop_items(CORRUPT_REASON, lost.items);
         self.window.ack(sequence, Outcome::Delivered);
         Some(lost)
     }
@@ -232,8 +232,8 @@ impl QueueState {
         ranges
     }
 
-    pub(crate) fn progress(&self) -> Progress {
-        Progress {
+    pub(crate) fn progress(&self) -> QueueProgress {
+        QueueProgress {
             cursor: self.cursor(),
             handed: self.handed,
             acked: Vec::new(),

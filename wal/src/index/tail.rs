@@ -6,19 +6,19 @@
 
 use std::collections::VecDeque;
 
-use crate::format::record::Stored;
+use crate::format::record::StoredRecord;
 
 /// The memory charged per record in addition to its bytes.
 const OVERHEAD: usize = 160;
 
 #[derive(Debug, Default)]
-pub(crate) struct Tail {
-    records: VecDeque<Stored>,
+pub(crate) struct TailCache {
+    records: VecDeque<StoredRecord>,
     bytes: usize,
     from: Option<u64>,
 }
 
-impl Tail {
+impl TailCache {
     /// The sequence from which the tail is complete, or `None` while it is disabled.
     pub(crate) fn from(&self) -> Option<u64> {
         self.from
@@ -40,12 +40,12 @@ impl Tail {
         self.bytes
     }
 
-    pub(crate) fn front(&self) -> Option<&Stored> {
+    pub(crate) fn front(&self) -> Option<&StoredRecord> {
         self.records.front()
     }
 
     /// Appends a record, and returns the memory charged.
-    pub(crate) fn push(&mut self, stored: Stored) -> usize {
+    pub(crate) fn push(&mut self, stored: StoredRecord) -> usize {
         let bytes = stored.bytes() + OVERHEAD;
         self.bytes += bytes;
         self.records.push_back(stored);
@@ -53,7 +53,7 @@ impl Tail {
     }
 
     /// Removes the first record, and returns it with the memory freed.
-    pub(crate) fn pop(&mut self) -> Option<(Stored, usize)> {
+    pub(crate) fn pop(&mut self) -> Option<(StoredRecord, usize)> {
         let stored = self.records.pop_front()?;
         let bytes = stored.bytes() + OVERHEAD;
         self.bytes -= bytes;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::index::Index;
+use crate::index::WalIndex;
 
 /// A trim is due once one part in this many of the write buffer is acknowledged.
 const TRIM_PART: usize = 32;
@@ -41,7 +41,7 @@ impl Trimmer {
     }
 
     /// The trims to write now.
-    pub(crate) fn due(&mut self, index: &Index) -> Vec<(u32, u64, u64)> {
+    pub(crate) fn due(&mut self, index: &WalIndex) -> Vec<(u32, u64, u64)> {
         let passed = index.passed_bytes.saturating_sub(self.passed);
         let late = passed > 0 && self.last.elapsed() >= TRIM_DELAY;
         if passed < self.bytes && !late && !self.hurry {
@@ -54,12 +54,12 @@ impl Trimmer {
     }
 
     /// When to trim if no group is written first.
-    pub(crate) fn due_at(&self, index: &Index) -> Option<Instant> {
+    pub(crate) fn due_at(&self, index: &WalIndex) -> Option<Instant> {
         (index.passed_bytes > self.passed).then(|| self.last + TRIM_DELAY)
     }
 
     /// Records that the trims were written.
-    pub(crate) fn done(&self, index: &mut Index, trims: &[(u32, u64, u64)]) {
+    pub(crate) fn done(&self, index: &mut WalIndex, trims: &[(u32, u64, u64)]) {
         index.trims_done += trims.len() as u64;
         for (stream, _, to) in trims {
             if let Some(stream) = index.streams.get_mut(stream) {

@@ -6,16 +6,16 @@
 
 use std::collections::VecDeque;
 
-use crate::format::record::Stored;
+use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
 use crate::index::ledger::{Dropped, Outcome};
 
 /// The drop reason for items that were written but cannot be read.
-pub(crate) const DAMAGED: &str = "damaged";
+pub(crate) const CORRUPT_REASON: &str = "damaged";
 
 /// One dispatched record, or a range of unreadable records.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct WindowSlot {
     pub(crate) sequence: u64,
     pub(crate) stream: u32,
     pub(crate) accepted_ms: u64,
@@ -25,12 +25,12 @@ pub(crate) struct Slot {
     pub(crate) lost: Counts,
     /// The stream's totals up to and including this record.
     pub(crate) total: Counts,
-    settled: Option<Acknowledged>,
+    settled: Option<SlotOutcome>,
 }
 
 /// The outcome of a slot, in items.
 #[derive(Clone, Debug)]
-pub(crate) struct Acknowledged {
+pub(crate) struct SlotOutcome {
     pub(crate) delivered: u64,
     pub(crate) dropped: Dropped,
     /// Unreadable items, which the outcome does not cover.
@@ -50,7 +50,7 @@ pub(crate) struct AckedRange {
 
 /// The status of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum SequenceStatus {
     /// Not dispatched yet.
     New,
     /// Dispatched and not acknowledged.
@@ -60,15 +60,15 @@ pub(crate) enum Known {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Window {
-    slots: VecDeque<Slot>,
+pub(crate) struct AckWindow {
+    slots: VecDeque<WindowSlot>,
     /// The totals acknowledged above the cursor.
     above: Counts,
 }
 
-impl Slot {
+impl WindowSlot {
     /// A slot for a record. `read` is the stream's totals up to the previous record that was read.
-    pub(crate) fn new(stored: &Stored, read: Counts) -> Self {
+    pub(crate) fn new(stored: &StoredRecord, read: Counts) -> Self {
         Self {
             sequence: stored.place.sequence,
             stream: stored.place.stream,
@@ -94,7 +94,7 @@ impl Slot {
     }
 }
 
-impl Window {
+impl AckWindow {
     /// The first unacknowledged sequence, if any is dispatched.
     pub(crate) fn first(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.sequence)
@@ -115,7 +115,7 @@ impl Window {
     }
 
     /// Inserts a slot in order. Returns false if it already exists.
-    pub(crate) fn insert(&mut self, slot: Slot) -> bool {
+    pub(crate) fn insert(&mut self, slot: WindowSlot) -> bool {
         let place = self.find(slot.sequence);
         if let Err(index) = place {
             self.slots.insert(index, slot);
@@ -124,16 +124,16 @@ impl Window {
     }
 
     /// Appends a slot, which must have the highest sequence.
-    pub(crate) fn push(&mut self, slot: Slot) {
+    pub(crate) fn push(&mut self, slot: WindowSlot) {
         self.slots.push_back(slot);
     }
 
-    pub(crate) fn known(&self, sequence: u64) -> Known {
+    pub(crate) fn known(&self, sequence: u64) -> SequenceStatus {
         match self.find(sequence) {
-            Ok(index) if self.slots[index].settled.is_none() => Known::Open,
-            Ok(_) => Known::Done,
-            Err(index) if index == self.slots.len() => Known::New,
-            Err(_) => Known::Done,
+            Ok(index) if self.slots[index].settled.is_none() => SequenceStatus::Open,
+            Ok(_) => SequenceStatus::Done,
+            Err(index) if index == self.slots.len() => SequenceStatus::New,
+            Err(_) => SequenceStatus::Done,
         }
     }
 
@@ -144,7 +144,7 @@ impl Window {
     }
 
     /// Acknowledges a slot. Returns `None` if it does not exist or was already acknowledged.
-    pub(crate) fn ack(&mut self, sequence: u64, outcome: Outcome<'_>) -> Option<Acknowledged> {
+    pub(crate) fn ack(&mut self, sequence: u64, outcome: Outcome<'_>) -> Option<SlotOutcome> {
         let index = self.find(sequence).ok()?;
         let slot = &mut self.slots[index];
         if slot.settled.is_some() {
@@ -158,7 +158,7 @@ impl Window {
             let part = delivered as f64 / slot.counts.items.max(1) as f64;
             (slot.counts.bytes as f64 * part) as u64
         };
-        let settled = Acknowledged {
+        let settled = SlotOutcome {
             delivered,
             dropped,
             lost: slot.lost.items,
@@ -170,7 +170,7 @@ impl Window {
     }
 
     /// Removes the first slot if it is acknowledged.
-    pub(crate) fn pass(&mut self) -> Option<(Slot, Acknowledged)> {
+    pub(crate) fn pass(&mut self) -> Option<(WindowSlot, SlotOutcome)> {
         let settled = self.slots.front_mut()?.settled.take()?;
         let slot = self.slots.pop_front()?;
         self.above -= slot.counts + slot.lost;
@@ -208,20 +208,20 @@ impl Window {
 mod tests {
     use super::*;
 
-    fn slot(sequence: u64) -> Slot {
+    fn slot(sequence: u64) -> WindowSlot {
         let counts = Counts {
             records: 1,
             items: 10,
             bytes: 100,
         };
-        let mut slot = Slot::missing(1, sequence, Counts::default(), Counts::default());
+        let mut slot = WindowSlot::missing(1, sequence, Counts::default(), Counts::default());
         slot.counts = counts;
         slot
     }
 
     #[test]
     fn cursor_waits_for_the_first_unacknowledged_slot() {
-        let mut window = Window::default();
+        let mut window = AckWindow::default();
         for sequence in [3, 5, 9] {
             window.push(slot(sequence));
         }
@@ -252,19 +252,19 @@ mod tests {
 
     #[test]
     fn status_of_dispatched_records() {
-        let mut window = Window::default();
+        let mut window = AckWindow::default();
         window.push(slot(3));
         window.push(slot(7));
         window.ack(7, Outcome::Delivered);
         for (sequence, expected) in [
-            (2, Known::Done),
-            (3, Known::Open),
-            (5, Known::Done),
-            (7, Known::Done),
-            (8, Known::New),
+            (2, SequenceStatus::Done),
+            (3, SequenceStatus::Open),
+            (5, SequenceStatus::Done),
+            (7, SequenceStatus::Done),
+            (8, SequenceStatus::New),
         ] {
             assert_eq!(window.known(sequence), expected, "{sequence}");
-            let is_open = expected == Known::Open;
+            let is_open = expected == SequenceStatus::Open;
             assert_eq!(window.open(sequence).is_some(), is_open, "{sequence}");
         }
     }

@@ -16,27 +16,27 @@ use std::thread::JoinHandle;
 use std::{fs, io};
 
 use crate::format::frame::Changes;
-use crate::format::frame::{Header, Layout};
-use crate::format::segment::{self, Name, Segment};
-use crate::log::metrics::Metrics;
-use crate::log::shared::Shared;
+use crate::format::frame::{FrameHeader, FrameLayout};
+use crate::format::segment::{self, SegmentName, SegmentWriter};
+use crate::log::metrics::WalMetrics;
+use crate::log::shared::SharedState;
 use crate::options::{Options, SEGMENTS};
-use crate::recovery::replay::{Kept, Replayed};
+use crate::recovery::replay::{ReplayResult, ValidSegment};
 use crate::store::checkpoint;
 use crate::store::disk::sync_directory;
-use crate::store::{Store, StoreError};
+use crate::store::{RocksStore, StoreError};
 
 /// The capacity of the copy buffer that is retained between frames.
 const STAGING_KEPT: usize = 1 << 20;
 
 #[derive(Default)]
-pub(crate) struct Appender {
-    active: Option<Segment>,
+pub(crate) struct SegmentAppender {
+    active: Option<SegmentWriter>,
     /// Oldest first.
-    sealed: VecDeque<Sealed>,
+    sealed: VecDeque<SealedSegment>,
     /// The running checkpoint, which returns its segment for reuse.
-    checkpoint: Option<JoinHandle<Result<Segment, StoreError>>>,
-    free: VecDeque<Segment>,
+    checkpoint: Option<JoinHandle<Result<SegmentWriter, StoreError>>>,
+    free: VecDeque<SegmentWriter>,
     /// The number of the newest segment.
     begun: u64,
     /// The numbers of the last written frame and the last fsynced frame.
@@ -45,18 +45,18 @@ pub(crate) struct Appender {
     staging: Vec<u8>,
 }
 
-struct Sealed {
-    name: Name,
+struct SealedSegment {
+    name: SegmentName,
     /// The number of the first frame after this segment.
     next: u64,
 }
 
-impl Appender {
+impl SegmentAppender {
     /// Continues after the replayed frames, and preallocates all segment files.
     pub(crate) fn begin(
         options: &Options,
-        store: &Store,
-        replayed: &Replayed,
+        store: &RocksStore,
+        replayed: &ReplayResult,
     ) -> Result<Self, StoreError> {
         if replayed.is_stored {
             let changes = Changes {
@@ -68,7 +68,7 @@ impl Appender {
         Self::resume(options, replayed).map_err(|error| failed(&options.path, &error))
     }
 
-    fn resume(options: &Options, replayed: &Replayed) -> io::Result<Self> {
+    fn resume(options: &Options, replayed: &ReplayResult) -> io::Result<Self> {
         let (log, kept) = (&options.path, &replayed.kept);
         let mut others = segment::list(log)?;
         let mut this = Self {
@@ -78,10 +78,10 @@ impl Appender {
             ..Self::default()
         };
         if let Some((last, sealed)) = kept.split_last() {
-            this.active = Some(Segment::resume(log, last.name, last.end, &last.torn)?);
+            this.active = Some(SegmentWriter::resume(log, last.name, last.end, &last.torn)?);
             let sealed = sealed
                 .iter()
-                .map(|&Kept { name, next, .. }| Sealed { name, next });
+                .map(|&ValidSegment { name, next, .. }| SealedSegment { name, next });
             this.sealed = sealed.collect();
         }
         others.retain(|name| kept.iter().all(|kept| kept.name != *name));
@@ -94,7 +94,8 @@ impl Appender {
         }
         fs::create_dir_all(log.join(segment::FOLDER))?;
         for _ in 0..wanted {
-            let segment = Segment::begin(log, this.name(), others.pop(), options.segment_bytes())?;
+            let segment =
+                SegmentWriter::begin(log, this.name(), others.pop(), options.segment_bytes())?;
             this.free.push_back(segment);
         }
         sync_directory(&log.join(segment::FOLDER))?;
@@ -106,19 +107,19 @@ impl Appender {
     /// used again.
     pub(crate) fn append(
         &mut self,
-        shared: &Arc<Shared>,
+        shared: &Arc<SharedState>,
         changes: &Changes,
         sequences: Range<u64>,
         sync: bool,
     ) -> Result<(), StoreError> {
         let store = shared.store();
         let store = store.map_err(|error| StoreError::other(&error.to_string()))?;
-        let (layout, limit) = (Layout::new(changes), shared.options.segment_bytes());
+        let (layout, limit) = (FrameLayout::new(changes), shared.options.segment_bytes());
         let mut segment = match self.active.take() {
             Some(segment) if segment.length() + layout.length() <= limit => segment,
             full => self.rotate(shared, &store, full)?,
         };
-        let header = Header {
+        let header = FrameHeader {
             number: self.written + 1,
             synced: self.synced,
             sequences,
@@ -143,10 +144,10 @@ impl Appender {
     /// Seals the full segment and returns the next one.
     fn rotate(
         &mut self,
-        shared: &Arc<Shared>,
-        store: &Arc<Store>,
-        full: Option<Segment>,
-    ) -> Result<Segment, StoreError> {
+        shared: &Arc<SharedState>,
+        store: &Arc<RocksStore>,
+        full: Option<SegmentWriter>,
+    ) -> Result<SegmentWriter, StoreError> {
         let log = &shared.options.path;
         if let Some(full) = full {
             let sealed = self.seal(store, &full);
@@ -167,28 +168,28 @@ impl Appender {
         Ok(next)
     }
 
-    fn seal(&mut self, store: &Store, segment: &Segment) -> io::Result<()> {
+    fn seal(&mut self, store: &RocksStore, segment: &SegmentWriter) -> io::Result<()> {
         if self.synced < self.written {
             segment.sync()?;
             self.synced = self.written;
         }
         store.buffer().seal();
-        self.sealed.push_back(Sealed {
+        self.sealed.push_back(SealedSegment {
             name: segment.name(),
             next: self.written + 1,
         });
         Ok(())
     }
 
-    fn name(&mut self) -> Name {
+    fn name(&mut self) -> SegmentName {
         self.begun += 1;
-        Name::draw(self.begun)
+        SegmentName::draw(self.begun)
     }
 
     fn start_checkpoint(
         &mut self,
-        shared: &Arc<Shared>,
-        store: &Arc<Store>,
+        shared: &Arc<SharedState>,
+        store: &Arc<RocksStore>,
     ) -> Result<(), StoreError> {
         let oldest = self.sealed.pop_front();
         let oldest = oldest.ok_or_else(|| StoreError::other("no segment is available"))?;
@@ -196,8 +197,8 @@ impl Appender {
         let work = move || {
             let (options, log) = (&shared.options, &shared.options.path);
             let bulk_bytes = store.checkpoint(options, Some(oldest.next))?;
-            Metrics::add(&shared.metrics.bulk_bytes, bulk_bytes);
-            let free = Segment::begin(log, name, Some(oldest.name), options.segment_bytes());
+            WalMetrics::add(&shared.metrics.bulk_bytes, bulk_bytes);
+            let free = SegmentWriter::begin(log, name, Some(oldest.name), options.segment_bytes());
             let named = |free| sync_directory(&log.join(segment::FOLDER)).map(|()| free);
             free.and_then(named).map_err(|error| failed(log, &error))
         };
@@ -225,7 +226,7 @@ impl Appender {
 
     /// Moves everything to RocksDB and resets the segments.
     #[cfg(test)]
-    pub(crate) fn checkpoint_all(&mut self, shared: &Shared) {
+    pub(crate) fn checkpoint_all(&mut self, shared: &SharedState) {
         let (store, options) = (shared.store().unwrap(), &shared.options);
         self.await_checkpoint().unwrap();
         store.buffer().seal();
@@ -233,7 +234,7 @@ impl Appender {
         for next in sealed.chain([self.written + 1]) {
             store.checkpoint(options, Some(next)).unwrap();
         }
-        let mut replayed = Replayed::default();
+        let mut replayed = ReplayResult::default();
         (replayed.next, replayed.is_stored) = (self.written + 1, true);
         *self = Self::resume(options, &replayed).unwrap();
     }

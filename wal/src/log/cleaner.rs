@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::format::record::to_millis;
-use crate::log::shared::Shared;
-use crate::log::writer::Job;
+use crate::log::shared::SharedState;
+use crate::log::writer::WriterJob;
 use crate::options::Policy;
 use crate::recovery;
 use crate::store::disk;
@@ -34,13 +34,13 @@ const MEMTABLE_BYTES: u64 = 1 << 20;
 const FLUSH_EVERY: Duration = Duration::from_secs(20);
 
 /// The handle of the housekeeping thread. Dropping it stops the thread.
-pub(crate) struct Cleaner {
+pub(crate) struct CleanerThread {
     stop: Option<mpsc::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Cleaner {
-    pub(crate) fn start(shared: &Arc<Shared>) -> std::io::Result<Self> {
+impl CleanerThread {
+    pub(crate) fn start(shared: &Arc<SharedState>) -> std::io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let shared = Arc::downgrade(shared);
         let thread = std::thread::Builder::new()
@@ -53,7 +53,7 @@ impl Cleaner {
     }
 }
 
-impl Drop for Cleaner {
+impl Drop for CleanerThread {
     fn drop(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {
@@ -63,10 +63,10 @@ impl Drop for Cleaner {
     }
 }
 
-fn run(shared: &Weak<Shared>, stopped: &mpsc::Receiver<()>) {
+fn run(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
     let mut groups = 0;
     let mut spare = MetadataBackup::new();
-    let mut flusher = Flusher::default();
+    let mut flusher = MemtableFlusher::default();
     while stopped.recv_timeout(EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
         let Some(shared) = shared.upgrade() else {
             return;
@@ -83,7 +83,7 @@ fn run(shared: &Weak<Shared>, stopped: &mpsc::Receiver<()>) {
         if let Err(error) = give_back(&shared) {
             tracing::debug!(%error, "failed to reclaim WAL disk space");
         }
-        if let Err(error) = flusher.look(&shared) {
+        if let Err(error) = flusher.flush_if_needed(&shared) {
             tracing::debug!(%error, "failed to flush the WAL's memtables");
         }
     }
@@ -93,14 +93,14 @@ fn run(shared: &Weak<Shared>, stopped: &mpsc::Receiver<()>) {
 /// nothing. Without it, a WAL that receives a few kilobytes per second would eventually use as much
 /// memory as one under full load.
 #[derive(Default)]
-struct Flusher {
+struct MemtableFlusher {
     /// The number of trims at the last check.
     trims: u64,
     flushed: Option<Instant>,
 }
 
-impl Flusher {
-    fn look(&mut self, shared: &Shared) -> Result<(), Error> {
+impl MemtableFlusher {
+    fn flush_if_needed(&mut self, shared: &SharedState) -> Result<(), Error> {
         let index = shared.index();
         // Acknowledged data that has not been trimmed would be written to a file.
         let is_trimmed = std::mem::replace(&mut self.trims, index.trims_done) != index.trims_done;
@@ -127,7 +127,7 @@ impl Flusher {
 }
 
 /// Bounds how far the high watermark can lag behind the WAL after a power cut.
-fn sync_mark(shared: &Shared) {
+fn sync_mark(shared: &SharedState) {
     let file = File::open(recovery::mark_path(&shared.options.path));
     if let Err(error) = file.and_then(|file| file.sync_data()) {
         tracing::debug!(%error, "failed to fsync the WAL's high watermark");
@@ -135,7 +135,7 @@ fn sync_mark(shared: &Shared) {
 }
 
 /// Refreshes the metadata backup.
-fn copy_notes(shared: &Shared, spare: &mut MetadataBackup) {
+fn copy_notes(shared: &SharedState, spare: &mut MetadataBackup) {
     let groups = shared.metrics.groups.load(Ordering::Relaxed);
     let Some(notes) = spare.due(&shared.index(), groups) else {
         return;
@@ -146,7 +146,7 @@ fn copy_notes(shared: &Shared, spare: &mut MetadataBackup) {
 }
 
 /// Asks the writer to drop records that exceed their queue's age limit.
-fn expire(shared: &Shared) {
+fn expire(shared: &SharedState) {
     let now_ms = to_millis(SystemTime::now());
     let index = shared.index();
     let mut old = Vec::new();
@@ -158,7 +158,7 @@ fn expire(shared: &Shared) {
         let unread =
             index.pending(queue).records > 0 && queue.unread_ms.is_some_and(|ms| ms < before_ms);
         if queue.limits.policy == Policy::DropOldest && unread {
-            old.push(Job::Expire { id: *id, before_ms });
+            old.push(WriterJob::Expire { id: *id, before_ms });
         }
     }
     drop(index);
@@ -170,7 +170,7 @@ fn expire(shared: &Shared) {
 
 /// Deletes files that hold only acknowledged records, and compacts those that hold mostly such
 /// records.
-fn give_back(shared: &Shared) -> Result<(), Error> {
+fn give_back(shared: &SharedState) -> Result<(), Error> {
     let store = shared.store()?;
     let files = store.file_bytes();
     if files < FILES_BYTES {

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::index::counters::Cell;
-use crate::log::shared::Shared;
+use crate::index::counters::CounterCell;
+use crate::log::shared::SharedState;
 
 /// A named counter in a WAL. Cheap to clone; all handles with one name share the counter.
 #[derive(Clone)]
 pub struct PersistentCounter {
-    pub(crate) cell: Arc<Cell>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) cell: Arc<CounterCell>,
+    pub(crate) shared: Arc<SharedState>,
 }
 
 impl PersistentCounter {

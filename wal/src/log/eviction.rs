@@ -8,15 +8,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::CommitError;
-use crate::format::record::{Stored, to_millis};
-use crate::index::Index;
+use crate::format::record::{StoredRecord, to_millis};
+use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::ledger::Outcome;
 use crate::index::pool::Pool;
 use crate::index::state::QueueState;
 use crate::log::fetch;
-use crate::log::group::{Group, Refusal, Submission};
-use crate::log::writer::Writer;
+use crate::log::group::{CommitGroup, CommitRefusal, CommitSubmission};
+use crate::log::writer::WalWriter;
 use crate::options::{Policy, QueueLimits};
 
 /// Minimum bytes dropped at once, so that a full queue is not read for every commit.
@@ -45,12 +45,12 @@ const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The amount to drop and the reason.
 #[derive(Clone, Copy)]
-struct Eviction {
+struct EvictionPlan {
     wanted: Counts,
     reason: &'static str,
 }
 
-impl Eviction {
+impl EvictionPlan {
     /// For a queue that exceeds its limits by `over`.
     fn of_queue(over: Counts, limits: QueueLimits) -> Self {
         let at_once = |over: u64, limit: Option<u64>, most: u64| match over {
@@ -83,7 +83,7 @@ impl Eviction {
     }
 }
 
-impl Index {
+impl WalIndex {
     /// The queues to drop from, in order, to make space in a queue. None unless its policy allows it.
     fn victims(&self, id: u32) -> Vec<u32> {
         let queue = self.queues.get(&id);
@@ -98,12 +98,12 @@ impl Index {
     }
 }
 
-impl Writer {
+impl WalWriter {
     /// Admits a commit, dropping other records first if necessary and allowed.
     pub(crate) fn admit(
         &mut self,
-        group: &mut Group,
-        submission: &Submission,
+        group: &mut CommitGroup,
+        submission: &CommitSubmission,
     ) -> Result<(), CommitError> {
         let now_ms = to_millis(std::time::SystemTime::now());
         let (bytes, mut compensated) = (submission.bytes(), Vec::new());
@@ -117,13 +117,13 @@ impl Writer {
                 Err(refusal) => refusal,
             };
             match refusal {
-                Refusal::Final(error) => return Err(error),
-                Refusal::Removed { id } => return Err(submission.removed(id)),
-                Refusal::Queue { id, over } => self.evict_for_limits(id, over)?,
-                Refusal::Log { over } => self.evict_for_budget(over)?,
+                CommitRefusal::Final(error) => return Err(error),
+                CommitRefusal::Removed { id } => return Err(submission.removed(id)),
+                CommitRefusal::Queue { id, over } => self.evict_for_limits(id, over)?,
+                CommitRefusal::Log { over } => self.evict_for_budget(over)?,
                 // The file system reports freed space late, so the commit replaces the dropped
                 // records instead of being checked again, which would drop far too much.
-                Refusal::Share { id } => {
+                CommitRefusal::Share { id } => {
                     self.evict_for_share(id, bytes, group)?;
                     compensated.push(id);
                 }
@@ -140,7 +140,7 @@ impl Writer {
         };
         let (name, room) = (
             queue.name.to_string(),
-            Eviction::of_queue(over, queue.limits),
+            EvictionPlan::of_queue(over, queue.limits),
         );
         let victims = index.victims(id);
         drop(index);
@@ -159,14 +159,19 @@ impl Writer {
         let may_drop = self.shared.options.policy == Policy::DropOldest;
         let slowest = may_drop.then(|| self.shared.index().slowest_queue());
         match slowest.flatten() {
-            Some(id) if self.drop_oldest(id, Eviction::of_log(over)) => Ok(()),
+            Some(id) if self.drop_oldest(id, EvictionPlan::of_log(over)) => Ok(()),
             _ => Err(CommitError::LogFull),
         }
     }
 
     /// Drops at least `bytes` for a queue whose share is used up: from an orphaned queue if the WAL
     /// is short of space, or from the queue's own destination if its policy allows that.
-    fn evict_for_share(&mut self, id: u32, bytes: u64, group: &Group) -> Result<(), CommitError> {
+    fn evict_for_share(
+        &mut self,
+        id: u32,
+        bytes: u64,
+        group: &CommitGroup,
+    ) -> Result<(), CommitError> {
         let is_short = self.shared.index().is_short_of_space(bytes, group);
         if is_short && self.evict_orphan(bytes) {
             return Ok(());
@@ -178,7 +183,7 @@ impl Writer {
             .map_or(0, |queue| index.pending(queue).bytes);
         let victims = index.victims(id);
         drop(index);
-        let mut room = Eviction::of_log(bytes);
+        let mut room = EvictionPlan::of_log(bytes);
         room.wanted.bytes = bytes.max(DROP_BYTES.min(held / DROP_PART));
         if victims.into_iter().any(|id| self.drop_oldest(id, room)) {
             Ok(())
@@ -197,9 +202,9 @@ impl Writer {
             };
             let (name, before) = (index.queues[&id].name.clone(), index.live_bytes());
             drop(index);
-            let room = Eviction {
+            let room = EvictionPlan {
                 reason: ORPHANED,
-                ..Eviction::of_log(bytes)
+                ..EvictionPlan::of_log(bytes)
             };
             if !self.drop_oldest(id, room) {
                 return false;
@@ -233,7 +238,7 @@ impl Writer {
     }
 
     /// Drops a queue's oldest undispatched records. Returns false if there were none.
-    fn drop_oldest(&self, id: u32, room: Eviction) -> bool {
+    fn drop_oldest(&self, id: u32, room: EvictionPlan) -> bool {
         let mut dropped = Counts::default();
         self.drop_while(id, room.reason, |stored| {
             let more = dropped.bytes < room.wanted.bytes
@@ -248,7 +253,7 @@ impl Writer {
     }
 
     /// Drops a queue's undispatched records, oldest first, while `more` returns true.
-    fn drop_while(&self, id: u32, reason: &str, mut more: impl FnMut(&Stored) -> bool) {
+    fn drop_while(&self, id: u32, reason: &str, mut more: impl FnMut(&StoredRecord) -> bool) {
         let outcome = Outcome::Dropped { reason };
         loop {
             let mut index = self.shared.index();

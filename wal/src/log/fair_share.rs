@@ -16,11 +16,11 @@
 use std::collections::HashMap;
 use std::sync::Weak;
 
-use crate::index::Index;
+use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::pool::Pool;
 use crate::index::state::QueueState;
-use crate::log::group::Group;
+use crate::log::group::CommitGroup;
 
 /// The fraction of a pool that its only queue leaves free for tenants that have not sent yet.
 const QUEUE_HEADROOM_MIN: f64 = 1.0 / 16.0;
@@ -46,14 +46,14 @@ pub(crate) struct PoolUsage {
 /// Space used by every pool. Measuring visits every queue, so it is done at most once per group,
 /// and only when space is short.
 #[derive(Debug, Default)]
-pub(crate) struct Usage {
+pub(crate) struct UsageByPool {
     pools: HashMap<Pool, PoolUsage>,
     destinations: u64,
     busy_queues: u64,
 }
 
-impl Usage {
-    fn measure(index: &Index, group: &Group) -> Self {
+impl UsageByPool {
+    fn measure(index: &WalIndex, group: &CommitGroup) -> Self {
         let mut usage = Self::default();
         for (id, queue) in &index.queues {
             let Some(pool) = &queue.pool else { continue };
@@ -97,11 +97,11 @@ fn allowance(free: u64, held: u64, headroom: f64) -> u64 {
     free.saturating_sub(reserved as u64)
 }
 
-impl Index {
+impl WalIndex {
     /// The usage of all pools, including the commits already admitted to `group`.
-    pub(crate) fn usage<'g>(&self, group: &'g mut Group) -> &'g Usage {
+    pub(crate) fn usage<'g>(&self, group: &'g mut CommitGroup) -> &'g UsageByPool {
         let usage = group.usage.take();
-        let usage = usage.unwrap_or_else(|| Usage::measure(self, group));
+        let usage = usage.unwrap_or_else(|| UsageByPool::measure(self, group));
         group.usage.insert(usage)
     }
 
@@ -112,7 +112,7 @@ impl Index {
         id: u32,
         bytes: u64,
         is_transfer: bool,
-        group: &mut Group,
+        group: &mut CommitGroup,
     ) -> bool {
         let Some(queue) = self.queues.get(&id) else {
             return true;
@@ -124,7 +124,7 @@ impl Index {
             return true;
         }
         let held_by = |(id, queue)| self.held_bytes(queue) + group.added_to(id).bytes;
-        let held = held_by((id, queue)) + self.beside(queue).map_or(0, held_by);
+        let held = held_by((id, queue)) + self.stream_sibling(queue).map_or(0, held_by);
         // A transfer frees its source, so refusing all of them would deadlock a full WAL.
         if is_transfer && (held == 0 || *pool == Pool::Staging && held + bytes <= free) {
             return true;
@@ -160,7 +160,7 @@ impl Index {
 
     /// Whether a commit of `bytes` justifies evicting orphaned queues: the WAL is nearly full, or they
     /// hold more than is free. A share can be used up while most of the WAL is free.
-    pub(crate) fn is_short_of_space(&self, bytes: u64, group: &Group) -> bool {
+    pub(crate) fn is_short_of_space(&self, bytes: u64, group: &CommitGroup) -> bool {
         let orphans = self.queues.values().filter(|queue| queue.is_orphaned);
         let orphaned: u64 = orphans.map(|queue| self.held_bytes(queue)).sum();
         let capacity = group.free_bytes().saturating_add(group.live_bytes_max());

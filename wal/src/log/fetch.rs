@@ -11,15 +11,15 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::format::record::{RecordKey, Stored};
-use crate::index::dispatch::Reading;
-use crate::log::metrics::Metrics;
+use crate::format::record::{RecordKey, StoredRecord};
+use crate::index::dispatch::ReadRange;
+use crate::log::metrics::WalMetrics;
 use crate::log::reservation::MemoryReservation;
-use crate::log::shared::Shared;
+use crate::log::shared::SharedState;
 use crate::options::{AHEAD_BYTES, READ_CHUNK_BYTES_MIN};
 use crate::recovery::corruption::Corruption;
-use crate::store::scan::Scan;
-use crate::store::{Store, StoreError};
+use crate::store::scan::RecordScan;
+use crate::store::{RocksStore, StoreError};
 
 /// The number of read threads. With two, one can read while the other copies; more would only
 /// contend.
@@ -34,31 +34,31 @@ const READ_CHUNK_RECORDS: usize = 8192;
 
 /// Consecutive records of a queue, read from disk.
 #[derive(Debug, Default)]
-pub(crate) struct Chunk {
-    pub(crate) records: VecDeque<Stored>,
+pub(crate) struct RecordChunk {
+    pub(crate) records: VecDeque<StoredRecord>,
     /// Everything below this sequence number has been read.
     pub(crate) end: u64,
     /// The memory reservation of the records.
     share: Option<MemoryReservation>,
 }
 
-type ChunkSender = oneshot::Sender<Result<Chunk, Error>>;
-type Request = (Reading, ChunkSender);
+type ChunkSender = oneshot::Sender<Result<RecordChunk, Error>>;
+type Request = (ReadRange, ChunkSender);
 
 /// Submits reads to the read threads.
 #[derive(Default)]
-pub(crate) struct Fetcher {
+pub(crate) struct RecordFetcher {
     requests: Mutex<Option<mpsc::Sender<Request>>>,
     closed: AtomicBool,
 }
 
-impl Fetcher {
+impl RecordFetcher {
     /// Requests a chunk.
     pub(crate) fn fetch(
         &self,
-        shared: &Arc<Shared>,
-        reading: Reading,
-    ) -> oneshot::Receiver<Result<Chunk, Error>> {
+        shared: &Arc<SharedState>,
+        reading: ReadRange,
+    ) -> oneshot::Receiver<Result<RecordChunk, Error>> {
         let (answer, receiver) = oneshot::channel();
         let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         if self.closed.load(Ordering::Acquire) {
@@ -81,7 +81,7 @@ impl Fetcher {
     }
 }
 
-fn start(shared: &Arc<Shared>) -> mpsc::Sender<Request> {
+fn start(shared: &Arc<SharedState>) -> mpsc::Sender<Request> {
     let (sender, receiver) = mpsc::channel::<Request>();
     let receiver = Arc::new(Mutex::new(receiver));
     for number in 0..READ_THREADS {
@@ -112,9 +112,9 @@ fn start(shared: &Arc<Shared>) -> mpsc::Sender<Request> {
 }
 
 /// Reads one chunk.
-pub(crate) fn read(shared: &Shared, reading: &Reading) -> Result<Chunk, Error> {
+pub(crate) fn read(shared: &SharedState, reading: &ReadRange) -> Result<RecordChunk, Error> {
     let store = shared.store()?;
-    Metrics::add(&shared.metrics.disk_reads, 1);
+    WalMetrics::add(&shared.metrics.disk_reads, 1);
     let mut damage = Vec::new();
     let chunk = merge(&store, reading, &mut damage);
     for damage in damage {
@@ -128,15 +128,15 @@ pub(crate) fn read(shared: &Shared, reading: &Reading) -> Result<Chunk, Error> {
 
 /// Reads individual records. Corrupt ones are skipped and reported.
 pub(crate) fn read_places(
-    shared: &Shared,
+    shared: &SharedState,
     places: impl IntoIterator<Item = RecordKey>,
-) -> Result<Vec<Stored>, Error> {
+) -> Result<Vec<StoredRecord>, Error> {
     let store = shared.store()?;
     let mut records = Vec::new();
     for place in places {
-        Metrics::add(&shared.metrics.disk_reads, 1);
+        WalMetrics::add(&shared.metrics.disk_reads, 1);
         let damage = match store.get(place) {
-            Ok(Some(value)) => match Stored::open(place, value) {
+            Ok(Some(value)) => match StoredRecord::open(place, value) {
                 Ok(stored) => {
                     records.push(stored);
                     continue;
@@ -153,7 +153,7 @@ pub(crate) fn read_places(
 }
 
 /// Describes the loss of one record.
-fn one_gone(store: &Store, place: RecordKey, what: String) -> Corruption {
+fn one_gone(store: &RocksStore, place: RecordKey, what: String) -> Corruption {
     Corruption {
         sequences: Some((place.sequence, place.sequence)),
         records: Some(1),
@@ -163,10 +163,10 @@ fn one_gone(store: &Store, place: RecordKey, what: String) -> Corruption {
 
 /// Merges a queue's streams, up to the end of the range or until the chunk is full.
 pub(crate) fn merge(
-    store: &Store,
-    reading: &Reading,
+    store: &RocksStore,
+    reading: &ReadRange,
     damage: &mut Vec<Corruption>,
-) -> Result<Chunk, StoreError> {
+) -> Result<RecordChunk, StoreError> {
     let ahead = AHEAD_BYTES / (2 * reading.streams.len()).max(1);
     let ahead = ahead.clamp(
         READ_CHUNK_BYTES_MIN,
@@ -182,9 +182,9 @@ pub(crate) fn merge(
             scans.extend(place.map(|place| (place, scan)));
         }
     }
-    let mut chunk = Chunk {
+    let mut chunk = RecordChunk {
         end: reading.to,
-        ..Chunk::default()
+        ..RecordChunk::default()
     };
     let mut bytes = 0;
     loop {
@@ -210,7 +210,7 @@ pub(crate) fn merge(
         if newer != Some(next)
             && let Some((_, value)) = scan.current()?
         {
-            match Stored::open(at, value) {
+            match StoredRecord::open(at, value) {
                 Ok(stored) => {
                     bytes += stored.bytes();
                     chunk.records.push_back(stored);
@@ -228,13 +228,13 @@ pub(crate) fn merge(
 }
 
 /// Whether a chunk of this size is full.
-fn is_enough(reading: &Reading, records: usize, bytes: usize) -> bool {
+fn is_enough(reading: &ReadRange, records: usize, bytes: usize) -> bool {
     bytes >= reading.bytes || records >= READ_CHUNK_RECORDS
 }
 
 /// The write buffer's records in the range, in order. Each stream contributes up to one chunk, plus
 /// one record that marks where it continues.
-fn buffered(store: &Store, reading: &Reading) -> VecDeque<Stored> {
+fn buffered(store: &RocksStore, reading: &ReadRange) -> VecDeque<StoredRecord> {
     let mut found = Vec::new();
     for stream in &reading.streams {
         let (buffer, mut bytes) = (store.buffer(), 0);
@@ -254,7 +254,7 @@ fn buffered(store: &Store, reading: &Reading) -> VecDeque<Stored> {
 
 /// The position of an iterator, after skipping a corrupt block if it is at one.
 fn settle_on(
-    scan: &mut Scan<'_>,
+    scan: &mut RecordScan<'_>,
     stream: u32,
     from: u64,
     to: u64,
@@ -278,7 +278,7 @@ fn settle_on(
 /// although the next record may be intact in another file, so records are looked up individually
 /// until an iterator works again.
 fn skip(
-    scan: &mut Scan<'_>,
+    scan: &mut RecordScan<'_>,
     stream: u32,
     from: u64,
     to: u64,
@@ -307,7 +307,12 @@ fn skip(
 
 /// The first sequence number at which an iterator can read, or the end. Uses an exponential search
 /// followed by a binary search.
-fn first_readable(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<u64, StoreError> {
+fn first_readable(
+    scan: &mut RecordScan<'_>,
+    stream: u32,
+    from: u64,
+    to: u64,
+) -> Result<u64, StoreError> {
     let mut readable = |sequence: u64| {
         scan.seek(RecordKey::new(stream, sequence));
         match scan.place() {

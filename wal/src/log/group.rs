@@ -9,22 +9,22 @@ use std::sync::Arc;
 use tokio::sync::{Notify, oneshot};
 
 use crate::error::CommitError;
-use crate::format::metadata::Head;
-use crate::format::record::{Draft, RecordKey, Stored};
-use crate::index::Index;
+use crate::format::metadata::StreamHead;
+use crate::format::record::{RecordKey, StoredRecord, UnsequencedRecord};
+use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::dedup::{Committed, RequestKey};
 use crate::index::pool::Pool;
 use crate::log::counter::PersistentCounter;
-use crate::log::fair_share::Usage;
-use crate::log::queue::{Admission, Queue, QueueSet};
+use crate::log::fair_share::UsageByPool;
+use crate::log::queue::{AdmissionMode, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
 use crate::options::{Options, Policy, QueueLimits};
 
 /// One caller's commit.
-pub(crate) struct Submission {
+pub(crate) struct CommitSubmission {
     /// The records, each with its queues.
-    pub(crate) appends: Vec<(QueueSet, Draft)>,
+    pub(crate) appends: Vec<(QueueSet, UnsequencedRecord)>,
     /// The counter changes that are part of the commit.
     pub(crate) tallies: Vec<(PersistentCounter, u64)>,
     /// The deduplication key.
@@ -36,7 +36,7 @@ pub(crate) struct Submission {
 /// The channel for a commit's result.
 pub(crate) type Reply = oneshot::Sender<Result<Committed, CommitError>>;
 
-impl Submission {
+impl CommitSubmission {
     /// Bytes of the commit as stored.
     pub(crate) fn bytes(&self) -> u64 {
         let drafts = self.appends.iter();
@@ -53,9 +53,9 @@ impl Submission {
 }
 
 #[derive(Default)]
-pub(crate) struct Group {
-    pub(crate) records: Vec<Stored>,
-    pub(crate) heads: BTreeMap<u32, Head>,
+pub(crate) struct CommitGroup {
+    pub(crate) records: Vec<StoredRecord>,
+    pub(crate) heads: BTreeMap<u32, StreamHead>,
     pub(crate) added: BTreeMap<u32, Counts>,
     /// The counter changes, which are reverted if the write fails.
     pub(crate) tallies: Vec<(PersistentCounter, u64)>,
@@ -73,12 +73,12 @@ pub(crate) struct Group {
     budget_bytes: Option<u64>,
     /// Free disk space above the reserve, before this group is written.
     disk_bytes: u64,
-    pub(crate) usage: Option<Usage>,
+    pub(crate) usage: Option<UsageByPool>,
 }
 
 /// Why a commit does not fit.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum CommitRefusal {
     /// Eviction cannot help.
     Final(CommitError),
     /// The queue was removed.
@@ -91,11 +91,11 @@ pub(crate) enum Refusal {
     Share { id: u32 },
 }
 
-impl Group {
+impl CommitGroup {
     /// Starts a group. `live_bytes_max` is the previous group's upper bound; it saves visiting every
     /// stream while there is no budget and the disk has plenty of space.
     pub(crate) fn new(
-        index: &Index,
+        index: &WalIndex,
         options: &Options,
         disk_bytes: u64,
         live_bytes_max: Option<u64>,
@@ -111,7 +111,7 @@ impl Group {
     }
 
     /// Measures the WAL again after records were dropped.
-    pub(crate) fn measure(&mut self, index: &Index) {
+    pub(crate) fn measure(&mut self, index: &WalIndex) {
         self.live_bytes = index.live_bytes() + self.bytes;
         self.usage = None;
     }
@@ -135,9 +135,9 @@ impl Group {
     /// files, because there are many and their stream has a backlog.
     pub(crate) fn split(
         &self,
-        index: &Index,
+        index: &WalIndex,
         options: &Options,
-    ) -> (Vec<Stored>, BTreeMap<u32, Vec<Stored>>) {
+    ) -> (Vec<StoredRecord>, BTreeMap<u32, Vec<StoredRecord>>) {
         if self.bytes < options.bulk_bytes_min {
             return (self.records.clone(), BTreeMap::new());
         }
@@ -152,7 +152,7 @@ impl Group {
                 .map_or(0, |stream| index.stream_bytes(*id, stream));
             *bytes >= options.bulk_bytes_min && pending >= options.behind_bytes
         });
-        let (mut small, mut large) = (Vec::new(), BTreeMap::<u32, Vec<Stored>>::new());
+        let (mut small, mut large) = (Vec::new(), BTreeMap::<u32, Vec<StoredRecord>>::new());
         for stored in &self.records {
             let stream = stored.place.stream;
             if bytes.contains_key(&stream) {
@@ -165,26 +165,26 @@ impl Group {
     }
 }
 
-impl Index {
+impl WalIndex {
     /// Checks whether a commit fits in addition to the group. The shares of the queues in
     /// `compensated` are not checked, because older records were dropped in exchange.
     pub(crate) fn admit(
         &self,
-        group: &mut Group,
-        submission: &Submission,
+        group: &mut CommitGroup,
+        submission: &CommitSubmission,
         compensated: &[u32],
         now_ms: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommitRefusal> {
         let (appends, bytes) = (&submission.appends, submission.bytes());
         let mut wanted: BTreeMap<u32, Counts> = BTreeMap::new();
         // A share is always within the budget, so the budget only applies to queues without one.
         let mut needs_budget = false;
         for (queues, draft) in appends {
             for &Queue { id, admission, .. } in queues.queues() {
-                let queue = self.queues.get(&id).ok_or(Refusal::Removed { id })?;
+                let queue = self.queues.get(&id).ok_or(CommitRefusal::Removed { id })?;
                 needs_budget |= queue.pool.is_none();
                 match (admission, appends.len()) {
-                    (Admission::Unlimited, _) => {}
+                    (AdmissionMode::Unlimited, _) => {}
                     // Most commits have one append, and need no totals.
                     (_, 1) => self.admit_queue(id, draft.counts(), group, now_ms)?,
                     _ => *wanted.entry(id).or_default() += draft.counts(),
@@ -195,20 +195,24 @@ impl Index {
             self.admit_queue(id, wanted, group, now_ms)?;
         }
         for &Queue { id, admission, .. } in appends.iter().flat_map(|(set, _)| set.queues()) {
-            let is_exempt = admission == Admission::Unlimited || compensated.contains(&id);
-            if !is_exempt && !self.fits_share(id, bytes, admission == Admission::Transfer, group) {
-                return Err(Refusal::Share { id });
+            let is_exempt = admission == AdmissionMode::Unlimited || compensated.contains(&id);
+            if !is_exempt
+                && !self.fits_share(id, bytes, admission == AdmissionMode::Transfer, group)
+            {
+                return Err(CommitRefusal::Share { id });
             }
         }
         let Some(budget) = group.budget_bytes.filter(|_| needs_budget) else {
             return Ok(());
         };
         if bytes > budget {
-            return Err(Refusal::Final(CommitError::TooLarge { limit: budget }));
+            return Err(CommitRefusal::Final(CommitError::TooLarge {
+                limit: budget,
+            }));
         }
         match (group.live_bytes + bytes).saturating_sub(budget) {
             0 => Ok(()),
-            over => Err(Refusal::Log { over }),
+            over => Err(CommitRefusal::Log { over }),
         }
     }
 
@@ -217,17 +221,17 @@ impl Index {
         &self,
         id: u32,
         wanted: Counts,
-        group: &mut Group,
+        group: &mut CommitGroup,
         now_ms: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommitRefusal> {
         let Some(queue) = self.queues.get(&id) else {
-            return Err(Refusal::Removed { id });
+            return Err(CommitRefusal::Removed { id });
         };
         let limits = &queue.limits;
         if *limits == QueueLimits::default() {
             return Ok(());
         }
-        let beside = self.beside(queue);
+        let beside = self.stream_sibling(queue);
         let pending = match &queue.pool {
             Some(pool @ Pool::Destination(_)) if limits.policy == Policy::DropOldest => {
                 self.usage(group).of(pool).pending
@@ -253,11 +257,11 @@ impl Index {
                 wanted if wanted <= limit => (pending + wanted).saturating_sub(limit),
                 // Waiting for an empty queue instead would starve it behind smaller commits.
                 _ if queue.pool.is_some() => (pending + 1).saturating_sub(limit.max(1)),
-                _ => return Err(Refusal::Final(CommitError::TooLarge { limit })),
+                _ => return Err(CommitRefusal::Final(CommitError::TooLarge { limit })),
             };
         }
         if over != Counts::default() {
-            return Err(Refusal::Queue { id, over });
+            return Err(CommitRefusal::Queue { id, over });
         }
         let too_old = limits.age.is_some_and(|age| {
             let oldest = [Some(queue), beside.map(|(_, state)| state)].into_iter();
@@ -268,13 +272,13 @@ impl Index {
         });
         if too_old {
             let queue = queue.name.to_string();
-            return Err(Refusal::Final(CommitError::QueueFull { queue }));
+            return Err(CommitRefusal::Final(CommitError::QueueFull { queue }));
         }
         Ok(())
     }
 
     /// Adds an admitted commit to the group, and assigns its sequence numbers.
-    pub(crate) fn enter(&mut self, group: &mut Group, submission: Submission) {
+    pub(crate) fn enter(&mut self, group: &mut CommitGroup, submission: CommitSubmission) {
         for (queues, draft) in submission.appends {
             if queues.ids().is_empty() {
                 continue;
@@ -286,10 +290,10 @@ impl Index {
             let head = group.heads.entry(stream).or_insert_with(|| {
                 self.streams
                     .get(&stream)
-                    .map_or_else(Head::default, |s| s.head)
+                    .map_or_else(StreamHead::default, |s| s.head)
             });
             let stored = draft.seal(RecordKey::new(stream, sequence), head.sequence, head.total);
-            *head = Head {
+            *head = StreamHead {
                 sequence,
                 total: stored.total,
             };
@@ -316,7 +320,7 @@ impl Index {
     }
 
     /// Makes a durable group visible to readers, and returns those to wake.
-    pub(crate) fn publish(&mut self, group: &Group, options: &Options) -> Vec<Arc<Notify>> {
+    pub(crate) fn publish(&mut self, group: &CommitGroup, options: &Options) -> Vec<Arc<Notify>> {
         for (id, added) in &group.added {
             let Some(queue) = self.queues.get(id) else {
                 continue;
@@ -345,7 +349,7 @@ impl Index {
     }
 
     /// Appends a record to the tails of its queues. A tail that grows too large is disabled.
-    fn hand_over(&mut self, stored: &Stored, options: &Options) {
+    fn hand_over(&mut self, stored: &StoredRecord, options: &Options) {
         let Some(stream) = self.streams.get(&stored.place.stream) else {
             return;
         };

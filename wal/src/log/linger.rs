@@ -15,7 +15,7 @@ const ENOUGH_BYTES: usize = 1 << 20;
 
 /// Counts submitted commits.
 #[derive(Default)]
-pub(crate) struct Arrivals {
+pub(crate) struct CommitCounter {
     count: AtomicU64,
     /// The count at which to wake the writer.
     awaited: AtomicU64,
@@ -24,12 +24,12 @@ pub(crate) struct Arrivals {
 }
 
 /// The commit count that the next group waits for, and its deadline.
-pub(crate) struct Linger {
+pub(crate) struct LingerDeadline {
     count: u64,
     until: Instant,
 }
 
-impl Arrivals {
+impl CommitCounter {
     /// Records a commit in the writer's inbox.
     pub(crate) fn add(&self) {
         let count = self.count.fetch_add(1, Ordering::SeqCst) + 1;
@@ -42,8 +42,8 @@ impl Arrivals {
 
     /// Expects `callers` to commit again. A single caller is not awaited, because it may be the
     /// only one.
-    pub(crate) fn expect(&self, callers: usize, longest: Duration) -> Option<Linger> {
-        (callers > 1).then(|| Linger {
+    pub(crate) fn expect(&self, callers: usize, longest: Duration) -> Option<LingerDeadline> {
+        (callers > 1).then(|| LingerDeadline {
             count: self.count.load(Ordering::SeqCst) + callers as u64,
             until: Instant::now() + longest,
         })
@@ -51,7 +51,7 @@ impl Arrivals {
 
     /// Sleeps until the expected commits arrive or the deadline passes, unless the group's `bytes`
     /// are enough.
-    pub(crate) fn wait(&self, linger: &Linger, bytes: usize) {
+    pub(crate) fn wait(&self, linger: &LingerDeadline, bytes: usize) {
         let rest = linger.until.saturating_duration_since(Instant::now());
         if rest.is_zero() || bytes >= ENOUGH_BYTES {
             return;
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn the_last_caller_ends_the_wait() {
-        let arrivals = Arrivals::default();
+        let arrivals = CommitCounter::default();
         for round in 1..=500 {
             let linger = arrivals.expect(3, VERY_LONG).unwrap();
             std::thread::scope(|scope| {
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn wait_ends_at_the_deadline() {
-        let arrivals = Arrivals::default();
+        let arrivals = CommitCounter::default();
         let linger = arrivals.expect(2, Duration::from_millis(5)).unwrap();
         arrivals.add();
         arrivals.wait(&linger, 0);
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn one_caller_and_large_groups_do_not_wait() {
-        let arrivals = Arrivals::default();
+        let arrivals = CommitCounter::default();
         assert!(arrivals.expect(1, VERY_LONG).is_none());
         arrivals.wait(&arrivals.expect(2, VERY_LONG).unwrap(), ENOUGH_BYTES);
     }

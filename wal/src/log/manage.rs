@@ -7,13 +7,13 @@ use crate::error::Error;
 use crate::format::frame::Changes;
 use crate::format::metadata::{MetadataKey, encode_members};
 use crate::log::stats::{self, QueueStats};
-use crate::log::writer::Writer;
+use crate::log::writer::WalWriter;
 use crate::options::QueueLimits;
 
 /// The drop reason for the pending items of a removed queue.
 const REMOVED: &str = "removed";
 
-impl Writer {
+impl WalWriter {
     pub(crate) fn create(&mut self, name: &str, limits: QueueLimits) -> Result<u32, Error> {
         self.ready()
             .map_err(|error| Error::Store(error.to_string()))?;

@@ -46,7 +46,7 @@ impl Latency {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Metrics {
+pub(crate) struct WalMetrics {
     pub(crate) groups: AtomicU64,
     pub(crate) commits: AtomicU64,
     pub(crate) records: AtomicU64,
@@ -63,7 +63,7 @@ pub(crate) struct Metrics {
     health: Mutex<Option<String>>,
 }
 
-impl Metrics {
+impl WalMetrics {
     pub(crate) fn add(counter: &AtomicU64, amount: u64) {
         counter.fetch_add(amount, Ordering::Relaxed);
     }
@@ -88,13 +88,13 @@ impl Metrics {
     /// Records corruption, and logs it unless it is already known.
     pub(crate) fn found(&self, damage: Corruption) {
         let words = damage.to_string();
-        if self.note(damage) {
+        if self.record_corruption(damage) {
             tracing::error!(damage = words, "detected WAL corruption");
         }
     }
 
     /// Counts and retains corruption. Returns false if this location is already known.
-    pub(crate) fn note(&self, damage: Corruption) -> bool {
+    pub(crate) fn record_corruption(&self, damage: Corruption) -> bool {
         let mut kept = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
         let same = |known: &Corruption| {
             let place = (&known.file, known.offset) == (&damage.file, damage.offset);
@@ -111,7 +111,7 @@ impl Metrics {
     }
 
     /// The first corruptions found.
-    pub(crate) fn damage(&self) -> Vec<Corruption> {
+    pub(crate) fn corruptions(&self) -> Vec<Corruption> {
         self.damage
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn latency_is_below_its_bucket_bound() {
-        let metrics = Metrics::default();
+        let metrics = WalMetrics::default();
         for micros in [0, 1, 3, 500, 500, 500, 500, 500, 500, 100_000] {
             metrics.synced(Duration::from_micros(micros));
         }

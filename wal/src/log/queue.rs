@@ -7,14 +7,14 @@ use std::time::SystemTime;
 use tokio::sync::Notify;
 
 use crate::error::Error;
-use crate::format::record::{Record, RecordKey, Stored, from_millis};
-use crate::index::dispatch::Reading;
+use crate::format::record::{Record, RecordKey, StoredRecord, from_millis};
+use crate::index::dispatch::ReadRange;
 use crate::index::ledger::Outcome;
 use crate::index::pool::Pool;
-use crate::index::window::Known;
+use crate::index::window::SequenceStatus;
 use crate::log::fetch;
 use crate::log::reader::Reader;
-use crate::log::shared::Shared;
+use crate::log::shared::SharedState;
 use crate::log::stats::{self, QueueStats};
 use crate::options::QueueLimits;
 
@@ -41,16 +41,16 @@ impl Position {
 /// A named, ordered consumer of the WAL with its own cursor.
 #[derive(Clone)]
 pub struct Queue {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) id: u32,
     pub(crate) name: Arc<str>,
     pub(crate) wake: Arc<Notify>,
-    pub(crate) admission: Admission,
+    pub(crate) admission: AdmissionMode,
 }
 
 /// Which limits apply to commits through a [`Queue`] handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum AdmissionMode {
     Normal,
     /// See [`Queue::for_transfer`].
     Transfer,
@@ -69,7 +69,7 @@ impl Queue {
     #[must_use]
     pub fn unlimited(&self) -> Self {
         Self {
-            admission: Admission::Unlimited,
+            admission: AdmissionMode::Unlimited,
             ..self.clone()
         }
     }
@@ -78,8 +78,8 @@ impl Queue {
     /// queue is in a pool and empty, such a commit is admitted even when the WAL is full.
     #[must_use]
     pub fn for_transfer(mut self) -> Self {
-        if self.admission == Admission::Normal {
-            self.admission = Admission::Transfer;
+        if self.admission == AdmissionMode::Normal {
+            self.admission = AdmissionMode::Transfer;
         }
         self
     }
@@ -168,7 +168,7 @@ impl Queue {
     ) -> Result<(Vec<PositionedRecord>, Option<Position>), Error> {
         let index = self.shared.index();
         let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
-        let reading = Reading {
+        let reading = ReadRange {
             streams: queue.below.keys().copied().collect(),
             from: from.0.max(queue.cursor()),
             to: index.visible,
@@ -181,8 +181,9 @@ impl Queue {
         let chunk = fetch::read(&self.shared, &reading)?;
         let index = self.shared.index();
         let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
-        let is_pending =
-            |stored: &&Stored| queue.window.known(stored.place.sequence) != Known::Done;
+        let is_pending = |stored: &&StoredRecord| {
+            queue.window.known(stored.place.sequence) != SequenceStatus::Done
+        };
         let records = chunk.records.iter().filter(is_pending);
         let records = records.map(|stored| (Position(stored.place.sequence), stored.record()));
         let next = (chunk.end < reading.to).then_some(Position(chunk.end));
@@ -265,7 +266,7 @@ impl Queue {
         self.shared.nudge();
         let (shared, id) = (self.shared.clone(), self.id);
         // It does not panic, and is cancelled only when the runtime shuts down.
-        let _ = tokio::task::spawn_blocking(move || shared.handed.note(id, position.0)).await;
+        let _ = tokio::task::spawn_blocking(move || shared.handed.record(id, position.0)).await;
     }
 
     /// A close lower bound of the time at which the oldest pending record was accepted.
@@ -291,10 +292,10 @@ impl fmt::Debug for Queue {
 
 /// The target queues of an append, sorted once and reusable for many appends.
 #[derive(Clone, Debug)]
-pub struct QueueSet(Members);
+pub struct QueueSet(QueueSetMembers);
 
 #[derive(Clone, Debug)]
-enum Members {
+enum QueueSetMembers {
     /// The common case, which needs no allocation.
     One(Queue),
     Any {
@@ -311,15 +312,15 @@ impl QueueSet {
 
     pub(crate) fn queues(&self) -> &[Queue] {
         match &self.0 {
-            Members::One(queue) => std::slice::from_ref(queue),
-            Members::Any { queues, .. } => queues,
+            QueueSetMembers::One(queue) => std::slice::from_ref(queue),
+            QueueSetMembers::Any { queues, .. } => queues,
         }
     }
 
     pub(crate) fn ids(&self) -> &[u32] {
         match &self.0 {
-            Members::One(queue) => std::slice::from_ref(&queue.id),
-            Members::Any { ids, .. } => ids,
+            QueueSetMembers::One(queue) => std::slice::from_ref(&queue.id),
+            QueueSetMembers::Any { ids, .. } => ids,
         }
     }
 }
@@ -328,7 +329,7 @@ impl From<Vec<Queue>> for QueueSet {
     fn from(mut queues: Vec<Queue>) -> Self {
         queues.sort_unstable_by_key(|queue| queue.id);
         queues.dedup_by_key(|queue| queue.id);
-        Self(Members::Any {
+        Self(QueueSetMembers::Any {
             ids: queues.iter().map(|queue| queue.id).collect(),
             queues: queues.into(),
         })
@@ -337,7 +338,7 @@ impl From<Vec<Queue>> for QueueSet {
 
 impl From<&Queue> for QueueSet {
     fn from(queue: &Queue) -> Self {
-        Self(Members::One(queue.clone()))
+        Self(QueueSetMembers::One(queue.clone()))
     }
 }
 

@@ -10,8 +10,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::error::Error;
 use crate::format::record::Record;
-use crate::index::dispatch::{Dispatched, Reading};
-use crate::log::fetch::Chunk;
+use crate::index::dispatch::{DispatchedRecord, ReadRange};
+use crate::log::fetch::RecordChunk;
 use crate::log::queue::{Position, Queue};
 use crate::options::{READ_CHUNK_BYTES, READ_CHUNK_BYTES_MIN};
 
@@ -33,8 +33,8 @@ pub struct Entry {
 /// The only reader of a queue. Dropping it allows a new reader.
 pub struct Reader {
     queue: Queue,
-    chunk: Option<Chunk>,
-    coming: Option<oneshot::Receiver<Result<Chunk, Error>>>,
+    chunk: Option<RecordChunk>,
+    coming: Option<oneshot::Receiver<Result<RecordChunk, Error>>>,
     /// A read watermark that has not been persisted yet.
     unnoted: Option<u64>,
     noting: Option<JoinHandle<()>>,
@@ -87,7 +87,7 @@ impl Reader {
     /// milliseconds later. Cancel-safe.
     ///
     /// The write runs on a blocking thread, because a stalled disk blocks the writing thread.
-    pub async fn note(&mut self) {
+    pub async fn persist_watermark(&mut self) {
         loop {
             if let Some(noting) = &mut self.noting {
                 // It does not panic, and is cancelled only when the runtime shuts down.
@@ -98,11 +98,11 @@ impl Reader {
                 return;
             };
             let (shared, id) = (self.queue.shared.clone(), self.queue.id);
-            self.noting = Some(spawn_blocking(move || shared.handed.note(id, end)));
+            self.noting = Some(spawn_blocking(move || shared.handed.record(id, end)));
         }
     }
 
-    fn dispatch(&mut self, out: Dispatched) -> Entry {
+    fn dispatch(&mut self, out: DispatchedRecord) -> Entry {
         if out.first {
             self.unnoted = Some(out.sequence + 1);
         }
@@ -114,7 +114,7 @@ impl Reader {
     }
 
     /// Takes the next record from the chunk, and releases the chunk when it is exhausted.
-    fn next_of_chunk(&mut self) -> Option<Dispatched> {
+    fn next_of_chunk(&mut self) -> Option<DispatchedRecord> {
         let chunk = self.chunk.as_mut()?;
         let mut index = self.queue.shared.index();
         while let Some(stored) = chunk.records.pop_front() {
@@ -136,7 +136,7 @@ impl Reader {
             let missed = std::mem::take(&mut index.missed);
             drop(index);
             for damage in missed {
-                shared.metrics.note(damage);
+                shared.metrics.record_corruption(damage);
             }
             self.queue.shared.nudge();
         }
@@ -159,7 +159,7 @@ impl Reader {
         self.receive(answer).map(|()| true)
     }
 
-    fn receive(&mut self, answer: Result<Chunk, Error>) -> Result<(), Error> {
+    fn receive(&mut self, answer: Result<RecordChunk, Error>) -> Result<(), Error> {
         self.coming = None;
         let chunk = answer?;
         let end = chunk.end;
@@ -180,7 +180,7 @@ impl Reader {
         let held = shared.chunks.load(Ordering::Relaxed);
         let share = shared.options.chunks_bytes.saturating_sub(held) / CHUNK_PART;
         let bytes = share.clamp(READ_CHUNK_BYTES_MIN, READ_CHUNK_BYTES);
-        let reading = reading.map(|reading| Reading { bytes, ..reading });
+        let reading = reading.map(|reading| ReadRange { bytes, ..reading });
         self.coming = reading.map(|reading| shared.fetcher.fetch(shared, reading));
     }
 

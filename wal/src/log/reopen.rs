@@ -12,16 +12,16 @@ use tokio::time::Instant;
 use crate::error::CommitError;
 use crate::format::frame::Changes;
 use crate::index::dedup::Deduplicator;
-use crate::log::appender::Appender;
-use crate::log::writer::Writer;
+use crate::log::appender::SegmentAppender;
+use crate::log::writer::WalWriter;
 use crate::recovery;
 use crate::recovery::corruption::Corruption;
 use crate::recovery::load;
-use crate::recovery::load::Loaded;
+use crate::recovery::load::LoadedMetadata;
 use crate::recovery::quarantine;
 use crate::recovery::rebuild;
 use crate::recovery::replay;
-use crate::store::{RecoveryMode, Store, StoreError};
+use crate::store::{RecoveryMode, RocksStore, StoreError};
 
 /// The delay before a failed store is reopened.
 const REST: Duration = Duration::from_millis(250);
@@ -39,7 +39,7 @@ pub(crate) struct ReopenState {
     care: RecoveryMode,
     next: Instant,
     /// The failed store, until its last reader releases it.
-    old: Option<Arc<Store>>,
+    old: Option<Arc<RocksStore>>,
 }
 
 impl ReopenState {
@@ -49,7 +49,7 @@ impl ReopenState {
     }
 }
 
-impl Writer {
+impl WalWriter {
     /// Checks that the store is writable.
     pub(crate) fn alive(&mut self) -> Result<(), CommitError> {
         if self
@@ -133,7 +133,7 @@ impl Writer {
         match self.reopen(revival.care) {
             Ok(()) => {
                 self.shared.metrics.set_health(None);
-                crate::log::metrics::Metrics::add(&self.shared.metrics.reopened, 1);
+                crate::log::metrics::WalMetrics::add(&self.shared.metrics.reopened, 1);
             }
             Err(error) => {
                 tracing::warn!(reason = error.message, "failed to reopen the WAL; retrying");
@@ -152,7 +152,7 @@ impl Writer {
 
     /// Checks that this is the same disk. A disappearing disk may falsely confirm one last group,
     /// but never more.
-    fn check_disk(&self, found: &Loaded) -> Result<(), StoreError> {
+    fn check_disk(&self, found: &LoadedMetadata) -> Result<(), StoreError> {
         if found.clock.sequence > self.mark.before() {
             return Ok(());
         }
@@ -173,7 +173,7 @@ impl Writer {
                 path.display()
             )));
         }
-        let store = Store::open(&path, &self.shared.options, care)?;
+        let store = RocksStore::open(&path, &self.shared.options, care)?;
         let marked = self.mark.marked();
         let mut replayed = replay::recover(&self.shared.options.path, &store, marked.sequence)?;
         if !replayed.has_gaps {
@@ -212,7 +212,7 @@ impl Writer {
             quarantine::add_segments(path, &aside, &replayed.damage);
             quarantine::keep(path, &aside, None);
         }
-        self.appender = Appender::begin(&self.shared.options, &store, &replayed)?;
+        self.appender = SegmentAppender::begin(&self.shared.options, &store, &replayed)?;
         for damage in replayed.damage {
             self.shared.metrics.found(damage);
         }

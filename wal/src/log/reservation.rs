@@ -21,7 +21,7 @@ impl MemoryReservation {
     }
 
     /// Reserves bytes unless the total would exceed `limit`. The first reservation always succeeds.
-    pub(crate) fn take(all: &Arc<AtomicUsize>, bytes: usize, limit: usize) -> Option<Self> {
+    pub(crate) fn acquire(all: &Arc<AtomicUsize>, bytes: usize, limit: usize) -> Option<Self> {
         let before = all.fetch_add(bytes, Ordering::AcqRel);
         let share = Self {
             all: all.clone(),
@@ -48,17 +48,17 @@ mod tests {
     #[test]
     fn reservation_is_released_on_drop() {
         let all = Arc::default();
-        let first = MemoryReservation::take(&all, 100, 10).unwrap();
+        let first = MemoryReservation::acquire(&all, 100, 10).unwrap();
         assert!(
-            MemoryReservation::take(&all, 1, 10).is_none(),
+            MemoryReservation::acquire(&all, 1, 10).is_none(),
             "only the first reservation may exceed the limit"
         );
         let held = MemoryReservation::hold(&all, 5);
         assert_eq!((first.bytes(), all.load(Ordering::Relaxed)), (100, 105));
         drop((first, held));
         let both = (
-            MemoryReservation::take(&all, 5, 10),
-            MemoryReservation::take(&all, 5, 10),
+            MemoryReservation::acquire(&all, 5, 10),
+            MemoryReservation::acquire(&all, 5, 10),
         );
         assert!(both.0.is_some() && both.1.is_some());
     }

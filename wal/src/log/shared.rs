@@ -5,28 +5,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use crate::error::Error;
-use crate::index::Index;
-use crate::log::fetch::Fetcher;
-use crate::log::linger::Arrivals;
-use crate::log::metrics::Metrics;
-use crate::log::writer::Job;
+use crate::index::WalIndex;
+use crate::log::fetch::RecordFetcher;
+use crate::log::linger::CommitCounter;
+use crate::log::metrics::WalMetrics;
+use crate::log::writer::WriterJob;
 use crate::options::{COUNTS_DELAY, Options, PROGRESS_DELAY};
-use crate::store::Store;
+use crate::store::RocksStore;
 use crate::store::read_watermark::ReadWatermark;
 
 /// Polling interval while waiting for a reader to finish its chunk.
 const LET_GO: Duration = Duration::from_millis(1);
 
-pub(crate) struct Shared {
+pub(crate) struct SharedState {
     pub(crate) options: Options,
-    index: Mutex<Index>,
+    index: Mutex<WalIndex>,
     /// `None` while the store is being reopened, and after the WAL is closed.
-    store: Mutex<Option<Arc<Store>>>,
-    pub(crate) inbox: mpsc::Sender<Job>,
-    pub(crate) arrivals: Arrivals,
-    pub(crate) fetcher: Fetcher,
+    store: Mutex<Option<Arc<RocksStore>>>,
+    pub(crate) inbox: mpsc::Sender<WriterJob>,
+    pub(crate) arrivals: CommitCounter,
+    pub(crate) fetcher: RecordFetcher,
     pub(crate) handed: ReadWatermark,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: WalMetrics,
     /// Bytes that readers have read from disk but not yet dispatched.
     pub(crate) chunks: Arc<AtomicUsize>,
     /// Bytes of commits waiting for the writer.
@@ -42,23 +42,23 @@ pub(crate) struct Shared {
     closed: AtomicBool,
 }
 
-impl Shared {
+impl SharedState {
     pub(crate) fn new(
         options: Options,
-        index: Index,
-        store: Store,
+        index: WalIndex,
+        store: RocksStore,
         handed: ReadWatermark,
-        inbox: mpsc::Sender<Job>,
+        inbox: mpsc::Sender<WriterJob>,
     ) -> Self {
         Self {
             options,
             index: Mutex::new(index),
             store: Mutex::new(Some(Arc::new(store))),
             inbox,
-            arrivals: Arrivals::default(),
-            fetcher: Fetcher::default(),
+            arrivals: CommitCounter::default(),
+            fetcher: RecordFetcher::default(),
             handed,
-            metrics: Metrics::default(),
+            metrics: WalMetrics::default(),
             chunks: Arc::default(),
             waiting: Arc::default(),
             in_progress: AtomicUsize::new(0),
@@ -70,14 +70,14 @@ impl Shared {
     }
 
     /// Locks the index. It never waits or does I/O, so the lock is held for microseconds.
-    pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
+    pub(crate) fn index(&self) -> MutexGuard<'_, WalIndex> {
         self.index
             .lock()
             .expect("the index is only poisoned by a panic that has stopped the WAL")
     }
 
     /// The store, unless it is being reopened.
-    pub(crate) fn store(&self) -> Result<Arc<Store>, Error> {
+    pub(crate) fn store(&self) -> Result<Arc<RocksStore>, Error> {
         let slot = self.store.lock().unwrap_or_else(PoisonError::into_inner);
         match slot.as_ref() {
             Some(store) => Ok(store.clone()),
@@ -89,7 +89,7 @@ impl Shared {
     }
 
     /// Replaces or removes the store, and returns the old one.
-    pub(crate) fn swap_store(&self, store: Option<Store>) -> Option<Arc<Store>> {
+    pub(crate) fn swap_store(&self, store: Option<RocksStore>) -> Option<Arc<RocksStore>> {
         let mut slot = self.store.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut *slot, store.map(Arc::new))
     }
@@ -107,7 +107,7 @@ impl Shared {
     fn tell_once(&self, told: &AtomicBool, delay: Duration) {
         if !told.swap(true, Ordering::AcqRel) {
             // A closed inbox means that the WAL is closed, and closing wrote all progress.
-            let _ = self.inbox.send(Job::Progress { delay });
+            let _ = self.inbox.send(WriterJob::Progress { delay });
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use crate::format::record::from_millis;
-use crate::index::Index;
+use crate::index::WalIndex;
 use crate::index::ledger::REQUEUED;
 use crate::index::state::QueueState;
 use crate::log::metrics::Latency;
@@ -127,7 +127,7 @@ impl WalStats {
     }
 }
 
-pub(crate) fn of_queue(index: &Index, queue: &QueueState) -> QueueStats {
+pub(crate) fn of_queue(index: &WalIndex, queue: &QueueState) -> QueueStats {
     let pending = index.pending(queue);
     let requeued = queue.live.dropped.get(REQUEUED).copied().unwrap_or(0);
     let dropped = queue

@@ -17,25 +17,25 @@ use tokio::time::Instant;
 use crate::error::{CommitError, Error};
 use crate::format::frame::Changes;
 use crate::format::metadata::{MetadataKey, encode_tally};
-use crate::format::record::{Stored, to_millis};
+use crate::format::record::{StoredRecord, to_millis};
 use crate::index::dedup::{self, Committed, Deduplicator};
 use crate::index::trim::Trimmer;
-use crate::log::appender::Appender;
-use crate::log::group::{Group, Submission};
-use crate::log::linger::Linger;
-use crate::log::metrics::Metrics;
+use crate::log::appender::SegmentAppender;
+use crate::log::group::{CommitGroup, CommitSubmission};
+use crate::log::linger::LingerDeadline;
+use crate::log::metrics::WalMetrics;
 use crate::log::reopen::ReopenState;
-use crate::log::shared::Shared;
+use crate::log::shared::SharedState;
 use crate::log::stats::QueueStats;
 use crate::options::{FULL_DELAY, PROGRESS_DELAY, QueueLimits};
 use crate::store::StoreError;
-use crate::store::disk::Space;
+use crate::store::disk::DiskSpace;
 use crate::store::high_watermark::HighWatermark;
 use crate::store::metadata_backup;
 
 /// A request to the writer.
-pub(crate) enum Job {
-    Commit(Submission),
+pub(crate) enum WriterJob {
+    Commit(CommitSubmission),
     /// Create a queue.
     Create {
         name: String,
@@ -68,39 +68,39 @@ pub(crate) enum Job {
     Abort,
 }
 
-pub(crate) struct Writer {
-    pub(crate) shared: Arc<Shared>,
-    inbox: Receiver<Job>,
+pub(crate) struct WalWriter {
+    pub(crate) shared: Arc<SharedState>,
+    inbox: Receiver<WriterJob>,
     /// A job received while a group was being batched.
-    held: Option<Job>,
+    held: Option<WriterJob>,
     /// The deadline for writing progress.
     progress_due: Option<Instant>,
     /// When progress was last written.
     progress_written: Option<Instant>,
     /// The callers that the next group waits for.
-    linger: Option<Linger>,
+    linger: Option<LingerDeadline>,
     /// An upper bound of the pending bytes after the last group.
     live_bytes_max: Option<u64>,
     /// When the eviction of an orphaned queue was last logged.
     pub(crate) eviction_logged: Option<Instant>,
-    pub(crate) appender: Appender,
+    pub(crate) appender: SegmentAppender,
     pub(crate) once: Deduplicator,
-    pub(crate) space: Space,
+    pub(crate) space: DiskSpace,
     is_closing: bool,
     pub(crate) mark: HighWatermark,
     pub(crate) trimmer: Trimmer,
     pub(crate) revival: Option<ReopenState>,
 }
 
-impl Writer {
+impl WalWriter {
     pub(crate) fn new(
-        shared: Arc<Shared>,
-        inbox: Receiver<Job>,
-        appender: Appender,
+        shared: Arc<SharedState>,
+        inbox: Receiver<WriterJob>,
+        appender: SegmentAppender,
         mark: HighWatermark,
         once: Deduplicator,
     ) -> Self {
-        let space = Space::new(&shared.options);
+        let space = DiskSpace::new(&shared.options);
         let trimmer = Trimmer::new(shared.options.memtable_bytes);
         Self {
             shared,
@@ -128,37 +128,37 @@ impl Writer {
                 self.write_progress(false);
             }
             match self.next_job() {
-                Ok(Job::Commit(first)) => self.write_group(first),
-                Ok(Job::Progress { delay }) => self.expect_progress(delay),
-                Ok(Job::Create {
+                Ok(WriterJob::Commit(first)) => self.write_group(first),
+                Ok(WriterJob::Progress { delay }) => self.expect_progress(delay),
+                Ok(WriterJob::Create {
                     name,
                     limits,
                     reply,
                 }) => {
                     let _ = reply.send(self.create(&name, limits));
                 }
-                Ok(Job::Remove {
+                Ok(WriterJob::Remove {
                     id,
                     if_unused,
                     reply,
                 }) => {
                     let _ = reply.send(self.remove(id, if_unused));
                 }
-                Ok(Job::Expire { id, before_ms }) => self.expire(id, before_ms),
+                Ok(WriterJob::Expire { id, before_ms }) => self.expire(id, before_ms),
                 #[cfg(test)]
-                Ok(Job::Checkpoint { reply }) => {
+                Ok(WriterJob::Checkpoint { reply }) => {
                     self.appender.checkpoint_all(&self.shared);
                     let _ = reply.send(());
                 }
                 Err(RecvTimeoutError::Timeout) => self.on_timer(),
-                Ok(Job::Close) | Err(RecvTimeoutError::Disconnected) => return self.close(),
+                Ok(WriterJob::Close) | Err(RecvTimeoutError::Disconnected) => return self.close(),
                 // The checkpoint thread must not outlive the lock on the directory.
-                Ok(Job::Abort) => return drop(self.appender.await_checkpoint()),
+                Ok(WriterJob::Abort) => return drop(self.appender.await_checkpoint()),
             }
         }
     }
 
-    fn next_job(&mut self) -> Result<Job, RecvTimeoutError> {
+    fn next_job(&mut self) -> Result<WriterJob, RecvTimeoutError> {
         if let Some(job) = self.held.take() {
             return Ok(job);
         }
@@ -208,7 +208,7 @@ impl Writer {
     }
 
     /// Batches a group starting with `first` and commits it.
-    fn write_group(&mut self, first: Submission) {
+    fn write_group(&mut self, first: CommitSubmission) {
         let limit = self.shared.options.group_bytes_max;
         let mut bytes = first.waiting.bytes();
         let mut submissions = vec![first];
@@ -221,12 +221,12 @@ impl Writer {
                 continue;
             };
             match job {
-                Job::Commit(submission) => {
+                WriterJob::Commit(submission) => {
                     bytes += submission.waiting.bytes();
                     submissions.push(submission);
                 }
                 // The group carries the progress unless it is refused.
-                Job::Progress { delay } => self.expect_progress(delay),
+                WriterJob::Progress { delay } => self.expect_progress(delay),
                 other => {
                     self.held = Some(other);
                     break;
@@ -238,7 +238,7 @@ impl Writer {
         self.shared.in_progress.fetch_sub(commits, Ordering::AcqRel);
     }
 
-    fn commit(&mut self, submissions: Vec<Submission>) {
+    fn commit(&mut self, submissions: Vec<CommitSubmission>) {
         if let Err(error) = self.ready() {
             if error == CommitError::DiskFull {
                 self.evict_orphan(0);
@@ -249,7 +249,7 @@ impl Writer {
             return;
         }
         let (options, disk_bytes) = (&self.shared.options, self.space.available());
-        let mut group = Group::new(
+        let mut group = CommitGroup::new(
             &self.shared.index(),
             options,
             disk_bytes,
@@ -259,7 +259,7 @@ impl Writer {
         for submission in submissions {
             if submission.key.is_some_and(|key| self.once.knows(key)) {
                 // The original may be in this group, so reply together with the group.
-                Metrics::add(&self.shared.metrics.duplicates, 1);
+                WalMetrics::add(&self.shared.metrics.duplicates, 1);
                 group.replies.push((submission.reply, Committed::Duplicate));
                 continue;
             }
@@ -289,7 +289,7 @@ impl Writer {
     }
 
     /// Writes a group together with all progress, and makes it visible to readers.
-    fn write(&mut self, mut group: Group) -> Result<(), CommitError> {
+    fn write(&mut self, mut group: CommitGroup) -> Result<(), CommitError> {
         let mut changes = self.changes(Some(&group));
         let keys = std::mem::take(&mut group.keys);
         let first = group
@@ -331,17 +331,17 @@ impl Writer {
             reader.notify_one();
         }
         let metrics = &self.shared.metrics;
-        Metrics::add(&metrics.groups, 1);
-        Metrics::add(&metrics.commits, group.commits);
-        Metrics::add(&metrics.records, group.records.len() as u64);
-        Metrics::add(&metrics.bytes, group.bytes);
+        WalMetrics::add(&metrics.groups, 1);
+        WalMetrics::add(&metrics.commits, group.commits);
+        WalMetrics::add(&metrics.records, group.records.len() as u64);
+        WalMetrics::add(&metrics.bytes, group.bytes);
         self.mark.set(durable, group.records.len() as u64);
         self.space.wrote(group.bytes);
         Ok(())
     }
 
     /// The metadata and trims to write now, including those of a group.
-    fn changes(&mut self, group: Option<&Group>) -> Changes {
+    fn changes(&mut self, group: Option<&CommitGroup>) -> Changes {
         self.progress_due = None;
         self.progress_written = Some(Instant::now());
         self.shared.take_nudge();
@@ -370,13 +370,13 @@ impl Writer {
         changes
     }
 
-    fn ingest(&self, records: &[Stored]) -> Result<(), StoreError> {
+    fn ingest(&self, records: &[StoredRecord]) -> Result<(), StoreError> {
         let store = self
             .shared
             .store()
             .map_err(|error| StoreError::other(&error.to_string()))?;
         let bytes = records.iter().map(|stored| stored.counts.bytes).sum();
-        Metrics::add(&self.shared.metrics.bulk_bytes, bytes);
+        WalMetrics::add(&self.shared.metrics.bulk_bytes, bytes);
         store.ingest(records)
     }
 

@@ -10,9 +10,9 @@ use std::path::Path;
 
 use super::{OfflineError, Repaired, repair, wait};
 use crate::error::Error;
-use crate::format::record::Stored;
+use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
-use crate::index::dispatch::Reading;
+use crate::index::dispatch::ReadRange;
 use crate::index::ledger::{Outcome, REQUEUED};
 use crate::log::fetch;
 use crate::log::queue::Queue;
@@ -124,7 +124,7 @@ fn take_over(
     let doing = "adopt the other WAL's queued data";
     let counter = |name: String| log.tally(&name).map_err(|error| refused(doing, &error));
     let progress = counter(format!("adopted {identity:016x}"))?;
-    let mut foreign = Pending::of(source, log, &|_| true);
+    let mut foreign = PendingRecords::of(source, log, &|_| true);
     foreign.reading.from = foreign.reading.from.max(progress.get());
 
     let has_backlog = source
@@ -135,7 +135,7 @@ fn take_over(
         .map(|queue| queue.name)
         .filter(|name| is_ordered(name))
         .collect();
-    let mut own = Pending::of(log, log, &|name| merged.contains(name));
+    let mut own = PendingRecords::of(log, log, &|name| merged.contains(name));
     // An interrupted run must not take the records that it has already merged for unmerged ones.
     let boundary = counter(format!("adopted {identity:016x} before"))?;
     let mut new_boundary = own.reading.to;
@@ -204,14 +204,14 @@ fn take_over(
 }
 
 /// The pending records of one WAL, in the order of their sequence numbers.
-struct Pending<'a> {
+struct PendingRecords<'a> {
     wal: &'a Wal,
-    reading: Reading,
-    records: VecDeque<Stored>,
+    reading: ReadRange,
+    records: VecDeque<StoredRecord>,
     heirs: QueueMapping<'a>,
 }
 
-impl<'a> Pending<'a> {
+impl<'a> PendingRecords<'a> {
     /// The records of the queues of `wal` that `is_wanted` accepts, to be appended to `target`.
     fn of(wal: &'a Wal, target: &'a Wal, is_wanted: &dyn Fn(&str) -> bool) -> Self {
         let mut heirs = QueueMapping::of(wal, target);
@@ -275,7 +275,7 @@ impl<'a> QueueMapping<'a> {
     }
 
     /// Builds an append for the queues in which the record is pending, if there are any.
-    fn append(&mut self, stored: &Stored) -> Result<Option<Append>, OfflineError> {
+    fn append(&mut self, stored: &StoredRecord) -> Result<Option<Append>, OfflineError> {
         let members = self.streams.get(&stored.place.stream);
         let mut queues = Vec::new();
         for member in members.into_iter().flatten() {

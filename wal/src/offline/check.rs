@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use super::{Contents, OfflineError, Opened, claim};
+use super::{Contents, OfflineError, ReadOnlyWal, claim};
 use crate::index::counts::Counts;
-use crate::index::dispatch::Reading;
+use crate::index::dispatch::ReadRange;
 use crate::log::fetch;
 use crate::options::READ_CHUNK_BYTES;
 use crate::recovery;
 use crate::recovery::corruption::Corruption;
-use crate::recovery::replay::Replayed;
+use crate::recovery::replay::ReplayResult;
 use crate::recovery::salvage;
 
 /// The result of [`check`].
@@ -45,12 +45,12 @@ impl Check {
 /// The WAL does not exist, is in use, or has a newer format. Corruption is not an error.
 pub fn check(path: &Path) -> Result<Check, OfflineError> {
     let mut check = Check::default();
-    let mut opened = match Opened::new(path) {
+    let mut opened = match ReadOnlyWal::new(path) {
         Ok(opened) => opened,
         Err(OfflineError::Damaged { reason, .. }) => {
             let _lock = claim(path)?;
             check.damage.push(Corruption::of_store(&reason));
-            check.read_log_files(path, 1, u64::MAX, &Replayed::default());
+            check.read_log_files(path, 1, u64::MAX, &ReplayResult::default());
             return Ok(check);
         }
         Err(error) => return Err(error),
@@ -76,7 +76,7 @@ pub fn check(path: &Path) -> Result<Check, OfflineError> {
 impl Check {
     /// Scans the log files for corruption. The acknowledged sequences `from..to` are missing from
     /// the store.
-    fn read_log_files(&mut self, path: &Path, from: u64, to: u64, replayed: &Replayed) {
+    fn read_log_files(&mut self, path: &Path, from: u64, to: u64, replayed: &ReplayResult) {
         let found = match salvage::read(&recovery::store_path(path), |sequence| {
             (from..to).contains(&sequence)
         }) {
@@ -116,13 +116,13 @@ impl Check {
     }
 
     /// Reads the pending records of a stream.
-    fn read_stream(&mut self, opened: &Opened, id: u32) {
+    fn read_stream(&mut self, opened: &ReadOnlyWal, id: u32) {
         let Some(head) = opened.index.streams.get(&id).map(|stream| stream.head) else {
             return;
         };
         let (from, mut seen) = opened.settled(id);
         let mut last = from.saturating_sub(1);
-        let mut reading = Reading {
+        let mut reading = ReadRange {
             streams: vec![id],
             from,
             to: head.sequence + 1,

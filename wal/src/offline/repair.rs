@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{OfflineError, claim, failed, wait};
-use crate::format::record::Stored;
+use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
 use crate::index::dedup::RequestKey;
 use crate::log::queue::{Queue, QueueSet};
@@ -14,7 +14,7 @@ use crate::options::{Options, QueueLimits};
 use crate::recovery::Recovery;
 use crate::recovery::quarantine;
 use crate::recovery::rebuild;
-use crate::recovery::salvage::{self, Salvage};
+use crate::recovery::salvage::{self, SalvagedData};
 
 /// How long restored records are deduplicated. An interrupted repair may be repeated much later.
 const REMEMBERED: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -70,7 +70,7 @@ pub fn repair(path: &Path) -> Result<Repaired, OfflineError> {
 /// Appends the salvaged records between two sequences to their queues.
 fn put_back(
     log: &Wal,
-    salvage: Salvage,
+    salvage: SalvagedData,
     (first, last): (u64, u64),
     repaired: &mut Repaired,
 ) -> Result<(), OfflineError> {
@@ -78,7 +78,7 @@ fn put_back(
     let mut found = 0;
     for (sequence, stored) in &salvage.records {
         found += 1;
-        let owing = owing(log, &salvage, stored);
+        let owing = pending_queues(log, &salvage, stored);
         if owing.is_empty() {
             repaired.settled += 1;
             continue;
@@ -113,7 +113,11 @@ fn put_back(
 
 /// The queues in which a record is still pending, according to the corrupt files. Streams and
 /// queues that these do not mention are looked up in the store.
-fn owing(log: &Wal, salvage: &Salvage, stored: &Stored) -> BTreeMap<u32, String> {
+fn pending_queues(
+    log: &Wal,
+    salvage: &SalvagedData,
+    stored: &StoredRecord,
+) -> BTreeMap<u32, String> {
     let members = salvage
         .streams
         .get(&stored.place.stream)

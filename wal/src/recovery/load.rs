@@ -5,29 +5,29 @@ use std::collections::BTreeMap;
 
 use crate::error::OpenError;
 use crate::format::metadata::{
-    Clock, FORMAT, Head, MetadataKey, Progress, decode_members, decode_tally,
+    FORMAT, IdAllocator, MetadataKey, QueueProgress, StreamHead, decode_members, decode_tally,
 };
-use crate::format::record::{RecordKey, Stored};
-use crate::index::Stream;
-use crate::store::{Store, StoreError};
+use crate::format::record::{RecordKey, StoredRecord};
+use crate::index::StreamState;
+use crate::store::{RocksStore, StoreError};
 
 /// A raw metadata entry.
 pub(crate) type MetadataEntry = (MetadataKey, Vec<u8>);
 
 /// The parsed metadata of a WAL.
 #[derive(Default)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadedMetadata {
     pub(crate) format: Option<u32>,
-    pub(crate) clock: Clock,
-    pub(crate) queues: BTreeMap<u32, (String, Progress)>,
-    pub(crate) streams: BTreeMap<u32, Stream>,
+    pub(crate) clock: IdAllocator,
+    pub(crate) queues: BTreeMap<u32, (String, QueueProgress)>,
+    pub(crate) streams: BTreeMap<u32, StreamState>,
     /// The names and values of the persistent counters.
     pub(crate) tallies: BTreeMap<u32, (String, u64)>,
     /// Streams that still have files but no queues.
     pub(crate) discarded: Vec<u32>,
 }
 
-impl Loaded {
+impl LoadedMetadata {
     /// Advances the clock past all cursors, because a record below a cursor would never be
     /// dispatched.
     pub(crate) fn pass_cursors(&mut self) {
@@ -37,7 +37,7 @@ impl Loaded {
 
     /// Advances a stream's head to its last record. Needed when newer metadata was lost to
     /// corruption but the record survived in a file.
-    pub(crate) fn extend(&mut self, last: &Stored) {
+    pub(crate) fn extend(&mut self, last: &StoredRecord) {
         let Some(stream) = self.streams.get_mut(&last.place.stream) else {
             return;
         };
@@ -45,7 +45,7 @@ impl Loaded {
             return;
         }
         let found = last.total - stream.head.total;
-        stream.head = Head {
+        stream.head = StreamHead {
             sequence: last.place.sequence,
             total: last.total,
         };
@@ -59,7 +59,7 @@ impl Loaded {
 
 /// Refuses a newer format before anything else is read or changed.
 pub(crate) fn check_format(
-    store: &Store,
+    store: &RocksStore,
     refused: impl Fn(StoreError) -> OpenError,
 ) -> Result<(), OpenError> {
     let notes = match store.notes() {
@@ -79,7 +79,7 @@ pub(crate) fn check_format(
 
 /// Reads all metadata and reconciles it with the bulk files. `marked` is the last sequence known to
 /// be acknowledged.
-pub(crate) fn load(store: &Store, marked: u64) -> Result<Loaded, StoreError> {
+pub(crate) fn load(store: &RocksStore, marked: u64) -> Result<LoadedMetadata, StoreError> {
     let mut loaded = parse(store.notes()?)?;
     for (from, last) in compare(store, marked, &mut loaded)? {
         store.disown(from, last)?;
@@ -91,9 +91,9 @@ pub(crate) fn load(store: &Store, marked: u64) -> Result<Loaded, StoreError> {
 /// Reconciles the metadata with the bulk files. Returns the invalid ranges ingested by an
 /// unfinished group, each as a first sequence and the stream's last key.
 pub(crate) fn compare(
-    store: &Store,
+    store: &RocksStore,
     marked: u64,
-    loaded: &mut Loaded,
+    loaded: &mut LoadedMetadata,
 ) -> Result<Vec<(u64, RecordKey)>, StoreError> {
     let acknowledged = marked.max(loaded.clock.sequence - 1);
     let mut unfinished = Vec::new();
@@ -109,7 +109,7 @@ pub(crate) fn compare(
             None => loaded.discarded.push(last.stream),
             Some(stream) if stream.head.sequence < last.sequence => {
                 if let Ok(Some((place, value))) = store.last(last.stream, acknowledged)
-                    && let Ok(stored) = Stored::open(place, value)
+                    && let Ok(stored) = StoredRecord::open(place, value)
                 {
                     loaded.extend(&stored);
                 }
@@ -121,20 +121,20 @@ pub(crate) fn compare(
 }
 
 /// Parses the metadata entries.
-pub(crate) fn parse(notes: Vec<MetadataEntry>) -> Result<Loaded, StoreError> {
-    let mut loaded = Loaded::default();
-    let mut progress: BTreeMap<u32, Progress> = BTreeMap::new();
+pub(crate) fn parse(notes: Vec<MetadataEntry>) -> Result<LoadedMetadata, StoreError> {
+    let mut loaded = LoadedMetadata::default();
+    let mut progress: BTreeMap<u32, QueueProgress> = BTreeMap::new();
     for (key, note) in notes {
         let read = match key {
             MetadataKey::Format => <[u8; 4]>::try_from(&note[..])
                 .map(|bytes| loaded.format = Some(u32::from_le_bytes(bytes)))
                 .ok(),
-            MetadataKey::Clock => Clock::decode(&note).map(|clock| loaded.clock = clock),
+            MetadataKey::Clock => IdAllocator::decode(&note).map(|clock| loaded.clock = clock),
             MetadataKey::Queue(id) => String::from_utf8(note).ok().map(|name| {
-                loaded.queues.insert(id, (name, Progress::default()));
+                loaded.queues.insert(id, (name, QueueProgress::default()));
             }),
             MetadataKey::Progress(id) => {
-                Progress::decode(&note).map(|found| drop(progress.insert(id, found)))
+                QueueProgress::decode(&note).map(|found| drop(progress.insert(id, found)))
             }
             MetadataKey::Stream(id) => decode_members(&note).map(|members| {
                 let stream = loaded.streams.entry(id).or_default();
@@ -144,9 +144,8 @@ pub(crate) fn parse(notes: Vec<MetadataEntry>) -> Result<Loaded, StoreError> {
                 decode_tally(&note).map(|tally| drop(loaded.tallies.insert(id, tally)))
             }
             MetadataKey::Checkpoint | MetadataKey::Keys(_) => Some(()),
-            MetadataKey::Head(id) => {
-                Head::decode(&note).map(|head| loaded.streams.entry(id).or_default().head = head)
-            }
+            MetadataKey::Head(id) => StreamHead::decode(&note)
+                .map(|head| loaded.streams.entry(id).or_default().head = head),
         };
         if read.is_none() {
             return Err(StoreError {

@@ -45,7 +45,7 @@ pub(crate) struct LogFileContents {
 
 /// Reassembles batches from fragments.
 #[derive(Default)]
-struct Assembler {
+struct BatchAssembler {
     /// The offset and bytes of the incomplete batch.
     partial: Option<(u64, Vec<u8>)>,
     found: LogFileContents,
@@ -53,7 +53,7 @@ struct Assembler {
 
 /// The position of a fragment in its batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum FragmentType {
     Whole,
     First,
     Middle,
@@ -63,9 +63,9 @@ enum Part {
 }
 
 /// The result of parsing at an offset in a block.
-enum Fragment<'a> {
+enum ParsedFragment<'a> {
     Good {
-        part: Part,
+        part: FragmentType,
         body: &'a [u8],
         length: usize,
     },
@@ -84,7 +84,7 @@ pub(crate) fn read(path: &Path, mut visit: impl FnMut(u64, &[u8])) -> io::Result
     let number = number.map(|number| number as u32);
     let mut file = File::open(path)?;
     let mut block = Vec::with_capacity(BLOCK);
-    let mut assembler = Assembler::default();
+    let mut assembler = BatchAssembler::default();
     let mut begin = 0;
     loop {
         block.clear();
@@ -93,13 +93,13 @@ pub(crate) fn read(path: &Path, mut visit: impl FnMut(u64, &[u8])) -> io::Result
         while at < block.len() {
             let place = begin + at as u64;
             match fragment(&block[at..], number) {
-                Fragment::Good { part, body, length } => {
-                    assembler.take(place, part, body, &mut visit);
+                ParsedFragment::Good { part, body, length } => {
+                    assembler.add_fragment(place, part, body, &mut visit);
                     at += length;
                 }
-                Fragment::Empty => break,
-                Fragment::Old => return Ok(assembler.finish()),
-                Fragment::Bad(what) => {
+                ParsedFragment::Empty => break,
+                ParsedFragment::Old => return Ok(assembler.finish()),
+                ParsedFragment::Bad(what) => {
                     assembler.flaw(place, what);
                     break;
                 }
@@ -134,7 +134,7 @@ pub(crate) fn mines(path: &Path) -> io::Result<Vec<u64>> {
                 break;
             }
             match fragment(&block[at..], None) {
-                Fragment::Good { length, .. } => {
+                ParsedFragment::Good { length, .. } => {
                     used_again.get_or_insert(again);
                     at += length;
                 }
@@ -157,36 +157,36 @@ pub(crate) fn defuse(path: &Path, mines: &[u64]) -> io::Result<()> {
     file.sync_data()
 }
 
-fn fragment(bytes: &[u8], number: Option<u32>) -> Fragment<'_> {
+fn fragment(bytes: &[u8], number: Option<u32>) -> ParsedFragment<'_> {
     if bytes.len() < HEADER {
         // A block remainder that is too short for a header is zero-filled.
         return if bytes.iter().all(|byte| *byte == 0) {
-            Fragment::Empty
+            ParsedFragment::Empty
         } else {
-            Fragment::Bad("a fragment is truncated")
+            ParsedFragment::Bad("a fragment is truncated")
         };
     }
     let kind = bytes[6];
     let body = usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
     if kind == 0 && body == 0 {
         return if bytes.iter().all(|byte| *byte == 0) {
-            Fragment::Empty
+            ParsedFragment::Empty
         } else {
-            Fragment::Bad("a fragment was overwritten")
+            ParsedFragment::Bad("a fragment was overwritten")
         };
     }
     let (part, with_number) = match kind {
-        1 => (Part::Whole, false),
-        2 => (Part::First, false),
-        3 => (Part::Middle, false),
-        4 => (Part::Last, false),
-        5 => (Part::Whole, true),
-        6 => (Part::First, true),
-        7 => (Part::Middle, true),
-        8 => (Part::Last, true),
-        11 | 131 => (Part::Other, true),
-        9 | 10 | 128.. => (Part::Other, false),
-        _ => return Fragment::Bad("a fragment has an unknown type"),
+        1 => (FragmentType::Whole, false),
+        2 => (FragmentType::First, false),
+        3 => (FragmentType::Middle, false),
+        4 => (FragmentType::Last, false),
+        5 => (FragmentType::Whole, true),
+        6 => (FragmentType::First, true),
+        7 => (FragmentType::Middle, true),
+        8 => (FragmentType::Last, true),
+        11 | 131 => (FragmentType::Other, true),
+        9 | 10 | 128.. => (FragmentType::Other, false),
+        _ => return ParsedFragment::Bad("a fragment has an unknown type"),
     };
     let header = if with_number {
         HEADER_WITH_NUMBER
@@ -194,19 +194,19 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> Fragment<'_> {
         HEADER
     };
     if header + body > bytes.len() {
-        return Fragment::Bad("a fragment is truncated");
+        return ParsedFragment::Bad("a fragment is truncated");
     }
     let sum = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
     if sum != masked(crc32c::crc32c(&bytes[6..header + body])) {
-        return Fragment::Bad("a checksum does not match");
+        return ParsedFragment::Bad("a checksum does not match");
     }
     if with_number {
         let found = u32::from_le_bytes([bytes[7], bytes[8], bytes[9], bytes[10]]);
         if number.is_some_and(|number| number != found) {
-            return Fragment::Old;
+            return ParsedFragment::Old;
         }
     }
-    Fragment::Good {
+    ParsedFragment::Good {
         part,
         body: &bytes[header..header + body],
         length: header + body,
@@ -218,17 +218,23 @@ fn masked(sum: u32) -> u32 {
     sum.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-impl Assembler {
-    fn take(&mut self, at: u64, part: Part, body: &[u8], visit: &mut impl FnMut(u64, &[u8])) {
-        let begins = matches!(part, Part::Whole | Part::First);
+impl BatchAssembler {
+    fn add_fragment(
+        &mut self,
+        at: u64,
+        part: FragmentType,
+        body: &[u8],
+        visit: &mut impl FnMut(u64, &[u8]),
+    ) {
+        let begins = matches!(part, FragmentType::Whole | FragmentType::First);
         if begins && let Some((begun, _)) = self.partial.take() {
             self.flaw(begun, "a batch has no end");
         }
         match part {
-            Part::Other => {}
-            Part::Whole => self.complete(at, body, visit),
-            Part::First => self.partial = Some((at, body.to_vec())),
-            Part::Middle | Part::Last => {
+            FragmentType::Other => {}
+            FragmentType::Whole => self.complete(at, body, visit),
+            FragmentType::First => self.partial = Some((at, body.to_vec())),
+            FragmentType::Middle | FragmentType::Last => {
                 let Some((begun, mut batch)) = self.partial.take() else {
                     // The batch started in an unreadable part.
                     return;
@@ -236,7 +242,7 @@ impl Assembler {
                 batch.extend_from_slice(body);
                 if batch.len() > BATCH_BYTES_MAX {
                     self.flaw(begun, "a batch exceeds the maximum size");
-                } else if part == Part::Last {
+                } else if part == FragmentType::Last {
                     self.complete(begun, &batch, visit);
                 } else {
                     self.partial = Some((begun, batch));
@@ -276,7 +282,7 @@ impl Assembler {
 
 /// A put operation in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Put<'a> {
+pub(crate) struct PutOperation<'a> {
     /// The column family ID; 0 holds the metadata.
     pub(crate) family: u32,
     pub(crate) key: &'a [u8],
@@ -284,7 +290,7 @@ pub(crate) struct Put<'a> {
 }
 
 /// The put operations of a batch in order, or `None` if it is malformed.
-pub(crate) fn puts(batch: &[u8]) -> Option<Vec<Put<'_>>> {
+pub(crate) fn puts(batch: &[u8]) -> Option<Vec<PutOperation<'_>>> {
     // Skip RocksDB's sequence number (8) and the operation count (4).
     let mut rest = batch.get(12..)?;
     let mut puts = Vec::new();
@@ -297,7 +303,7 @@ pub(crate) fn puts(batch: &[u8]) -> Option<Vec<Put<'_>>> {
         match kind {
             0x1 | 0x5 => {
                 let (key, value) = (slice(&mut rest)?, slice(&mut rest)?);
-                puts.push(Put { family, key, value });
+                puts.push(PutOperation { family, key, value });
             }
             0x2 | 0x6 | 0xe | 0xf => {
                 slice(&mut rest)?;
@@ -453,12 +459,12 @@ mod tests {
         batch.extend([0x5, 1, 1, b'r', 0]);
         batch.extend([0xe, 1, 1, b'a', 1, b'b', 0x0, 1, b'd']);
         let expected = [
-            Put {
+            PutOperation {
                 family: 0,
                 key: b"k",
                 value: b"vw",
             },
-            Put {
+            PutOperation {
                 family: 1,
                 key: b"r",
                 value: b"",

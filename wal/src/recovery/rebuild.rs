@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::format::frame::Changes;
-use crate::format::metadata::{Clock, Head, Progress};
-use crate::format::record::Stored;
-use crate::index::{Index, Stream};
+use crate::format::metadata::{IdAllocator, QueueProgress, StreamHead};
+use crate::format::record::StoredRecord;
+use crate::index::{StreamState, WalIndex};
 use crate::recovery::corruption::Corruption;
-use crate::recovery::load::{self, Loaded, MetadataEntry};
+use crate::recovery::load::{self, LoadedMetadata, MetadataEntry};
 use crate::store::metadata_backup;
-use crate::store::{Store, StoreError};
+use crate::store::{RocksStore, StoreError};
 
 /// The queue for records whose queues are unknown.
 pub(crate) const RECOVERED: &str = "recovered";
@@ -22,11 +22,11 @@ pub(crate) const RECOVERED: &str = "recovered";
 /// Loads the surviving metadata and writes back a consistent version. Without a high watermark, all
 /// records found are valid.
 pub(crate) fn load(
-    store: &Store,
+    store: &RocksStore,
     path: &Path,
     marked: Option<u64>,
     damage: &mut Vec<Corruption>,
-) -> Result<Index, StoreError> {
+) -> Result<WalIndex, StoreError> {
     let found = match store.notes() {
         Err(error) if error.damage => {
             damage.push(Corruption::of_store(&error.message));
@@ -56,7 +56,7 @@ pub(crate) fn load(
     }
     loaded.discarded.clear();
     grow(store, &mut loaded, damage)?;
-    let mut index = Index::load(loaded);
+    let mut index = WalIndex::load(loaded);
     index.balance();
     let changes = Changes {
         notes: index.all_notes(),
@@ -80,14 +80,14 @@ fn lend(notes: &mut Vec<MetadataEntry>, copy: Vec<MetadataEntry>) -> usize {
 /// Advances stale stream heads to their last records, and assigns streams without metadata to a
 /// queue.
 fn grow(
-    store: &Store,
-    loaded: &mut Loaded,
+    store: &RocksStore,
+    loaded: &mut LoadedMetadata,
     damage: &mut Vec<Corruption>,
 ) -> Result<(), StoreError> {
     for id in store.streams(damage)? {
         let last = edge(store.last(id, u64::MAX))?;
         let Some(last) = last else { continue };
-        let clock = Clock {
+        let clock = IdAllocator {
             sequence: last.place.sequence + 1,
             queue: 1,
             stream: id + 1,
@@ -119,15 +119,20 @@ fn grow(
 /// The record at one end of a stream, if it is readable.
 fn edge(
     found: Result<Option<(crate::format::record::RecordKey, bytes::Bytes)>, StoreError>,
-) -> Result<Option<Stored>, StoreError> {
+) -> Result<Option<StoredRecord>, StoreError> {
     match found {
         Err(error) if error.damage => Ok(None),
-        found => Ok(found?.and_then(|(place, value)| Stored::open(place, value).ok())),
+        found => Ok(found?.and_then(|(place, value)| StoredRecord::open(place, value).ok())),
     }
 }
 
 /// Assigns an unknown stream to the recovery queue.
-fn adopt(loaded: &mut Loaded, first: &Stored, last: &Stored, damage: &mut Vec<Corruption>) {
+fn adopt(
+    loaded: &mut LoadedMetadata,
+    first: &StoredRecord,
+    last: &StoredRecord,
+    damage: &mut Vec<Corruption>,
+) {
     let existing = loaded
         .queues
         .iter()
@@ -139,22 +144,22 @@ fn adopt(loaded: &mut Loaded, first: &Stored, last: &Stored, damage: &mut Vec<Co
     });
     loaded.clock.queue = loaded.clock.queue.max(id + 1);
     let (_, progress) = loaded.queues.entry(id).or_insert_with(|| {
-        let progress = Progress {
+        let progress = QueueProgress {
             cursor: first.place.sequence,
-            ..Progress::default()
+            ..QueueProgress::default()
         };
         (RECOVERED.to_owned(), progress)
     });
     progress.cursor = progress.cursor.min(first.place.sequence);
     progress.below.push((first.place.stream, first.before()));
-    let stream = Stream {
+    let stream = StreamState {
         members: vec![id],
-        head: Head {
+        head: StreamHead {
             sequence: last.place.sequence,
             total: last.total,
         },
         defined: true,
-        ..Stream::default()
+        ..StreamState::default()
     };
     loaded.streams.insert(first.place.stream, stream);
     let records = (last.total - first.before()).records;

@@ -10,21 +10,21 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use crate::format::frame::{self, Frame};
-use crate::format::metadata::{Clock, MetadataKey};
-use crate::format::record::{RecordKey, Stored};
-use crate::format::segment::{self, Name, Written};
+use crate::format::frame::{self, DecodedFrame};
+use crate::format::metadata::{IdAllocator, MetadataKey};
+use crate::format::record::{RecordKey, StoredRecord};
+use crate::format::segment::{self, SegmentName, SegmentReader};
 use crate::options::Options;
 use crate::recovery::corruption::Corruption;
-use crate::store::{Store, StoreError};
+use crate::store::{RocksStore, StoreError};
 
 /// The result of a replay.
 #[derive(Debug, Default)]
-pub(crate) struct Replayed {
+pub(crate) struct ReplayResult {
     /// The next frame number.
     pub(crate) next: u64,
     /// The segments with valid frames, in order.
-    pub(crate) kept: Vec<Kept>,
+    pub(crate) kept: Vec<ValidSegment>,
     /// Whether all of them have been moved to RocksDB.
     pub(crate) is_stored: bool,
     /// A frame number that has never been used.
@@ -42,8 +42,8 @@ pub(crate) struct Replayed {
 
 /// A segment with valid frames.
 #[derive(Debug)]
-pub(crate) struct Kept {
-    pub(crate) name: Name,
+pub(crate) struct ValidSegment {
+    pub(crate) name: SegmentName,
     /// The end offset of the last valid frame, and the next frame number.
     pub(crate) end: u64,
     pub(crate) next: u64,
@@ -51,10 +51,14 @@ pub(crate) struct Kept {
     pub(crate) torn: Vec<u64>,
 }
 
-impl Replayed {
+impl ReplayResult {
     /// Moves everything to RocksDB, so that the metadata can be repaired there and the corruption
     /// is not reported again. The segments stay valid until an `Appender` starts.
-    pub(crate) fn store(&mut self, store: &Store, options: &Options) -> Result<(), StoreError> {
+    pub(crate) fn store(
+        &mut self,
+        store: &RocksStore,
+        options: &Options,
+    ) -> Result<(), StoreError> {
         store.buffer().seal();
         for _ in std::mem::take(&mut self.kept) {
             store.checkpoint(options, None)?;
@@ -78,14 +82,18 @@ impl Replayed {
 
 /// A frame and its location.
 struct ReplayProgress<'a> {
-    segment: &'a Written,
+    segment: &'a SegmentReader,
     at: u64,
-    frame: Frame,
+    frame: DecodedFrame,
 }
 
 /// Loads the frames after the last checkpoint into the store's buffer, without changing the disk.
 /// `acknowledged` is the high watermark.
-pub(crate) fn replay(log: &Path, store: &Store, acknowledged: u64) -> Result<Replayed, StoreError> {
+pub(crate) fn replay(
+    log: &Path,
+    store: &RocksStore,
+    acknowledged: u64,
+) -> Result<ReplayResult, StoreError> {
     let notes = match store.notes() {
         Err(error) if error.damage => Vec::new(),
         notes => notes?,
@@ -93,16 +101,16 @@ pub(crate) fn replay(log: &Path, store: &Store, acknowledged: u64) -> Result<Rep
     let note = |wanted| Some(&notes.iter().find(|(key, _)| *key == wanted)?.1[..]);
     let first = note(MetadataKey::Checkpoint).and_then(|note| note.try_into().ok());
     let clock = note(MetadataKey::Clock)
-        .and_then(Clock::decode)
+        .and_then(IdAllocator::decode)
         .unwrap_or_default();
-    let mut replay = Replay {
+    let mut replay = SegmentReplay {
         store,
         filed: store.bulk_ranges()?.into_iter().collect(),
         sequence: clock.sequence,
         gap: None,
-        replayed: Replayed {
+        replayed: ReplayResult {
             next: first.map_or(1, u64::from_le_bytes).max(1),
-            ..Replayed::default()
+            ..ReplayResult::default()
         },
     };
     let failed = |error| StoreError::other(&format!("cannot read the segments: {error}"));
@@ -114,9 +122,9 @@ pub(crate) fn replay(log: &Path, store: &Store, acknowledged: u64) -> Result<Rep
 /// killed process may not have synced.
 pub(crate) fn recover(
     log: &Path,
-    store: &Store,
+    store: &RocksStore,
     acknowledged: u64,
-) -> Result<Replayed, StoreError> {
+) -> Result<ReplayResult, StoreError> {
     let replayed = replay(log, store, acknowledged)?;
     for file in replayed.kept.iter().map(|kept| log.join(kept.name.path())) {
         let failed = |error| StoreError::other(&format!("cannot sync {}: {error}", file.display()));
@@ -127,8 +135,8 @@ pub(crate) fn recover(
     Ok(replayed)
 }
 
-struct Replay<'a> {
-    store: &'a Store,
+struct SegmentReplay<'a> {
+    store: &'a RocksStore,
     /// The first and last key of each bulk file.
     filed: BTreeMap<RecordKey, RecordKey>,
     /// The expected first sequence of the next group.
@@ -136,13 +144,13 @@ struct Replay<'a> {
     /// The index of a corruption whose extent the next group will reveal, and whether it precedes
     /// all frames.
     gap: Option<(usize, bool)>,
-    replayed: Replayed,
+    replayed: ReplayResult,
 }
 
-impl Replay<'_> {
+impl SegmentReplay<'_> {
     fn run(&mut self, log: &Path, acknowledged: u64) -> io::Result<()> {
         let names = segment::list(log)?.into_iter();
-        let segments = names.map(|name| Written::open(log, name));
+        let segments = names.map(|name| SegmentReader::open(log, name));
         let segments = segments.collect::<io::Result<Vec<_>>>()?;
         let (first, mut frames) = (self.replayed.next, BTreeMap::new());
         let mut begins = Vec::new();
@@ -203,7 +211,7 @@ impl Replay<'_> {
             expected = number + 1;
             let name = found.segment.name();
             self.replayed.kept.pop_if(|kept| kept.name == name);
-            self.replayed.kept.push(Kept {
+            self.replayed.kept.push(ValidSegment {
                 name,
                 end: found.at + found.frame.length,
                 next: expected,
@@ -270,7 +278,7 @@ impl Replay<'_> {
                     continue;
                 }
                 let at = found.at + offset;
-                match Stored::open(place, found.segment.read(at, length)?.into()) {
+                match StoredRecord::open(place, found.segment.read(at, length)?.into()) {
                     Ok(stored) => found.frame.changes.records.push(stored),
                     Err(flaw) => {
                         self.replayed.lost += 1;
@@ -292,7 +300,7 @@ impl ReplayProgress<'_> {
         let mut records = Vec::with_capacity(self.frame.records.len());
         for &(place, offset, length) in &self.frame.records {
             let value = self.segment.read(self.at + offset, length)?;
-            match Stored::open(place, value.into()) {
+            match StoredRecord::open(place, value.into()) {
                 Ok(stored) => records.push(stored),
                 Err(_) => return Ok(false),
             }
@@ -305,7 +313,7 @@ impl ReplayProgress<'_> {
 const TORN: &str = "a frame is incomplete";
 const GONE: &str = "a frame cannot be read";
 
-fn located(segment: &Written, at: u64, what: &str) -> Corruption {
+fn located(segment: &SegmentReader, at: u64, what: &str) -> Corruption {
     Corruption {
         offset: Some(at),
         ..Corruption::new(Some(segment.name().path()), what)

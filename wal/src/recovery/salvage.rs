@@ -9,18 +9,18 @@ use std::{fs, io};
 
 use bytes::Bytes;
 
-use crate::format::metadata::{MetadataKey, Progress, decode_members};
-use crate::format::record::{RecordKey, Stored};
+use crate::format::metadata::{MetadataKey, QueueProgress, decode_members};
+use crate::format::record::{RecordKey, StoredRecord};
 use crate::recovery::corruption::Corruption;
-use crate::recovery::logfile::{self, Put};
+use crate::recovery::logfile::{self, PutOperation};
 
 /// The ID of the records column family, which follows from the order of creation.
 const RECORDS: u32 = 1;
 
 /// The contents of the intact batches in log files.
 #[derive(Debug, Default)]
-pub(crate) struct Salvage {
-    pub(crate) records: BTreeMap<u64, Stored>,
+pub(crate) struct SalvagedData {
+    pub(crate) records: BTreeMap<u64, StoredRecord>,
     pub(crate) queues: BTreeMap<u32, String>,
     pub(crate) streams: BTreeMap<u32, Vec<u32>>,
     /// The cursor of each queue.
@@ -91,12 +91,12 @@ pub(crate) fn defuse(store: &Path, damage: &mut Vec<Corruption>) -> io::Result<(
 }
 
 /// Reads the log files in a directory. `keep` selects the sequences to salvage.
-pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<Salvage> {
-    let mut salvage = Salvage::default();
+pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<SalvagedData> {
+    let mut salvage = SalvagedData::default();
     for file in log_files(folder)? {
         let found = logfile::read(&file, |_, batch| {
             for put in logfile::puts(batch).unwrap_or_default() {
-                salvage.take(put, &keep);
+                salvage.add_put(put, &keep);
             }
         })?;
         let name = PathBuf::from("store").join(file.file_name().unwrap_or_default());
@@ -115,12 +115,13 @@ pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<Salv
     Ok(salvage)
 }
 
-impl Salvage {
-    fn take(&mut self, put: Put<'_>, keep: &impl Fn(u64) -> bool) {
+impl SalvagedData {
+    fn add_put(&mut self, put: PutOperation<'_>, keep: &impl Fn(u64) -> bool) {
         if put.family == RECORDS {
             let place = RecordKey::from_key(put.key).filter(|place| keep(place.sequence));
-            let stored =
-                place.and_then(|place| Stored::open(place, Bytes::copy_from_slice(put.value)).ok());
+            let stored = place.and_then(|place| {
+                StoredRecord::open(place, Bytes::copy_from_slice(put.value)).ok()
+            });
             self.records
                 .extend(stored.map(|stored| (stored.place.sequence, stored)));
             return;
@@ -138,7 +139,7 @@ impl Salvage {
                 self.streams.extend(members.map(|members| (id, members)));
             }
             Some(MetadataKey::Progress(id)) => {
-                let progress = Progress::decode(put.value);
+                let progress = QueueProgress::decode(put.value);
                 self.cursors
                     .extend(progress.map(|progress| (id, progress.cursor)));
             }

@@ -8,25 +8,25 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::format::frame::Changes;
 use crate::format::metadata::MetadataKey;
-use crate::format::record::{RecordKey, Stored};
+use crate::format::record::{RecordKey, StoredRecord};
 
 /// The memory counted for each record in addition to its bytes.
-const OVERHEAD: u64 = size_of::<Stored>() as u64;
+const OVERHEAD: u64 = size_of::<StoredRecord>() as u64;
 
 #[derive(Default)]
-pub(crate) struct Buffer {
+pub(crate) struct WriteBuffer {
     /// By stream, in sequence order.
-    records: BTreeMap<u32, VecDeque<Stored>>,
+    records: BTreeMap<u32, VecDeque<StoredRecord>>,
     bytes: u64,
     /// One for each sealed segment, oldest first.
-    sealed: VecDeque<Delta>,
+    sealed: VecDeque<SegmentDelta>,
     /// For the active segment.
-    open: Delta,
+    open: SegmentDelta,
 }
 
 /// The combined changes of a segment's frames, without the records.
 #[derive(Default)]
-struct Delta {
+struct SegmentDelta {
     /// `None` marks a deleted entry.
     notes: BTreeMap<MetadataKey, Option<Vec<u8>>>,
     trims: BTreeMap<u32, (u64, u64)>,
@@ -35,14 +35,14 @@ struct Delta {
     end: u64,
 }
 
-impl Delta {
+impl SegmentDelta {
     fn trims(&self) -> impl Iterator<Item = (u32, u64, u64)> {
         let trims = self.trims.iter();
         trims.map(|(stream, (from, to))| (*stream, *from, *to))
     }
 }
 
-impl Buffer {
+impl WriteBuffer {
     /// Applies the contents of a frame.
     pub(crate) fn apply(&mut self, changes: &Changes) {
         for stored in &changes.records {
@@ -110,13 +110,13 @@ impl Buffer {
         }
     }
 
-    fn deltas(&self) -> impl Iterator<Item = &Delta> {
+    fn deltas(&self) -> impl Iterator<Item = &SegmentDelta> {
         self.sealed.iter().chain([&self.open])
     }
 
     /// All buffered trims.
     pub(crate) fn trims(&self) -> Vec<(u32, u64, u64)> {
-        self.deltas().flat_map(Delta::trims).collect()
+        self.deltas().flat_map(SegmentDelta::trims).collect()
     }
 
     /// Applies the buffered changes for the wanted keys to metadata read from RocksDB.
@@ -139,7 +139,7 @@ impl Buffer {
     }
 
     /// The records of a stream, starting at `from`.
-    pub(crate) fn records(&self, from: RecordKey) -> impl Iterator<Item = &Stored> {
+    pub(crate) fn records(&self, from: RecordKey) -> impl Iterator<Item = &StoredRecord> {
         let records = self.records.get(&from.stream).into_iter();
         records.flat_map(move |records| records.range(before(records, from.sequence)..))
     }
@@ -151,6 +151,6 @@ impl Buffer {
 }
 
 /// The number of records below `sequence`.
-fn before(records: &VecDeque<Stored>, sequence: u64) -> usize {
+fn before(records: &VecDeque<StoredRecord>, sequence: u64) -> usize {
     records.partition_point(|stored| stored.place.sequence < sequence)
 }

@@ -7,11 +7,11 @@
 
 use crate::format::frame::Changes;
 use crate::format::metadata::MetadataKey;
-use crate::format::record::Stored;
+use crate::format::record::StoredRecord;
 use crate::options::Options;
-use crate::store::{Store, StoreError};
+use crate::store::{RocksStore, StoreError};
 
-impl Store {
+impl RocksStore {
     /// Checkpoints the oldest sealed segment. `next` is the first frame after it; with `None`, the
     /// next start replays the segment again. Returns the bytes written as SST files.
     pub(crate) fn checkpoint(
@@ -23,7 +23,7 @@ impl Store {
         let mut changes = self.buffer().oldest();
         let (records, mut bulk_bytes) = (std::mem::take(&mut changes.records), 0);
         // An SST file may already cover the gap between two runs, and files must not overlap.
-        let follows = |one: &Stored, next: &Stored| {
+        let follows = |one: &StoredRecord, next: &StoredRecord| {
             next.place.stream == one.place.stream && next.previous == one.place.sequence
         };
         for run in records.chunk_by(follows) {

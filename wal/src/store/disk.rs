@@ -45,14 +45,14 @@ impl Options {
     }
 }
 
-pub(crate) struct Space {
+pub(crate) struct DiskSpace {
     path: PathBuf,
     reserve: u64,
     looked: Option<Instant>,
     free: u64,
 }
 
-impl Space {
+impl DiskSpace {
     pub(crate) fn new(options: &Options) -> Self {
         let (path, reserve) = (options.path.clone(), options.free_bytes_min());
         Self {

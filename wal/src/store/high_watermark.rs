@@ -19,7 +19,7 @@ const BYTES: usize = 29;
 
 /// The value of the watermark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marked {
+pub(crate) struct WatermarkValue {
     /// The last acknowledged sequence.
     pub(crate) sequence: u64,
     /// The total number of acknowledged records.
@@ -33,7 +33,7 @@ pub(crate) struct HighWatermark {
     /// Whether a valid watermark existed at opening.
     found: bool,
     turn: u64,
-    marked: Marked,
+    marked: WatermarkValue,
     /// The sequence of the previous watermark.
     before: u64,
 }
@@ -67,14 +67,14 @@ impl HighWatermark {
     }
 
     /// Reads the watermark in this file, or `None` if there is no valid one.
-    pub(crate) fn peek(path: &Path) -> Option<Marked> {
+    pub(crate) fn peek(path: &Path) -> Option<WatermarkValue> {
         let file = File::open(path).ok()?;
         let slots = [read(&file, 0), read(&file, SLOT)];
         let newest = slots.into_iter().flatten().max_by_key(|(turn, _)| *turn);
         newest.map(|(_, marked)| marked)
     }
 
-    pub(crate) fn marked(&self) -> Marked {
+    pub(crate) fn marked(&self) -> WatermarkValue {
         self.marked
     }
 
@@ -91,7 +91,7 @@ impl HighWatermark {
     /// Advances the watermark to `sequence` and adds `records` to the total.
     pub(crate) fn set(&mut self, sequence: u64, records: u64) {
         let records = self.marked.records + records;
-        self.write(Marked {
+        self.write(WatermarkValue {
             sequence,
             records,
             closed: false,
@@ -101,7 +101,7 @@ impl HighWatermark {
     /// Writes and syncs the first watermark of a run, so that its absence in an existing WAL
     /// implies corruption.
     pub(crate) fn reset(&mut self, sequence: u64) -> io::Result<()> {
-        self.write(Marked {
+        self.write(WatermarkValue {
             sequence,
             records: self.marked.records,
             closed: false,
@@ -111,7 +111,7 @@ impl HighWatermark {
 
     /// Writes the final watermark of a clean shutdown.
     pub(crate) fn close(&mut self, sequence: u64) {
-        self.write(Marked {
+        self.write(WatermarkValue {
             sequence,
             records: self.marked.records,
             closed: true,
@@ -121,7 +121,7 @@ impl HighWatermark {
         }
     }
 
-    fn write(&mut self, marked: Marked) {
+    fn write(&mut self, marked: WatermarkValue) {
         self.turn += 1;
         if marked.sequence != self.marked.sequence {
             self.before = self.marked.sequence;
@@ -141,7 +141,7 @@ impl HighWatermark {
     }
 }
 
-fn read(file: &File, at: u64) -> Option<(u64, Marked)> {
+fn read(file: &File, at: u64) -> Option<(u64, WatermarkValue)> {
     let mut slot = [0; BYTES];
     file.read_exact_at(&mut slot, at).ok()?;
     let number = |at: usize| {
@@ -150,7 +150,7 @@ fn read(file: &File, at: u64) -> Option<(u64, Marked)> {
         u64::from_le_bytes(bytes)
     };
     let sum = crc32c::crc32c(&slot[..25]).to_le_bytes();
-    let marked = Marked {
+    let marked = WatermarkValue {
         sequence: number(8),
         records: number(16),
         closed: slot[24] == 1,
@@ -167,10 +167,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("mark");
         let mut mark = HighWatermark::open(&path).unwrap();
-        assert_eq!(mark.marked(), Marked::default());
+        assert_eq!(mark.marked(), WatermarkValue::default());
         mark.set(7, 7);
         mark.set(9, 2);
-        let newest = Marked {
+        let newest = WatermarkValue {
             sequence: 9,
             records: 9,
             closed: false,
@@ -179,7 +179,7 @@ mod tests {
 
         let file = File::options().write(true).open(&path).unwrap();
         file.write_all_at(b"torn", 10).unwrap();
-        let before = Marked {
+        let before = WatermarkValue {
             sequence: 7,
             records: 7,
             closed: false,

@@ -12,7 +12,7 @@ const LOCK: &str = "lock";
 
 /// Holds the lock until dropped.
 #[derive(Debug)]
-pub(crate) struct Lock {
+pub(crate) struct DirectoryLock {
     file: Option<File>,
 }
 
@@ -24,9 +24,9 @@ pub(crate) enum LockError {
     Failed(io::Error),
 }
 
-impl Lock {
+impl DirectoryLock {
     /// Locks a WAL for writing.
-    pub(crate) fn take(path: &Path) -> Result<Self, LockError> {
+    pub(crate) fn acquire(path: &Path) -> Result<Self, LockError> {
         let file = File::options()
             .read(true)
             .write(true)
@@ -61,7 +61,7 @@ impl Lock {
     }
 }
 
-impl Drop for Lock {
+impl Drop for DirectoryLock {
     fn drop(&mut self) {
         // Closing is not enough, because a forked child holds the descriptor until it execs.
         let unlocked = self.file.as_ref().map(File::unlock);
@@ -95,17 +95,20 @@ mod tests {
     #[test]
     fn lock_is_exclusive() {
         let folder = tempfile::tempdir().unwrap();
-        drop(Lock::take_quietly(folder.path()).unwrap());
+        drop(DirectoryLock::take_quietly(folder.path()).unwrap());
         assert!(
             !folder.path().join(LOCK).exists(),
             "a read lock creates no file"
         );
-        let held = Lock::take(folder.path()).unwrap();
-        for again in [Lock::take(folder.path()), Lock::take_quietly(folder.path())] {
+        let held = DirectoryLock::acquire(folder.path()).unwrap();
+        for again in [
+            DirectoryLock::acquire(folder.path()),
+            DirectoryLock::take_quietly(folder.path()),
+        ] {
             assert!(matches!(again, Err(LockError::Taken)));
         }
         drop(held);
-        drop(Lock::take(folder.path()).unwrap());
+        drop(DirectoryLock::acquire(folder.path()).unwrap());
         assert!(!is_store_held(folder.path()));
     }
 }

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::format::fields::{Reader, Writer};
+use crate::format::fields::{FieldReader, FieldWriter};
 use crate::format::metadata::MetadataKey;
-use crate::index::Index;
+use crate::index::WalIndex;
 
 /// The maximum age of the backup while queues progress. New queues and streams are backed up at
 /// once.
@@ -29,7 +29,7 @@ pub(crate) fn path(log: &Path) -> PathBuf {
 
 /// Writes the backup atomically.
 pub(crate) fn write(log: &Path, notes: &[(MetadataKey, Vec<u8>)]) -> io::Result<()> {
-    let mut fields = Writer(MAGIC.to_vec());
+    let mut fields = FieldWriter(MAGIC.to_vec());
     for (key, note) in notes {
         fields.bytes(&key.bytes()).bytes(note);
     }
@@ -50,7 +50,7 @@ pub(crate) fn read(log: &Path) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
     if u32::from_le_bytes(*sum) != crc32c::crc32c(body) {
         return None;
     }
-    let mut fields = Reader(body.strip_prefix(MAGIC)?);
+    let mut fields = FieldReader(body.strip_prefix(MAGIC)?);
     let mut notes = Vec::new();
     while let Some(key) = fields.bytes() {
         let note = fields.bytes()?;
@@ -79,7 +79,7 @@ impl MetadataBackup {
     /// The metadata to back up now, if a backup is due.
     pub(crate) fn due(
         &mut self,
-        index: &Index,
+        index: &WalIndex,
         groups: u64,
     ) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
         let shape = [

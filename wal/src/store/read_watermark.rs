@@ -67,7 +67,7 @@ impl ReadWatermark {
 
     /// Records that a queue's records below `sequence` have been dispatched. Blocks if the disk
     /// stalls.
-    pub(crate) fn note(&self, queue: u32, sequence: u64) {
+    pub(crate) fn record(&self, queue: u32, sequence: u64) {
         let written = self
             .file()
             .write_all_at(&encode(queue, sequence), at(queue));
@@ -121,7 +121,7 @@ mod tests {
         let handed = ReadWatermark::open(folder.path()).unwrap();
         assert_eq!(handed.of(7), 0);
         for (queue, sequence) in [(1, 10), (7, 1 << 40), (1, 11)] {
-            handed.note(queue, sequence);
+            handed.record(queue, sequence);
         }
         handed.sync().unwrap();
         let handed = ReadWatermark::open(folder.path()).unwrap();

@@ -9,7 +9,7 @@ use crate::format::record::RecordKey;
 use crate::store::StoreError;
 use crate::store::tuning;
 
-pub(crate) struct Scan<'a> {
+pub(crate) struct RecordScan<'a> {
     db: &'a DB,
     family: &'a ColumnFamily,
     to: Option<RecordKey>,
@@ -21,7 +21,7 @@ pub(crate) struct Scan<'a> {
     ended: bool,
 }
 
-impl<'a> Scan<'a> {
+impl<'a> RecordScan<'a> {
     /// Starts at the first record at or after `from`, ends before `to`, and reads `ahead` bytes
     /// ahead.
     pub(crate) fn new(

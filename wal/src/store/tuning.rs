@@ -23,13 +23,13 @@ const NEVER: i32 = 1 << 30;
 const NEVER_BYTES: usize = 1 << 46;
 
 /// The memory shared by a store's column families.
-pub(crate) struct Memory {
+pub(crate) struct StoreMemory {
     /// The block cache, to which the memtables are also charged.
     pub(crate) cache: Cache,
     pub(crate) memtables: WriteBufferManager,
 }
 
-impl Memory {
+impl StoreMemory {
     pub(crate) fn new(options: &Options) -> Self {
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES + options.rocksdb_bytes());
         // No stalls: lagging flushes show up in the disk budget instead.
@@ -43,7 +43,7 @@ impl Memory {
 }
 
 /// Database-wide options.
-pub(crate) fn database(memory: &Memory, care: RecoveryMode) -> rocksdb::Options {
+pub(crate) fn database(memory: &StoreMemory, care: RecoveryMode) -> rocksdb::Options {
     let mut database = rocksdb::Options::default();
     database.create_if_missing(true);
     database.create_missing_column_families(true);

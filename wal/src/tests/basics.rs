@@ -104,7 +104,7 @@ async fn retracted_records_are_not_replayed_after_a_restart() {
     let mut reader = a.reader().unwrap();
     next(&mut reader).await;
     let second = next(&mut reader).await.position;
-    reader.note().await;
+    reader.persist_watermark().await;
     drop(reader);
     a.retract_handed_out(second).await;
     log.close();

@@ -10,9 +10,9 @@ use super::segments::frames;
 use super::{
     append, copy, drain, fill, folder, next, number, open, options, queue, record, store_files,
 };
-use crate::format::record::{Draft, RecordKey, Stored};
+use crate::format::record::{RecordKey, StoredRecord, UnsequencedRecord};
 use crate::index::counts::Counts;
-use crate::store::{RecoveryMode, Store};
+use crate::store::{RecoveryMode, RocksStore};
 use crate::{Wal, offline, recovery};
 
 fn with_files(path: &Path) -> Wal {
@@ -76,12 +76,12 @@ async fn bulk_file_without_metadata_is_ignored() {
     log.close();
     // Ingest the next sequences as a crash before the metadata batch would leave them: in the
     // queue's stream and in a new one.
-    let orphan = |stream: u32, sequence: u64| -> Stored {
-        let draft = Draft::new(&record(666, 12_000));
+    let orphan = |stream: u32, sequence: u64| -> StoredRecord {
+        let draft = UnsequencedRecord::new(&record(666, 12_000));
         draft.seal(RecordKey { stream, sequence }, 0, Counts::default())
     };
     let path = recovery::store_path(folder.path());
-    let store = Store::open(&path, &options(folder.path()), RecoveryMode::Strict).unwrap();
+    let store = RocksStore::open(&path, &options(folder.path()), RecoveryMode::Strict).unwrap();
     store.ingest(&[orphan(1, 6), orphan(1, 7)]).unwrap();
     store.ingest(&[orphan(2, 8)]).unwrap();
     drop(store);
@@ -107,14 +107,14 @@ async fn ignored_bulk_file_is_not_reported_missing_later() {
     let log = with_files(&path);
     fill(&log, &[&queue(&log, "a")], 0..2, 12_000).await;
     log.close();
-    let store = Store::open(
+    let store = RocksStore::open(
         &recovery::store_path(&path),
         &options(&path),
         RecoveryMode::Strict,
     )
     .unwrap();
     for (stream, sequence) in [(2, 3), (1, 4)] {
-        let draft = Draft::new(&record(666, 12_000));
+        let draft = UnsequencedRecord::new(&record(666, 12_000));
         let orphan = draft.seal(RecordKey { stream, sequence }, 0, Counts::default());
         store.ingest(&[orphan]).unwrap();
     }
@@ -140,9 +140,12 @@ async fn record_after_an_ignored_bulk_file_is_kept() {
         fill(&log, &[&queue(&log, "a")], 0..2, 12_000).await;
         log.close();
         let path = recovery::store_path(folder.path());
-        let store = Store::open(&path, &options(folder.path()), RecoveryMode::Strict).unwrap();
-        let orphan =
-            Draft::new(&record(666, 12_000)).seal(RecordKey::new(1, 3), 2, Counts::default());
+        let store = RocksStore::open(&path, &options(folder.path()), RecoveryMode::Strict).unwrap();
+        let orphan = UnsequencedRecord::new(&record(666, 12_000)).seal(
+            RecordKey::new(1, 3),
+            2,
+            Counts::default(),
+        );
         store.ingest(&[orphan]).unwrap();
         drop(store);
         (0..idle_lives).for_each(|_| with_files(folder.path()).close());
@@ -182,7 +185,7 @@ async fn corrupt_bulk_file_loses_only_its_own_records() {
             if at == length {
                 fs::remove_file(file).unwrap();
             } else {
-                super::damage::flip(&file, at);
+                super::corruption::flip(&file, at);
             }
             let log = with_files(&path);
             let a = queue(&log, "a");

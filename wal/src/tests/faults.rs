@@ -12,16 +12,16 @@ use std::time::Duration;
 use super::{
     append, copy, drain, fill, folder, next, nothing, number, open, options, queue, record,
 };
-use crate::format::metadata::Clock;
+use crate::format::metadata::IdAllocator;
 use crate::options::FULL_DELAY;
-use crate::store::{RecoveryMode, Store};
+use crate::store::{RecoveryMode, RocksStore};
 use crate::{CommitError, Error, Outcome, Queue, Wal, offline, recovery};
 
 /// A small tmpfs, if this user may mount one. Each time it fills up, the segments move to data
 /// files, which stay below the reclamation threshold.
-struct Small<'a>(&'a Path);
+struct SmallTmpfs<'a>(&'a Path);
 
-impl<'a> Small<'a> {
+impl<'a> SmallTmpfs<'a> {
     fn mount(path: &'a Path) -> Option<Self> {
         let mut mount = Command::new("mount");
         mount
@@ -34,7 +34,7 @@ impl<'a> Small<'a> {
     }
 }
 
-impl Drop for Small<'_> {
+impl Drop for SmallTmpfs<'_> {
     fn drop(&mut self) {
         // A leftover mount only prevents the removal of the directory.
         let _ = Command::new("umount").arg("-l").arg(self.0).output();
@@ -63,7 +63,7 @@ async fn resume(log: &Wal, queue: &crate::Queue, number: u64) {
 #[tokio::test]
 async fn full_disk_refuses_commits_and_recovers() {
     let folder = folder();
-    let Some(small) = Small::mount(folder.path()) else {
+    let Some(small) = SmallTmpfs::mount(folder.path()) else {
         return test_skip::skip("cannot mount a small file system");
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
@@ -106,7 +106,7 @@ async fn full_disk_refuses_commits_and_recovers() {
 #[tokio::test]
 async fn wal_on_a_full_disk_opens_delivers_and_keeps_progress() {
     let folder = folder();
-    let Some(small) = Small::mount(folder.path()) else {
+    let Some(small) = SmallTmpfs::mount(folder.path()) else {
         return test_skip::skip("cannot mount a small file system");
     };
     let path = small.0.join("log");
@@ -161,7 +161,7 @@ async fn serve(queue: Queue, up: Arc<AtomicBool>, stop: Arc<AtomicBool>) -> BTre
 #[tokio::test]
 async fn full_disk_with_active_readers_keeps_counts_balanced() {
     let folder = folder();
-    let Some(small) = Small::mount(folder.path()) else {
+    let Some(small) = SmallTmpfs::mount(folder.path()) else {
         return test_skip::skip("cannot mount a small file system");
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
@@ -230,7 +230,7 @@ async fn full_disk_with_active_readers_keeps_counts_balanced() {
 #[tokio::test]
 async fn wal_is_not_recreated_when_its_disk_is_unmounted() {
     let folder = folder();
-    let Some(small) = Small::mount(folder.path()) else {
+    let Some(small) = SmallTmpfs::mount(folder.path()) else {
         return test_skip::skip("cannot mount a small file system");
     };
     let path = folder.path().join("log");
@@ -263,7 +263,7 @@ async fn returned_with(
     are_delivered: bool,
 ) -> Option<(Wal, Queue, tempfile::TempDir, tempfile::TempDir)> {
     let (folder, kept) = (folder(), folder());
-    let small = Small::mount(folder.path())?;
+    let small = SmallTmpfs::mount(folder.path())?;
     let path = folder.path().join("log");
     let log = Wal::open(options(&path)).unwrap();
     let a = queue(&log, "a");
@@ -281,7 +281,7 @@ async fn returned_with(
     let refused = log.commit(vec![append(&[&a], 4, 6_000_000)]).await;
     assert!(refused.is_err_and(|error| error.is_retryable()));
     drop(small);
-    std::mem::forget(Small::mount(folder.path())?);
+    std::mem::forget(SmallTmpfs::mount(folder.path())?);
     copy(&kept.path().join("log"), &folder.path().join("new"));
     fs::rename(folder.path().join("new"), &path).unwrap();
     Some((log, a, folder, kept))
@@ -294,7 +294,7 @@ async fn disk_that_lost_only_the_last_group_is_reused() {
         let Some((log, a, folder, _kept)) = returned else {
             return test_skip::skip("cannot mount a small file system");
         };
-        let small = Small(folder.path());
+        let small = SmallTmpfs(folder.path());
         resume(&log, &a, 5).await;
         let damage = log.stats().damage;
         assert_eq!(damage[0].records, Some(1), "{damage:?}");
@@ -320,7 +320,7 @@ async fn disk_that_lost_only_the_last_group_is_reused() {
 #[tokio::test]
 async fn sequences_of_a_failed_group_are_not_reported_missing() {
     let (folder, kept) = (folder(), folder());
-    let Some(_small) = Small::mount(folder.path()) else {
+    let Some(_small) = SmallTmpfs::mount(folder.path()) else {
         return test_skip::skip("cannot mount a small file system");
     };
     let (path, killed) = (folder.path().join("log"), kept.path().join("log"));
@@ -367,7 +367,7 @@ async fn disk_that_lost_more_than_one_group_is_rejected() {
     let Some((log, a, folder, _kept)) = returned_with(1, false).await else {
         return test_skip::skip("cannot mount a small file system");
     };
-    let small = Small(folder.path());
+    let small = SmallTmpfs(folder.path());
     for _ in 0..20 {
         let refused = log.commit(vec![append(&[&a], 5, 1000)]).await.unwrap_err();
         assert!(refused.is_retryable(), "{refused}");
@@ -381,13 +381,13 @@ async fn disk_that_lost_more_than_one_group_is_rejected() {
     log.close();
     // No reopen attempt has checkpointed its record.
     let path = folder.path().join("log");
-    let store = Store::open(
+    let store = RocksStore::open(
         &recovery::store_path(&path),
         &options(&path),
         RecoveryMode::Strict,
     )
     .unwrap();
-    let stream = Clock::default().stream;
+    let stream = IdAllocator::default().stream;
     assert!(store.last(stream, 3).unwrap().is_none());
     drop(store);
     drop(small);
@@ -396,7 +396,7 @@ async fn disk_that_lost_more_than_one_group_is_rejected() {
 #[tokio::test]
 async fn queue_is_restored_after_a_failed_removal() {
     let folder = folder();
-    let Some(small) = Small::mount(folder.path()) else {
+    let Some(small) = SmallTmpfs::mount(folder.path()) else {
         return test_skip::skip("cannot mount a small file system");
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
@@ -448,7 +448,7 @@ async fn failed_removal_does_not_delete_the_queues_files() {
     assert!(discarded().is_empty());
     assert_eq!(drain(&queue(&log, "a")).await, [0]);
     log.remove_queue("a").unwrap();
-    assert_eq!(discarded(), [Clock::default().stream]);
+    assert_eq!(discarded(), [IdAllocator::default().stream]);
 }
 
 #[tokio::test]

@@ -59,7 +59,7 @@ fn victim() {
 }
 
 /// A running child process and its output.
-pub(super) struct Victim {
+pub(super) struct ChildProcess {
     child: Child,
     said: Arc<Mutex<KillCounts>>,
     listener: Option<JoinHandle<()>>,
@@ -72,7 +72,7 @@ pub(super) struct KillCounts {
     settled: Vec<u64>,
 }
 
-impl Victim {
+impl ChildProcess {
     pub(super) fn start(path: &Path) -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "tests::kill::victim", "--nocapture"])
@@ -87,7 +87,7 @@ impl Victim {
             move || {
                 lines
                     .map_while(Result::ok)
-                    .for_each(|line| said.lock().unwrap().hear(&line))
+                    .for_each(|line| said.lock().unwrap().record_line(&line))
             }
         });
         let listener = Some(listener);
@@ -116,7 +116,7 @@ impl Victim {
     }
 }
 
-impl Drop for Victim {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         // Do not leak the process if the test fails before the kill.
         let _ = self.child.kill();
@@ -125,7 +125,7 @@ impl Drop for Victim {
 }
 
 impl KillCounts {
-    fn hear(&mut self, line: &str) {
+    fn record_line(&mut self, line: &str) {
         if let Some(number) = line.strip_prefix("acknowledged ") {
             self.acknowledged.extend(number.parse::<u64>());
         } else if let Some(number) = line.strip_prefix("settled ") {
@@ -175,7 +175,7 @@ async fn kill_loses_no_acknowledged_commit() {
     let folder = tempfile::tempdir().unwrap();
     let mut tally = KillCounts::default();
     for life in 0..6u64 {
-        let mut victim = Victim::start(folder.path());
+        let mut victim = ChildProcess::start(folder.path());
         std::thread::sleep(Duration::from_millis(150 + 90 * life));
         assert!(victim.is_running(), "the child exited early");
         let life = victim.kill();

@@ -17,7 +17,7 @@ use crate::{Entry, Outcome, Queue, Reader, Wal};
 const QUEUES: usize = 3;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum ModelStep {
     /// One record per pair of queue set and size.
     Commit(Vec<(u8, u16)>),
     Read(usize),
@@ -28,12 +28,12 @@ enum Step {
     Restart,
     Kill,
     /// A power cut that tears an unsynced frame, chosen by the fraction, in the given way.
-    PowerCut(f64, Torn),
+    PowerCut(f64, TornWrite),
 }
 
 /// What an unsynced write leaves in a file.
 #[derive(Clone, Copy, Debug)]
-enum Torn {
+enum TornWrite {
     /// The file is truncated.
     Cut,
     /// The file has its new length, but the blocks were never written.
@@ -42,28 +42,32 @@ enum Torn {
     Old,
 }
 
-fn torn() -> impl Strategy<Value = Torn> {
-    prop_oneof![Just(Torn::Cut), Just(Torn::Zeros), Just(Torn::Old)]
+fn torn() -> impl Strategy<Value = TornWrite> {
+    prop_oneof![
+        Just(TornWrite::Cut),
+        Just(TornWrite::Zeros),
+        Just(TornWrite::Old)
+    ]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = ModelStep> {
     let append = (1u8..8, 0u16..20_000);
     prop_oneof![
-        6 => prop::collection::vec(append, 1..4).prop_map(Step::Commit),
-        8 => (0..QUEUES).prop_map(Step::Read),
+        6 => prop::collection::vec(append, 1..4).prop_map(ModelStep::Commit),
+        8 => (0..QUEUES).prop_map(ModelStep::Read),
         6 => (0..QUEUES, any::<prop::sample::Index>(), 0u8..3)
-            .prop_map(|(queue, which, how)| Step::Settle(queue, which, how)),
-        1 => (0..QUEUES).prop_map(Step::NewReader),
-        1 => Just(Step::Flush),
-        1 => Just(Step::Restart),
-        1 => Just(Step::Kill),
-        1 => (0.0..1.0, torn()).prop_map(|(kept, torn)| Step::PowerCut(kept, torn)),
+            .prop_map(|(queue, which, how)| ModelStep::Settle(queue, which, how)),
+        1 => (0..QUEUES).prop_map(ModelStep::NewReader),
+        1 => Just(ModelStep::Flush),
+        1 => Just(ModelStep::Restart),
+        1 => Just(ModelStep::Kill),
+        1 => (0.0..1.0, torn()).prop_map(|(kept, torn)| ModelStep::PowerCut(kept, torn)),
     ]
 }
 
 /// The model of a queue: all records committed to it, and which of them are acknowledged.
 #[derive(Default)]
-struct Expected {
+struct ExpectedQueue {
     given: Vec<u64>,
     settled: Vec<u64>,
     open: Vec<(u64, Entry)>,
@@ -71,14 +75,14 @@ struct Expected {
     last: Option<u64>,
 }
 
-struct History {
+struct ModelHistory {
     runtime: Runtime,
     folder: tempfile::TempDir,
     lives: usize,
     log: Option<Wal>,
     queues: Vec<Queue>,
     readers: Vec<Option<Reader>>,
-    expected: Vec<Expected>,
+    expected: Vec<ExpectedQueue>,
     numbers: u64,
     /// The last frame of the last acknowledged commit.
     acknowledged: u64,
@@ -88,9 +92,9 @@ struct History {
 }
 
 /// The auxiliary files, which are synced only periodically.
-const BESIDE: [&str; 3] = ["mark", "handed", "notes"];
+const METADATA_FILES: [&str; 3] = ["mark", "handed", "notes"];
 
-impl History {
+impl ModelHistory {
     fn new() -> Self {
         let folder = folder();
         let mut history = Self {
@@ -103,7 +107,7 @@ impl History {
             log: None,
             queues: Vec::new(),
             readers: Vec::new(),
-            expected: (0..QUEUES).map(|_| Expected::default()).collect(),
+            expected: (0..QUEUES).map(|_| ExpectedQueue::default()).collect(),
             numbers: 0,
             acknowledged: 0,
             older: BTreeMap::new(),
@@ -143,7 +147,7 @@ impl History {
     /// Snapshots the auxiliary files as their durable state.
     fn age(&mut self) {
         let read = |name| (name, fs::read(self.path().join(name)).ok());
-        self.older = BESIDE.map(read).into_iter().collect();
+        self.older = METADATA_FILES.map(read).into_iter().collect();
     }
 
     fn acknowledge(&mut self) {
@@ -151,7 +155,7 @@ impl History {
     }
 
     /// Simulates a kill or a power cut, and restarts.
-    fn crash(&mut self, power: Option<(f64, Torn)>) {
+    fn crash(&mut self, power: Option<(f64, TornWrite)>) {
         let old = self.path();
         self.lives += 1;
         copy(&old, &self.path());
@@ -163,7 +167,7 @@ impl History {
         self.start();
     }
 
-    fn cut_power(&self, kept: f64, torn: Torn) {
+    fn cut_power(&self, kept: f64, torn: TornWrite) {
         // Full segments and frames with trims are synced.
         let frames = frames(&self.path());
         let unsynced = frames.iter().rev().take_while(|spot| {
@@ -175,9 +179,9 @@ impl History {
         if let Some(spot) = unsynced.get((unsynced.len() as f64 * kept) as usize) {
             let file = File::options().write(true).open(&spot.file).unwrap();
             match torn {
-                Torn::Cut => file.set_len(spot.at + (kept * 100.0) as u64).unwrap(),
-                Torn::Zeros => file.write_all_at(&[0; 512], spot.at).unwrap(),
-                Torn::Old => file.write_all_at(&[0x5a; 512], spot.at).unwrap(),
+                TornWrite::Cut => file.set_len(spot.at + (kept * 100.0) as u64).unwrap(),
+                TornWrite::Zeros => file.write_all_at(&[0; 512], spot.at).unwrap(),
+                TornWrite::Old => file.write_all_at(&[0x5a; 512], spot.at).unwrap(),
             }
         }
         for (name, bytes) in &self.older {
@@ -197,27 +201,27 @@ impl History {
         self.log.take().unwrap().close();
     }
 
-    fn run(&mut self, step: Step) {
+    fn run(&mut self, step: ModelStep) {
         match step {
-            Step::Commit(appends) => self.commit(&appends),
-            Step::Read(index) => self.read(index),
-            Step::Settle(index, which, how) => self.ack(index, which, how),
-            Step::NewReader(index) => {
+            ModelStep::Commit(appends) => self.commit(&appends),
+            ModelStep::Read(index) => self.read(index),
+            ModelStep::Settle(index, which, how) => self.ack(index, which, how),
+            ModelStep::NewReader(index) => {
                 self.readers[index] = None;
                 self.readers[index] = Some(self.queues[index].reader().unwrap());
                 self.expected[index].open.clear();
                 self.expected[index].last = None;
             }
-            Step::Flush => {
+            ModelStep::Flush => {
                 self.log.as_ref().unwrap().flush();
                 self.age();
             }
-            Step::Restart => {
+            ModelStep::Restart => {
                 self.stop();
                 self.start();
             }
-            Step::Kill => self.crash(None),
-            Step::PowerCut(kept, torn) => self.crash(Some((kept, torn))),
+            ModelStep::Kill => self.crash(None),
+            ModelStep::PowerCut(kept, torn) => self.crash(Some((kept, torn))),
         }
         self.check();
     }
@@ -343,7 +347,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
     #[test]
     fn any_history_matches_the_model(steps in prop::collection::vec(step(), 1..60)) {
-        let mut history = History::new();
+        let mut history = ModelHistory::new();
         for step in steps {
             history.run(step);
         }

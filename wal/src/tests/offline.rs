@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use super::damage::{flip, largest};
+use super::corruption::{flip, largest};
 use super::{append, copy, drain, fill, folder, next, number, open, queue, store_files};
 use crate::offline::{self, OfflineError};
 use crate::{OpenError, Outcome};

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::kill::{KillCounts, Victim};
+use super::kill::{ChildProcess, KillCounts};
 
 /// Calls FS_IOC_SHUTDOWN, without a journal flush, on the file system that contains a file.
 const SHUT_DOWN: &str =
     r#"$how = pack("I", 2); open(F, "<", $ARGV[0]) && ioctl(F, 0x8004587D, $how) or die $!"#;
 
 /// A file system on a loop device.
-struct Device {
+struct LoopDevice {
     image: PathBuf,
     mount: PathBuf,
 }
@@ -27,7 +27,7 @@ fn run(program: &str, arguments: &[&Path]) -> bool {
     output.is_ok_and(|output| output.status.success())
 }
 
-impl Device {
+impl LoopDevice {
     fn new(folder: &Path) -> Option<Self> {
         let (image, mount) = (folder.join("image"), folder.join("mount"));
         File::create(&image).unwrap().set_len(1 << 30).unwrap();
@@ -61,7 +61,7 @@ impl Device {
     }
 }
 
-impl Drop for Device {
+impl Drop for LoopDevice {
     fn drop(&mut self) {
         run("umount", &[Path::new("-l"), &self.mount]);
     }
@@ -77,7 +77,7 @@ fn setting(name: &str, default: u64) -> u64 {
 #[tokio::test]
 async fn power_cut_loses_no_acknowledged_commit() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(device) = Device::new(folder.path()) else {
+    let Some(device) = LoopDevice::new(folder.path()) else {
         return test_skip::skip("cannot mount a loop device");
     };
     let log = device.mount.join("log");
@@ -88,7 +88,7 @@ async fn power_cut_loses_no_acknowledged_commit() {
         seed = seed
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        let victim = Victim::start(&log);
+        let victim = ChildProcess::start(&log);
         // The earliest cuts hit the first start.
         std::thread::sleep(Duration::from_millis(20 + (seed >> 33) % 780));
         let unsynced = device.mount.join(format!("unsynced-{cut}"));
@@ -96,7 +96,7 @@ async fn power_cut_loses_no_acknowledged_commit() {
         // Only commits acknowledged before the cut must survive: a sync may report success during
         // the shutdown.
         let acknowledged = victim.acknowledged();
-        Device::cut_power(&unsynced);
+        LoopDevice::cut_power(&unsynced);
         tally.add(acknowledged, victim.kill());
         device.umount();
         assert!(device.mount(), "failed to remount the file system");

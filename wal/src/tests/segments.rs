@@ -4,20 +4,20 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::damage::flip;
+use super::corruption::flip;
 use super::{append, copy, drain, fill, folder, next, number, open, options, queue, store_files};
 use crate::format::frame::Changes;
-use crate::format::frame::{BLOCK, Header, Layout};
-use crate::format::metadata::{MetadataKey, Progress};
-use crate::format::segment::{self, Segment, Written};
-use crate::store::{RecoveryMode, Store};
+use crate::format::frame::{BLOCK, FrameHeader, FrameLayout};
+use crate::format::metadata::{MetadataKey, QueueProgress};
+use crate::format::segment::{self, SegmentReader, SegmentWriter};
+use crate::store::{RecoveryMode, RocksStore};
 use crate::{Outcome, Wal, offline, recovery, recovery::replay};
 
 /// The maximum size of the segments with [`options`].
 const SEGMENTS_BYTES: u64 = 4 << 20;
 
 /// The location and properties of a frame.
-pub(super) struct Spot {
+pub(super) struct FrameLocation {
     pub(super) file: PathBuf,
     pub(super) at: u64,
     pub(super) length: u64,
@@ -28,18 +28,18 @@ pub(super) struct Spot {
 }
 
 /// The intact frames of a WAL, in order.
-pub(super) fn frames(path: &Path) -> Vec<Spot> {
+pub(super) fn frames(path: &Path) -> Vec<FrameLocation> {
     let mut spots = Vec::new();
     for name in segment::list(path).unwrap() {
         // A checkpoint has just renamed it.
-        let Ok(segment) = Written::open(path, name) else {
+        let Ok(segment) = SegmentReader::open(path, name) else {
             continue;
         };
         for (at, frame) in segment.frames().unwrap() {
             spots.extend(frame.map(|frame| {
                 let records = frame.records.iter();
                 let records = records.map(|(_, offset, length)| (at + offset, *length as u64));
-                Spot {
+                FrameLocation {
                     file: path.join(name.path()),
                     at,
                     length: frame.length,
@@ -54,7 +54,7 @@ pub(super) fn frames(path: &Path) -> Vec<Spot> {
 }
 
 /// The frames that contain records.
-fn groups(path: &Path) -> Vec<Spot> {
+fn groups(path: &Path) -> Vec<FrameLocation> {
     let frames = frames(path).into_iter();
     frames.filter(|spot| !spot.records.is_empty()).collect()
 }
@@ -369,7 +369,8 @@ async fn interrupted_checkpoint_leaves_no_duplicates() {
     killed(&path).await;
     let mut options = options(&path);
     options.bulk_bytes_min = 10_000;
-    let store = Store::open(&recovery::store_path(&path), &options, RecoveryMode::Strict).unwrap();
+    let store =
+        RocksStore::open(&recovery::store_path(&path), &options, RecoveryMode::Strict).unwrap();
     replay::replay(&path, &store, 20).unwrap();
     store.buffer().seal();
     let records = store.buffer().oldest().records;
@@ -395,13 +396,13 @@ async fn frame_forged_in_a_payload_is_ignored() {
         forgotten: vec![MetadataKey::Queue(1)],
         ..Changes::default()
     };
-    let header = Header {
+    let header = FrameHeader {
         number: last.number + 1,
         synced: last.number,
         sequences: 0..0,
     };
     // Place it as stale data after the last frame of a reused file. Only the salt is wrong.
-    let (layout, mut staging) = (Layout::new(&forged), Vec::new());
+    let (layout, mut staging) = (FrameLayout::new(&forged), Vec::new());
     let block = &layout.slices(1, &header, &mut staging)[0][..BLOCK];
     writable(&last.file)
         .write_all_at(block, last.at + last.length)
@@ -425,14 +426,14 @@ async fn frame_after_a_torn_frame_is_never_replayed() {
         forgotten: vec![MetadataKey::Queue(1)],
         ..Changes::default()
     };
-    let header = Header {
+    let header = FrameHeader {
         number: last.number + 2,
         synced: last.number,
         sequences: 0..0,
     };
-    let mut segment = Segment::resume(&path, name, at, &[]).unwrap();
+    let mut segment = SegmentWriter::resume(&path, name, at, &[]).unwrap();
     segment
-        .append(&Layout::new(&changes), &header, &mut Vec::new())
+        .append(&FrameLayout::new(&changes), &header, &mut Vec::new())
         .unwrap();
 
     let log = open(&path);
@@ -474,22 +475,23 @@ async fn sequences_stay_above_a_cursor_ahead_of_the_clock() {
     let log = open(folder.path());
     queue(&log, "a");
     log.close();
-    let progress = Progress {
+    let progress = QueueProgress {
         cursor: 5,
-        ..Progress::default()
+        ..QueueProgress::default()
     };
     let changes = Changes {
         notes: vec![(MetadataKey::Progress(1), progress.encode())],
         ..Changes::default()
     };
     let last = frames(folder.path()).pop().unwrap();
-    let header = Header {
+    let header = FrameHeader {
         number: last.number + 1,
-        ..Header::default()
+        ..FrameHeader::default()
     };
     let name = segment::list(folder.path()).unwrap()[0];
-    let mut segment = Segment::resume(folder.path(), name, last.at + last.length, &[]).unwrap();
-    let layout = Layout::new(&changes);
+    let mut segment =
+        SegmentWriter::resume(folder.path(), name, last.at + last.length, &[]).unwrap();
+    let layout = FrameLayout::new(&changes);
     segment.append(&layout, &header, &mut Vec::new()).unwrap();
     assert_eq!(
         live_on(folder.path(), open(folder.path())).await,

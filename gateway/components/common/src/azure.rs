@@ -10,7 +10,7 @@ use ::kafka::sasl::TokenProvider;
 use bytes::Bytes;
 use engine::{
     boxed,
-    net::client::{BackendResponse, Client, NoResponseError},
+    net::client::{BackendResponse, NoResponseError, PooledClient},
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header::CONTENT_TYPE,
@@ -76,9 +76,9 @@ pub struct AzureTokenSource {
     authority: &'static str,
     scopes: Vec<String>,
     variable: Box<Variable>,
-    client: Client,
+    client: PooledClient,
     /// A client without a proxy, for the local metadata service.
-    near: Client,
+    near: PooledClient,
 }
 
 /// A token request.
@@ -279,7 +279,10 @@ fn of_file(file: &str) -> Result<String, AzureError> {
     ))
 }
 
-async fn fetch(client: &Client, token_request: TokenRequest) -> Result<AzureToken, AzureError> {
+async fn fetch(
+    client: &PooledClient,
+    token_request: TokenRequest,
+) -> Result<AzureToken, AzureError> {
     let url: Uri = token_request
         .url
         .parse()

@@ -11,7 +11,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use engine::{boxed, net::client::Client};
+use engine::{boxed, net::client::PooledClient};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
 use http_body_util::Full;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -82,9 +82,9 @@ pub struct TokenSource {
     usual_file: Option<PathBuf>,
     metadata: String,
     project: Option<String>,
-    client: Client,
+    client: PooledClient,
     /// A client without a proxy, for the metadata server and local token URLs.
-    near: Client,
+    near: PooledClient,
 }
 
 impl std::fmt::Debug for TokenSource {
@@ -457,7 +457,7 @@ async fn read(path: &Path) -> Result<String, GoogleError> {
 
 /// Sends a request and returns the body of a successful response.
 async fn send_request(
-    client: &Client,
+    client: &PooledClient,
     method: Method,
     url: &str,
     headers: HeaderMap,

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use engine::batch::{Metadata, Refusal, Tenant};
+use engine::batch::{Refusal, RequestMetadata, Tenant};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
@@ -19,7 +19,7 @@ pub trait ClientAuth: Send + Sync + 'static {
     ///
     /// # Errors
     /// If no credentials are available yet. A retry may succeed.
-    fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String>;
+    fn apply(&self, metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String>;
 
     /// The metadata keys that `apply` reads. They are stored in the WAL with the batch.
     fn context_keys(&self) -> Vec<String> {

@@ -13,7 +13,7 @@
 use std::{fmt, net::IpAddr, sync::Arc};
 
 use engine::{
-    batch::{Metadata, Refusal, RefusalKind, Tenant},
+    batch::{Refusal, RefusalKind, RequestMetadata, Tenant},
     net::{activity::ClientAddress, tenant},
 };
 use http::{
@@ -40,7 +40,7 @@ pub struct ClientIdentity {
     /// The tenant of the data.
     pub tenant: Tenant,
     /// The attributes of the login, and the request headers that stay with the data.
-    pub metadata: Metadata,
+    pub metadata: RequestMetadata,
     /// The client's IP address.
     pub client: Option<IpAddr>,
 }
@@ -103,7 +103,7 @@ impl ClientIdentifier {
         }
         Ok(ClientIdentity {
             tenant,
-            metadata: Metadata::new(pairs),
+            metadata: RequestMetadata::new(pairs),
             client: None,
         })
     }

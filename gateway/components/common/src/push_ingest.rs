@@ -7,7 +7,7 @@ use crate::tenant::TenantBlock;
 use bytes::Bytes;
 use engine::{
     batch::{Batch, Codec, MemoryBudget, Refusal, Signal, Tenant, offload},
-    delivery::{Accepted, Intake},
+    delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, ComponentError, Fanout},
     net::{body::PacedBodyReader, reservation::RequestReservation, response},
 };
@@ -119,7 +119,7 @@ impl PushIngest {
     ///
     /// # Errors
     /// If the batch is refused, or is not durable within the write timeout.
-    pub async fn submit(&self, batch: Batch) -> Result<Accepted, Refusal> {
+    pub async fn submit(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
         let submitted = self.intake.submit(&self.outputs, batch);
         response::within(self.write_timeout, submitted).await
     }

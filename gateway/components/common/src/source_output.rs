@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 
 use engine::{
     batch::{
-        Batch, Context, Effects, Loki, Otlp, Payload, Refusal, RefusalKind, Reservation, Tenant,
-        WithEffects,
+        Batch, BatchContext, CommitEffects, LokiPayload, MemoryReservation, OtlpPayload, Payload,
+        Refusal, RefusalKind, Tenant, WithEffects,
     },
     delivery::Intake,
     graph::{ComponentContext, Fanout},
@@ -35,7 +35,7 @@ pub struct AttachedState {
     /// Lines that the source dropped. They are counted once the batch is durable.
     pub drops: Drops,
     /// The memory that the lines use.
-    pub reservation: Option<Arc<Reservation>>,
+    pub reservation: Option<Arc<MemoryReservation>>,
 }
 
 /// The pipeline permanently refused lines, which has been logged and counted. A shortage of space
@@ -132,7 +132,7 @@ impl SourceOutput {
 
     /// Submits one batch until it is durable or refused permanently.
     async fn submit(&self, payload: &Payload, attached: &AttachedState) -> Result<(), Refusal> {
-        let (mut effects, no_tenant) = (Effects::default(), Tenant::default());
+        let (mut effects, no_tenant) = (CommitEffects::default(), Tenant::default());
         for (reason, items) in &attached.drops {
             effects.dropped(
                 self.intake.component(),
@@ -148,9 +148,9 @@ impl SourceOutput {
             effects,
         };
         loop {
-            let context = Context {
+            let context = BatchContext {
                 reservation: attached.reservation.clone(),
-                ..Context::default()
+                ..BatchContext::default()
             };
             let batch = Batch {
                 context,
@@ -198,12 +198,12 @@ fn halve(payload: &Payload) -> Option<Vec<Payload>> {
                     .iter()
                     .map(move |entry| (labels.clone(), entry.clone()))
             });
-            let first = Loki::gather(lines.by_ref().take(usize::try_from(half.get()).ok()?));
-            Some(vec![first.into(), Loki::gather(lines).into()])
+            let first = LokiPayload::gather(lines.by_ref().take(usize::try_from(half.get()).ok()?));
+            Some(vec![first.into(), LokiPayload::gather(lines).into()])
         }
         Payload::Otlp(otlp) => {
             let parts = protos::split_items(otlp.signal(), &otlp.bytes().ok()?, half).into_iter();
-            let parts = parts.map(|part| Otlp::plain(otlp.signal(), part.items, part.body));
+            let parts = parts.map(|part| OtlpPayload::plain(otlp.signal(), part.items, part.body));
             Some(parts.map(Payload::Otlp).collect())
         }
         Payload::Prometheus(_) | Payload::Pyroscope(_) => None,
@@ -218,7 +218,7 @@ fn labels(payload: &Payload) -> String {
 
 #[cfg(test)]
 mod tests {
-    use engine::batch::{Entry, Labels};
+    use engine::batch::{Labels, LokiEntry};
 
     use super::*;
 
@@ -232,12 +232,12 @@ mod tests {
                 .collect()
         };
         let payload = |count: i64| {
-            let entry = |timestamp_nanoseconds| Entry {
+            let entry = |timestamp_nanoseconds| LokiEntry {
                 timestamp_nanoseconds,
-                ..Entry::default()
+                ..LokiEntry::default()
             };
             let labels = Arc::new(Labels::default());
-            Payload::from(Loki::gather(
+            Payload::from(LokiPayload::gather(
                 (0..count).map(|time| (labels.clone(), entry(time))),
             ))
         };

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use engine::net::{
     client_certificates::ClientCertificates,
-    server::Versions,
+    server::HttpVersions,
     tls::{PemSource, ServerTls, TlsError, TlsSettings, left_out},
 };
 use syntax::Secret;
@@ -103,7 +103,7 @@ impl ServerTlsBlock {
     ///
     /// # Errors
     /// Fails with a message that names the invalid argument or file.
-    pub fn server(&self, versions: Versions) -> Result<ServerTls, TlsError> {
+    pub fn server(&self, versions: HttpVersions) -> Result<ServerTls, TlsError> {
         self.server_with_alpn(versions.alpn())
     }
 

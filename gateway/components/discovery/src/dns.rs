@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, meters::counter};
+use common::{ArgumentError, component_metrics::counter};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},

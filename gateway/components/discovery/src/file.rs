@@ -21,8 +21,8 @@ use std::{
 
 use common::{
     ArgumentError,
+    component_metrics::counter,
     files::Glob,
-    meters::counter,
     watch::{ChangeDetector, PathWatcher},
 };
 use engine::{

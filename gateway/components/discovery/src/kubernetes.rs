@@ -22,11 +22,11 @@ use std::sync::Arc;
 
 use common::{
     ArgumentError,
+    component_metrics::counter,
     kubernetes::{
         ServerArguments,
         watch::{WatchEventCounters, WatchSelector},
     },
-    meters::counter,
 };
 use engine::graph::{self, ComponentContext, ComponentError};
 use prometheus_client::{

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::meters::counter;
+use common::component_metrics::counter;
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},

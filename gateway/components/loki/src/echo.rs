@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use common::receivers::loki::{metadata, time};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
-    ledger::Outcome,
+    ledger::ItemOutcome,
     telemetry::SHOWN,
 };
 
@@ -46,7 +46,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn print(&self, batch: &Batch) -> Result<Staged, Refusal> {
+    fn print(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
         let loki = batch.payload.loki()?;
         for stream in loki.streams() {
             for entry in &stream.entries {
@@ -62,7 +62,7 @@ impl Component {
             }
         }
         let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
-        for outcome in [Outcome::Accepted, Outcome::Delivered] {
+        for outcome in [ItemOutcome::Accepted, ItemOutcome::Delivered] {
             ledger.count(
                 self.ctx.id(),
                 batch.signal(),
@@ -71,7 +71,7 @@ impl Component {
                 loki.entries(),
             );
         }
-        Ok(Staged::nothing())
+        Ok(StagedWrites::nothing())
     }
 }
 

@@ -18,9 +18,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use common::enrich::TargetMatcher;
 use engine::{
-    batch::{Batch, Consumer, Effects, Labels, Loki, Payload, Refusal, Stream},
+    batch::{Batch, CommitEffects, Consumer, Labels, LokiPayload, LokiStream, Payload, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 
 use super::{LogsReceiver, ReceiverExports, fanout};
@@ -77,7 +77,7 @@ impl Processor for LogEnricher {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> ReceiverExports {
+    fn exports(&self, input: Arc<ComponentPort>) -> ReceiverExports {
         ReceiverExports {
             receiver: LogsReceiver(input),
         }
@@ -87,14 +87,14 @@ impl Processor for LogEnricher {
         &self,
         batch: &mut Batch,
         _: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let streams = batch.payload.loki()?.streams().iter();
-        let streams = streams.map(|stream| Stream {
+        let streams = streams.map(|stream| LokiStream {
             labels: self.enriched(&stream.labels),
             entries: stream.entries.clone(),
         });
-        batch.payload = Payload::Loki(Loki::new(streams.collect()));
+        batch.payload = Payload::Loki(LokiPayload::new(streams.collect()));
         Ok(())
     }
 }
@@ -114,7 +114,7 @@ impl LogEnricher {
 
 #[cfg(test)]
 mod tests {
-    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
     use super::*;
 
@@ -131,7 +131,7 @@ mod tests {
                 {more}"#
             );
             let arguments = common::testing::decode(&text).unwrap();
-            let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+            let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
             let ctx = ComponentContext::alone("loki.enrich.x", services);
             let component = LogEnricher::new(arguments, &ctx).unwrap();
             let labels = [("host", "web-1"), ("node", "web-2"), ("rack", "old")];

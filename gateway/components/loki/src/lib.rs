@@ -15,7 +15,7 @@ pub use common::receivers::loki::{LogsReceiver, ReceiverExports, fanout};
 use std::fmt::Write;
 
 use common::{labels, receivers::loki as receiver, time::now};
-use engine::batch::Loki;
+use engine::batch::LokiPayload;
 
 /// Maximum number of entries per batch shown in live debugging.
 const DESCRIBED_LINES_MAX: usize = 1000;
@@ -30,7 +30,7 @@ pub fn text(bytes: &[u8]) -> String {
 }
 
 /// Formats streams for live debugging.
-pub fn describe(loki: &Loki) -> String {
+pub fn describe(loki: &LokiPayload) -> String {
     let mut text = String::new();
     let lines = loki.streams().iter().flat_map(|stream| {
         let labels = stream.labels.to_string();

@@ -61,9 +61,10 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Effects, Loki, Payload, Refusal, Signal, Staged, Tenant,
+        Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, Payload, Refusal, Signal,
+        StagedWrites, Tenant,
     },
-    delivery::Backlog,
+    delivery::InputBacklog,
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use limit::BlockingLimit;
@@ -280,7 +281,7 @@ pub struct Component {
     pipeline: StagePipeline,
     joining: JoinScope,
     /// Queued lines that may be joined with later ones.
-    backlog: Backlog,
+    backlog: InputBacklog,
     /// Rate limits that apply backpressure.
     blocking_limits: Vec<Arc<BlockingLimit>>,
     custom: Arc<CustomMetrics>,
@@ -298,7 +299,7 @@ impl graph::Component for Component {
         Ok(Self {
             pipeline: StagePipeline::new(&arguments.stages, &mut builder)?,
             joining: JoinScope::of(&arguments.stages, &mut true),
-            backlog: Backlog::new(ctx.clone()),
+            backlog: InputBacklog::new(ctx.clone()),
             blocking_limits: builder.blocking_limits,
             custom: builder.custom,
             metrics: builder.metrics,
@@ -326,7 +327,7 @@ impl graph::Component for Component {
 
 impl Component {
     /// Whether a batch must be queued, because its lines may be joined with queued or future lines.
-    fn waits(&self, batch: &Batch, loki: &Loki) -> bool {
+    fn waits(&self, batch: &Batch, loki: &LokiPayload) -> bool {
         // Corten's own logs are never queued: they may report a WAL failure.
         if self.joining == JoinScope::Nothing || batch.context.own || loki.entries() == 0 {
             return false;
@@ -353,7 +354,7 @@ impl Component {
     }
 
     /// Collects the counter updates of a pass.
-    fn effects(&self, tenant: &Tenant, pass: PipelinePass<'_>) -> Effects {
+    fn effects(&self, tenant: &Tenant, pass: PipelinePass<'_>) -> CommitEffects {
         let mut effects = pass.effects;
         for (reason, items) in pass.drops {
             effects.dropped(self.ctx.id(), Signal::Logs, tenant, reason, items);
@@ -384,7 +385,7 @@ impl Consumer for Component {
                 (changed, self.effects(&batch.context.tenant, pass))
             };
             let mut staged = match changed.entries() {
-                0 => Staged::nothing(),
+                0 => StagedWrites::nothing(),
                 _ => {
                     let payload = Payload::Loki(changed);
                     self.outputs.consume(Batch { payload, ..batch }).await?
@@ -397,7 +398,11 @@ impl Consumer for Component {
 }
 
 /// Runs `lines` through the pipeline and groups the result by stream.
-fn run(pipeline: &StagePipeline, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Loki {
+fn run(
+    pipeline: &StagePipeline,
+    lines: Vec<PipelineLine>,
+    pass: &mut PipelinePass<'_>,
+) -> LokiPayload {
     let lines = pipeline.run(lines, pass).into_iter();
-    Loki::gather(lines.map(|line| (line.labels, line.entry)))
+    LokiPayload::gather(lines.map(|line| (line.labels, line.entry)))
 }

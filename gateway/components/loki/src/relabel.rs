@@ -21,12 +21,12 @@
 use std::sync::Arc;
 
 use common::{
-    meters::counter,
+    component_metrics::counter,
     relabeller::{RelabelArguments, Relabeller},
 };
 use engine::{
-    batch::{Batch, Consumer, Effects, Loki, Payload, Refusal, Stream},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, LokiPayload, LokiStream, Payload, Refusal},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
     relabel::RelabelRules,
 };
 use prometheus_client::metrics::counter::Counter;
@@ -95,7 +95,7 @@ impl Processor for LogRelabeler {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             receiver: LogsReceiver(input),
             rules: self.relabeller.rules().clone(),
@@ -106,7 +106,7 @@ impl Processor for LogRelabeler {
         &self,
         batch: &mut Batch,
         _: &ComponentContext,
-        effects: &mut Effects,
+        effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let loki = batch.payload.loki()?;
         let kept = self.apply(loki);
@@ -118,15 +118,15 @@ impl Processor for LogRelabeler {
 }
 
 impl LogRelabeler {
-    fn apply(&self, loki: &Loki) -> Loki {
+    fn apply(&self, loki: &LokiPayload) -> LokiPayload {
         let mut relabelling = self.relabeller.begin();
         let streams = loki.streams().iter().filter_map(|stream| {
             let labels = relabelling.labels(&stream.labels)?;
-            Some(Stream {
+            Some(LokiStream {
                 labels,
                 entries: stream.entries.clone(),
             })
         });
-        Loki::new(streams.collect())
+        LokiPayload::new(streams.collect())
     }
 }

@@ -24,11 +24,14 @@ mod rules;
 
 use std::{sync::Arc, time::Duration};
 
-use common::{ArgumentError, meters::counter};
+use common::{ArgumentError, component_metrics::counter};
 use detector::{SecretDetector, SecretFinding};
 use engine::{
-    batch::{Batch, Consumer, Effects, Entry, Loki, Payload, Refusal, Stream, offload},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{
+        Batch, CommitEffects, Consumer, LokiEntry, LokiPayload, LokiStream, Payload, Refusal,
+        offload,
+    },
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -144,7 +147,7 @@ impl Processor for SecretRedactor {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> ReceiverExports {
+    fn exports(&self, input: Arc<ComponentPort>) -> ReceiverExports {
         ReceiverExports {
             receiver: LogsReceiver(input),
         }
@@ -154,7 +157,7 @@ impl Processor for SecretRedactor {
         &self,
         batch: &mut Batch,
         _: &ComponentContext,
-        effects: &mut Effects,
+        effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let loki = batch.payload.loki()?.clone();
         let lines = loki.streams().iter().flat_map(|stream| &stream.entries);
@@ -190,8 +193,8 @@ struct RedactionLabels {
 }
 
 impl SecretFilter {
-    fn apply(&self, loki: &Loki) -> (Loki, Effects) {
-        let mut effects = Effects::default();
+    fn apply(&self, loki: &LokiPayload) -> (LokiPayload, CommitEffects) {
+        let mut effects = CommitEffects::default();
         let mut streams = Vec::with_capacity(loki.streams().len());
         for stream in loki.streams() {
             let origin = stream.labels.get(&self.arguments.origin_label);
@@ -213,17 +216,22 @@ impl SecretFilter {
                 let mut labels = labels.clone();
                 labels.set("secretfilter", "timed-out");
                 let entries = late;
-                streams.push(Stream { labels, entries });
+                streams.push(LokiStream { labels, entries });
             }
             if !entries.is_empty() {
-                streams.push(Stream { labels, entries });
+                streams.push(LokiStream { labels, entries });
             }
         }
-        (Loki::new(streams), effects)
+        (LokiPayload::new(streams), effects)
     }
 
     /// Returns the redacted entry and whether the scan timed out.
-    fn line(&self, entry: &Entry, origin: &str, effects: &mut Effects) -> (Entry, bool) {
+    fn line(
+        &self,
+        entry: &LokiEntry,
+        origin: &str,
+        effects: &mut CommitEffects,
+    ) -> (LokiEntry, bool) {
         let arguments = &self.arguments;
         if arguments.rate < 1.0 && rand::random::<f64>() >= arguments.rate {
             effects.add(&self.bypassed, 1);
@@ -271,7 +279,7 @@ impl SecretFilter {
 #[cfg(test)]
 mod tests {
     use common::testing::decode;
-    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
     use super::*;
 
@@ -282,18 +290,18 @@ mod tests {
 
     fn filtered(arguments: &str, line: &str) -> Vec<(String, String)> {
         let arguments = decode::<Arguments>(&format!("forward_to = []\n{arguments}")).unwrap();
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("loki.secretfilter.x", services);
         let component = SecretRedactor::new(arguments, &ctx).unwrap();
-        let entry = Entry {
+        let entry = LokiEntry {
             line: line.to_owned(),
-            ..Entry::default()
+            ..LokiEntry::default()
         };
-        let stream = Stream {
+        let stream = LokiStream {
             labels: [("job", "a")].into_iter().collect(),
             entries: vec![entry],
         };
-        let (loki, _) = component.filter.apply(&Loki::new(vec![stream]));
+        let (loki, _) = component.filter.apply(&LokiPayload::new(vec![stream]));
         let streams = loki.streams().iter();
         let lines = streams.flat_map(|stream| {
             let labels = stream.labels.to_string();

@@ -28,8 +28,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use backend::LokiBackend;
 use encode::PushEncoder;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Loki, QueueKey, Refusal, Signal, Staged, Tenant},
-    delivery::{Family, QueueName, Sender, admit},
+    batch::{
+        Batch, ConsumeFuture, Consumer, LokiPayload, QueueKey, Refusal, Signal, StagedWrites,
+        Tenant,
+    },
+    delivery::{PayloadFamily, QueueName, QueueSender, admit},
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::try_join_all;
@@ -51,7 +54,7 @@ pub struct Component {
 
 /// An endpoint.
 struct EndpointSender {
-    sender: Arc<Sender>,
+    sender: Arc<QueueSender>,
     /// The tenant of lines that have no `__tenant_id__` label.
     tenant: Tenant,
     batch_bytes: usize,
@@ -71,8 +74,8 @@ impl graph::Component for Component {
             let backend = LokiBackend::new(endpoint, metrics.clone())?;
             admit(&ctx, &backend)?;
             let settings = endpoint.settings();
-            let sender = Sender::of(
-                Family::Loki,
+            let sender = QueueSender::of(
+                PayloadFamily::Loki,
                 QueueName::Endpoint(queues.clone(), number),
                 ctx.clone(),
                 settings,
@@ -124,7 +127,7 @@ impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
-            let mut staged = Staged::nothing();
+            let mut staged = StagedWrites::nothing();
             // Endpoints with the same tenant and batch size share their bodies, which the WAL
             // stores once.
             let mut made: BTreeMap<(Tenant, usize), EncodedBatch> = BTreeMap::new();
@@ -165,7 +168,7 @@ struct RejectedStream {
 
 impl Component {
     /// Encodes streams for an endpoint with this default tenant.
-    fn make(&self, loki: &Loki, fallback: &Tenant, bytes_max: usize) -> EncodedBatch {
+    fn make(&self, loki: &LokiPayload, fallback: &Tenant, bytes_max: usize) -> EncodedBatch {
         let mut encoder = PushEncoder::new(&self.external_labels, self.max_streams, bytes_max);
         for stream in loki.streams() {
             encoder.add(stream, fallback);
@@ -175,7 +178,7 @@ impl Component {
 }
 
 impl EndpointSender {
-    async fn stage(&self, made: &EncodedBatch, staged: &mut Staged) -> Result<(), Refusal> {
+    async fn stage(&self, made: &EncodedBatch, staged: &mut StagedWrites) -> Result<(), Refusal> {
         for (tenant, body, items) in &made.requests {
             let key = QueueKey {
                 signal: Signal::Logs,

@@ -11,7 +11,7 @@ pub mod output;
 pub mod processor;
 pub mod receiver;
 pub mod severity;
-pub mod sharing;
+pub mod sharding;
 pub mod statements;
 pub mod storage;
 pub mod table;

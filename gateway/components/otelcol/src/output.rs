@@ -1,7 +1,7 @@
 //! The `output` block.
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Otlp},
+    batch::{Batch, ConsumeFuture, Consumer, OtlpPayload},
     graph::{ComponentContext, ConsumerHandle, Fanout},
 };
 use protos::Signal;
@@ -55,7 +55,7 @@ impl SignalRouter {
 
 impl Consumer for SignalRouter {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        match batch.payload.otlp().map(Otlp::signal) {
+        match batch.payload.otlp().map(OtlpPayload::signal) {
             Ok(signal) => self.of(signal).consume(batch),
             Err(refusal) => Box::pin(async { Err(refusal) }),
         }

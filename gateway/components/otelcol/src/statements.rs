@@ -1,7 +1,7 @@
 //! Code shared by the components that take OpenTelemetry Transformation Language (OTTL) statements
 //! or conditions.
 
-use engine::{batch::Context, relabel::search};
+use engine::{batch::BatchContext, relabel::search};
 use ottl::{ClientInfo, ContextLevel, EvalError, RegexError, StatementError};
 use protos::Signal;
 use regex::Regex;
@@ -110,7 +110,7 @@ pub(super) fn sentence(wrong: &[StatementError]) -> String {
 }
 
 /// Returns the client information that statements can read.
-pub(super) fn client(context: &Context) -> ClientInfo {
+pub(super) fn client(context: &BatchContext) -> ClientInfo {
     let mut client = ClientInfo {
         address: context.client,
         ..ClientInfo::default()
@@ -150,21 +150,21 @@ pub(super) fn report_failures(
 
 #[cfg(test)]
 mod tests {
-    use engine::batch::Metadata;
+    use engine::batch::RequestMetadata;
 
     use super::*;
 
     #[test]
     fn auth_attributes_are_separate_from_headers() {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let metadata = Metadata::new([
+        let metadata = RequestMetadata::new([
             pair("X-Team", "a"),
             (attribute_key("username"), "eve".to_owned()),
             pair("x-team", "b"),
         ]);
-        let client = client(&Context {
+        let client = client(&BatchContext {
             metadata,
-            ..Context::default()
+            ..BatchContext::default()
         });
         let values = vec!["a".to_owned(), "b".to_owned()];
         assert_eq!(client.metadata, [("x-team".to_owned(), values)]);

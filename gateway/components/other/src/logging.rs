@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use common::receivers::loki::{LogsReceiver, fanout};
 use engine::{
-    batch::{Entry, Labels, Loki, Payload, Stream},
+    batch::{Labels, LokiEntry, LokiPayload, LokiStream, Payload},
     graph::{self, ComponentContext, ComponentError},
     telemetry::{InternalLogLine, LogFormat, LogLevel, LogSettings, LogSubscription, SERVICE_NAME},
 };
@@ -132,12 +132,12 @@ impl Component {
 }
 
 fn payload(lines: Vec<InternalLogLine>) -> Payload {
-    let entry = |line: InternalLogLine| Entry {
+    let entry = |line: InternalLogLine| LokiEntry {
         timestamp_nanoseconds: line.time_nanoseconds,
         line: line.text,
         metadata: Vec::new(),
     };
-    Payload::Loki(Loki::new(vec![Stream {
+    Payload::Loki(LokiPayload::new(vec![LokiStream {
         labels: Labels::from_iter([(LABEL, SERVICE_NAME)]),
         entries: lines.into_iter().map(entry).collect(),
     }]))

@@ -127,7 +127,7 @@ impl graph::Component for Component {
         // The new instance acquires its hold before the old one releases it, so a reload does not
         // stop the remote configuration.
         let wants = !arguments.url.is_empty();
-        let beside = wants.then(|| Arc::new(ctx.services().beside().hold()));
+        let beside = wants.then(|| Arc::new(ctx.services().remote_graph().hold()));
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
             arguments,

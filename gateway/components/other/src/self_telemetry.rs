@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, Context, Payload},
+    batch::{Batch, BatchContext, Payload},
     delivery::Intake,
     graph::{ComponentContext, Fanout},
     telemetry::quietly,
@@ -40,9 +40,9 @@ impl SelfTelemetryForwarder {
     /// Forwards a payload, retrying until it is accepted. Returns false on a permanent error or if
     /// the block stops first.
     pub(super) async fn forward(&self, payload: Payload, stop: &CancellationToken) -> bool {
-        let context = Context {
+        let context = BatchContext {
             own: true,
-            ..Context::default()
+            ..BatchContext::default()
         };
         let batch = Batch { context, payload };
         loop {

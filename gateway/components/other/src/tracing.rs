@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use self::endpoint::SpanEndpoint;
 pub use self::jaeger::JaegerRemote;
 use engine::{
-    batch::{Otlp, Payload},
+    batch::{OtlpPayload, Payload},
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Fanout},
     telemetry::{Sampling, is_sampled, resource},
 };
@@ -197,5 +197,5 @@ fn payload(spans: Vec<SpanData>) -> Payload {
         resource_spans: group_spans_by_resource_and_scope(spans, &resource),
     };
     let bytes = Bytes::from(request.encode_to_vec());
-    Payload::Otlp(Otlp::plain(Signal::Traces, count, bytes))
+    Payload::Otlp(OtlpPayload::plain(Signal::Traces, count, bytes))
 }

@@ -7,9 +7,9 @@
 use std::{fmt::Write as _, io::Write as _, sync::Arc};
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, Health},
-    ledger::Outcome,
+    ledger::ItemOutcome,
 };
 use protos::prometheus::{Labels, NAME, SeriesView, series};
 
@@ -72,7 +72,7 @@ impl Consumer for Component {
 impl Component {
     /// Prints a batch and records the outcome in the ledger. A failed write is not retried, so that
     /// a broken console does not hold up other destinations.
-    async fn print_batch(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn print_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let requested = batch.payload.prometheus()?;
         let (body, items, format) = (requested.body().clone(), requested.items(), self.format);
         let shown = tokio::task::spawn_blocking(move || {
@@ -82,19 +82,19 @@ impl Component {
             console.flush()
         });
         let outcome = match shown.await {
-            Ok(Ok(())) => Outcome::Delivered,
+            Ok(Ok(())) => ItemOutcome::Delivered,
             Ok(Err(error)) => {
                 let words = format!("cannot write to standard output: {error}");
                 self.ctx.report(Health::unhealthy(words));
-                Outcome::Dropped("not_written")
+                ItemOutcome::Dropped("not_written")
             }
-            Err(_) => Outcome::Dropped("not_written"),
+            Err(_) => ItemOutcome::Dropped("not_written"),
         };
         let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
-        for outcome in [Outcome::Accepted, outcome] {
+        for outcome in [ItemOutcome::Accepted, outcome] {
             ledger.count(self.ctx.id(), batch.signal(), tenant, outcome, items);
         }
-        Ok(Staged::nothing())
+        Ok(StagedWrites::nothing())
     }
 }
 

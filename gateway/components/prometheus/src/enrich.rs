@@ -18,9 +18,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use common::enrich::TargetMatcher;
 use engine::{
-    batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
+    batch::{Batch, CommitEffects, Consumer, Payload, PrometheusPayload, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
 
@@ -106,7 +106,7 @@ impl Processor for SeriesEnricher {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> ReceiverExports {
+    fn exports(&self, input: Arc<ComponentPort>) -> ReceiverExports {
         ReceiverExports {
             receiver: MetricsReceiver(input),
         }
@@ -116,12 +116,12 @@ impl Processor for SeriesEnricher {
         &self,
         batch: &mut Batch,
         _: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let series = batch.payload.prometheus()?;
         let edited = edit(series.body(), |labels| enriched(&self.matcher, labels));
         if let Some((body, written)) = edited {
-            batch.payload = Payload::Prometheus(Prometheus::new(body.into(), written));
+            batch.payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
         }
         Ok(())
     }

@@ -12,13 +12,13 @@ pub mod table;
 
 pub use common::receivers::prometheus::{MetricsReceiver, ReceiverExports, fanout};
 
-use engine::batch::Prometheus;
+use engine::batch::PrometheusPayload;
 
 /// Maximum time a sample's timestamp can be in the future, as in Prometheus. A backend that accepts
 /// a later one rejects all following samples as out of order.
 const AHEAD_MILLISECONDS: i64 = 10 * 60 * 1000;
 
 /// Formats series for live debugging.
-pub fn describe(series: &Prometheus) -> String {
+pub fn describe(series: &PrometheusPayload) -> String {
     echo::describe(series.body())
 }

@@ -30,7 +30,7 @@ use common::{
     ArgumentError,
     blocks::http_server::{GrpcServer, HttpServer},
     push_ingest::PushIngest,
-    sharding::{Clustering, ShardRouter},
+    sharding::{ClusteringBlock, ShardRouter},
     tenant::TenantBlock,
 };
 use engine::{
@@ -70,7 +70,7 @@ pub struct Arguments {
     /// order even if a load balancer spreads requests over the nodes. While an owner is unavailable,
     /// requests with its series fail with status 503 and must be retried. Corten extension.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
     /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,

@@ -31,11 +31,11 @@ use std::{
 use common::{
     ArgumentError,
     blocks::rule::{self, RuleBlock},
-    meters,
+    component_metrics,
 };
 use engine::{
-    batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Payload, PrometheusPayload, Refusal},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
     relabel::{RelabelRules, RelabelScratch},
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -128,7 +128,7 @@ impl Processor for SeriesRelabeler {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             receiver: MetricsReceiver(input),
             rules: self.rules.clone(),
@@ -139,7 +139,7 @@ impl Processor for SeriesRelabeler {
         &self,
         batch: &mut Batch,
         _: &ComponentContext,
-        effects: &mut Effects,
+        effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let kept = self.edit(batch.payload.prometheus()?);
         effects.add(&self.counters.forwarded, kept.items());
@@ -168,7 +168,7 @@ struct RelabelCounters {
 
 impl RelabelCounters {
     fn new(ctx: &ComponentContext) -> Self {
-        let counter = |name, help| meters::counter(ctx, name, help);
+        let counter = |name, help| component_metrics::counter(ctx, name, help);
         Self {
             hits: counter(
                 "prometheus_relabel_cache_hits",
@@ -182,7 +182,7 @@ impl RelabelCounters {
                 "prometheus_relabel_cache_ttl_evictions",
                 "Number of cache entries evicted after cache_ttl",
             ),
-            size: meters::gauge(
+            size: component_metrics::gauge(
                 ctx,
                 "prometheus_relabel_cache_size",
                 "Number of entries in the relabel cache",
@@ -195,14 +195,14 @@ impl RelabelCounters {
                 "prometheus_relabel_metrics_written",
                 "Number of series forwarded after relabeling",
             ),
-            forwarded: meters::forwarded(ctx),
+            forwarded: component_metrics::forwarded(ctx),
         }
     }
 }
 
 impl SeriesRelabeler {
     /// Applies the rules to all series of a request.
-    fn edit(&self, series: &Prometheus) -> Prometheus {
+    fn edit(&self, series: &PrometheusPayload) -> PrometheusPayload {
         if self.rules.is_empty() {
             return series.clone();
         }
@@ -234,7 +234,7 @@ impl SeriesRelabeler {
             .set(i64::try_from(state.cache.len()).unwrap_or(i64::MAX));
         match edited {
             None => series.clone(),
-            Some((body, written)) => Prometheus::new(body.into(), written),
+            Some((body, written)) => PrometheusPayload::new(body.into(), written),
         }
     }
 }

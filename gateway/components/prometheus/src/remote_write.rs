@@ -31,10 +31,13 @@ use backend::RemoteWriteBackend;
 use backlog_rules::{APPLIED_RULES, BacklogRules};
 use engine::{
     batch::{
-        Batch, Codec, ConsumeFuture, Consumer, Metadata, Payload, Prometheus, QueueKey, Refusal,
-        Staged, offload,
+        Batch, Codec, ConsumeFuture, Consumer, Payload, PrometheusPayload, QueueKey, Refusal,
+        RequestMetadata, StagedWrites, offload,
     },
-    delivery::{self, Endpoints, Family, Pauses, QueueName, Sender, Settings, admit},
+    delivery::{
+        self, BlockedQueues, DeliverySettings, EndpointSet, PayloadFamily, QueueName, QueueSender,
+        admit,
+    },
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::try_join_all;
@@ -66,10 +69,10 @@ struct EndpointGroup {
 
 /// An endpoint with its queue.
 struct EndpointQueue {
-    sender: Sender,
+    sender: QueueSender,
     meters: EndpointMetrics,
     /// Lists its relabelling rules, for the records that it queues.
-    applied_rules: Metadata,
+    applied_rules: RequestMetadata,
 }
 
 impl graph::Component for Component {
@@ -80,12 +83,12 @@ impl graph::Component for Component {
         let mut routes: Vec<EndpointGroup> = Vec::new();
         let keys = arguments.keys();
         let known = keys.iter().zip(&arguments.endpoints);
-        let known = known.map(|(key, endpoint)| delivery::Endpoint {
+        let known = known.map(|(key, endpoint)| delivery::EndpointIdentity {
             key: key.clone(),
             is_named: !endpoint.name.is_empty(),
             target: endpoint.target(),
         });
-        let queues = Endpoints::new(ctx.id(), known.collect())?;
+        let queues = EndpointSet::new(ctx.id(), known.collect())?;
         let pauses = Arc::default();
         for (number, (endpoint, key)) in arguments.endpoints.iter().zip(&keys).enumerate() {
             let options = EncodingOptions::new(&arguments, endpoint)?;
@@ -146,11 +149,14 @@ impl EndpointQueue {
         ctx: &ComponentContext,
     ) -> Result<Self, ComponentError> {
         let sizes = endpoint.queue_config.sizes();
-        let (name, url) = (engine::delivery::Endpoint::shown(key), endpoint.address());
+        let (name, url) = (
+            engine::delivery::EndpointIdentity::shown(key),
+            endpoint.address(),
+        );
         let meters =
             EndpointMetrics::new(ctx, &name, &engine::telemetry::redact::text(&url), sizes);
         let wal = arguments.wal.as_ref();
-        let settings = Settings {
+        let settings = DeliverySettings {
             queue: Some(
                 endpoint
                     .queue_config
@@ -168,14 +174,20 @@ impl EndpointQueue {
         let backend = Arc::new(RemoteWriteBackend::new(endpoint, rules, meters.clone())?);
         admit(ctx, &*backend)?;
         Ok(Self {
-            sender: Sender::of(Family::Prometheus, queue, ctx.clone(), settings, backend),
+            sender: QueueSender::of(
+                PayloadFamily::Prometheus,
+                queue,
+                ctx.clone(),
+                settings,
+                backend,
+            ),
             meters,
             applied_rules,
         })
     }
 
     /// Shares the health state with the component's other endpoints.
-    fn sharing(self, pauses: &Arc<Pauses>) -> Self {
+    fn sharing(self, pauses: &Arc<BlockedQueues>) -> Self {
         let sender = self.sender.sharing(pauses);
         Self { sender, ..self }
     }
@@ -188,10 +200,10 @@ impl Consumer for Component {
 }
 
 impl Component {
-    async fn stage_batch(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn stage_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let received = batch.payload.prometheus()?.clone();
         let (latest, made) = self.make(&received).await?;
-        let mut staged = Staged::nothing();
+        let mut staged = StagedWrites::nothing();
         for (route, made) in self.routes.iter().zip(&made) {
             for endpoint in &route.endpoints {
                 for piece in &made.pieces {
@@ -219,7 +231,7 @@ impl Component {
     /// route.
     async fn make(
         &self,
-        received: &Prometheus,
+        received: &PrometheusPayload,
     ) -> Result<(Option<i64>, Vec<PreparedRequests>), Refusal> {
         let (input, received, bytes) =
             (self.input.clone(), received.clone(), received.body().len());

@@ -36,8 +36,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    scrape::{schedule, status::Statuses},
-    sharding::{Clustering, HandoffInbox},
+    scrape::{schedule, status::TargetStatuses},
+    sharding::{ClusteringBlock, HandoffInbox},
 };
 use engine::{
     discovery::Target,
@@ -71,7 +71,7 @@ pub struct Arguments {
     pub(super) body_size_limit: ByteSize,
     /// Distributes targets across the nodes of the cluster.
     #[block]
-    pub(super) clustering: Option<Clustering>,
+    pub(super) clustering: Option<ClusteringBlock>,
     /// Converts classic histograms to native histograms with custom buckets. Sending them requires
     /// remote write 2.0.
     #[attr(default = false)]
@@ -326,7 +326,7 @@ pub struct Component {
     arguments: Arguments,
     client: HttpClient,
     ctx: ComponentContext,
-    statuses: Arc<Statuses>,
+    statuses: Arc<TargetStatuses>,
     /// Error messages for invalid targets, which are skipped.
     faults: Vec<String>,
 }
@@ -341,7 +341,7 @@ impl graph::Component for Component {
             client: HttpClient::new(&arguments.client)?,
             arguments,
             ctx,
-            statuses: Arc::new(Statuses::new(targets)),
+            statuses: Arc::new(TargetStatuses::new(targets)),
             faults,
         })
     }

@@ -31,11 +31,14 @@ use std::{
 use bytes::Bytes;
 use common::{
     ArgumentError, clock,
-    meters::{counter, gauge},
+    component_metrics::{counter, gauge},
     scrape::output::ScrapeOutput,
 };
 use engine::{
-    batch::{Batch, Codec, Content, Context, Payload, Profile, PyroscopePayload, offload},
+    batch::{
+        Batch, BatchContext, Codec, LabeledProfile, Payload, ProfileContent, PyroscopePayload,
+        offload,
+    },
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
 };
@@ -467,12 +470,12 @@ impl Component {
             meters.count(labels.get(SERVICE_NAME), samples, &bytes);
             length += bytes.len() as u64;
             let id = String::new();
-            let content = Content::Pprof { id, bytes };
-            profiles.push(Profile { labels, content });
+            let content = ProfileContent::Pprof { id, bytes };
+            profiles.push(LabeledProfile { labels, content });
         }
         let count = profiles.len() as u64;
         let batch = Batch {
-            context: Context::default(),
+            context: BatchContext::default(),
             payload: Payload::Pyroscope(PyroscopePayload::new(profiles)),
         };
         let patience = self.arguments.collect_interval;

@@ -18,9 +18,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use common::enrich::TargetMatcher;
 use engine::{
-    batch::{Batch, Consumer, Effects, Labels, Payload, Profile, PyroscopePayload, Refusal},
+    batch::{
+        Batch, CommitEffects, Consumer, LabeledProfile, Labels, Payload, PyroscopePayload, Refusal,
+    },
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 
 use super::{ProfilesReceiver, ReceiverExports, fanout};
@@ -77,7 +79,7 @@ impl Processor for ProfileEnricher {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> ReceiverExports {
+    fn exports(&self, input: Arc<ComponentPort>) -> ReceiverExports {
         ReceiverExports {
             receiver: ProfilesReceiver(input),
         }
@@ -87,10 +89,10 @@ impl Processor for ProfileEnricher {
         &self,
         batch: &mut Batch,
         _: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let profiles = batch.payload.pyroscope()?.profiles().iter();
-        let profiles = profiles.map(|profile| Profile {
+        let profiles = profiles.map(|profile| LabeledProfile {
             labels: self.enriched(&profile.labels),
             content: profile.content.clone(),
         });
@@ -113,7 +115,7 @@ impl ProfileEnricher {
 
 #[cfg(test)]
 mod tests {
-    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
     use super::*;
 
@@ -127,7 +129,7 @@ mod tests {
                 {more}"#
             );
             let arguments = common::testing::decode(&text).unwrap();
-            let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+            let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
             let ctx = ComponentContext::alone("pyroscope.enrich.x", services);
             let component = ProfileEnricher::new(arguments, &ctx).unwrap();
             let labels = [("host", "web-1"), ("node", "web-2"), ("zone", "old")];

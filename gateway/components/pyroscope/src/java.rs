@@ -40,9 +40,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{ArgumentError, meters::counter, scrape::output::ScrapeOutput};
+use common::{ArgumentError, component_metrics::counter, scrape::output::ScrapeOutput};
 use engine::{
-    batch::{Batch, Codec, Content, Context, Labels, Payload, Profile, PyroscopePayload},
+    batch::{
+        Batch, BatchContext, Codec, LabeledProfile, Labels, Payload, ProfileContent,
+        PyroscopePayload,
+    },
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
 };
@@ -333,7 +336,7 @@ impl JfrRecorder<'_> {
         let profile = profile(labels, &bytes, times, self.config.sample_rate);
         let length = profile.content.bytes().len() as u64;
         let batch = Batch {
-            context: Context::default(),
+            context: BatchContext::default(),
             payload: Payload::Pyroscope(PyroscopePayload::new(vec![profile])),
         };
         // The next recording waits, because this one is not stored anywhere else.
@@ -368,7 +371,12 @@ fn labels(target: &Target) -> Labels {
 }
 
 /// Wraps a recording in a Pyroscope ingest request.
-fn profile(labels: &Labels, recording: &[u8], (from, until): (u64, u64), rate: u32) -> Profile {
+fn profile(
+    labels: &Labels,
+    recording: &[u8],
+    (from, until): (u64, u64),
+    rate: u32,
+) -> LabeledProfile {
     let head = format!(
         "--{BOUNDARY}\r\nContent-Disposition: form-data; name=\"jfr\"; filename=\"jfr\"\r\n\
          Content-Type: application/octet-stream\r\n\r\n"
@@ -376,9 +384,9 @@ fn profile(labels: &Labels, recording: &[u8], (from, until): (u64, u64), rate: u
     let end = format!("\r\n--{BOUNDARY}--\r\n");
     let packed = Codec::Gzip.compress(recording);
     let body = [head.as_bytes(), &packed, end.as_bytes()].concat();
-    Profile {
+    LabeledProfile {
         labels: labels.clone(),
-        content: Content::Ingest {
+        content: ProfileContent::Ingest {
             query: format!(
                 "format=jfr&spyName=corten.java&sampleRate={rate}&from={from}&until={until}"
             ),
@@ -391,7 +399,7 @@ fn profile(labels: &Labels, recording: &[u8], (from, until): (u64, u64), rate: u
 #[cfg(test)]
 mod tests {
     use common::testing::decode;
-    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
     use super::*;
 
@@ -441,7 +449,7 @@ mod tests {
     async fn missing_profiler_does_not_block_readiness() {
         let text = "forward_to = []\ntargets = [{ __process_pid__ = \"7\" }]\ndist = \"/none\"";
         let arguments = decode::<Arguments>(text).unwrap();
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("pyroscope.java.x", services);
         let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
         let stop = CancellationToken::new();

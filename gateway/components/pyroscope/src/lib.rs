@@ -18,7 +18,7 @@ pub use receiver::{ProfilesReceiver, ReceiverExports, fanout};
 
 use std::fmt::Write;
 
-use engine::batch::{Content, PyroscopePayload};
+use engine::batch::{ProfileContent, PyroscopePayload};
 
 /// Describes profiles for live debugging.
 pub fn describe(pyroscope: &PyroscopePayload) -> String {
@@ -26,8 +26,8 @@ pub fn describe(pyroscope: &PyroscopePayload) -> String {
     for profile in pyroscope.profiles() {
         let bytes = profile.content.bytes().len();
         let form = match &profile.content {
-            Content::Pprof { .. } => "pprof",
-            Content::Ingest { query, .. } => query,
+            ProfileContent::Pprof { .. } => "pprof",
+            ProfileContent::Ingest { query, .. } => query,
         };
         // Writing to a `String` cannot fail.
         let _ = writeln!(

@@ -2,12 +2,12 @@
 
 use std::{any::Any, sync::Arc};
 
-use engine::graph::{Fanout, Port};
+use engine::graph::{ComponentPort, Fanout};
 use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError, value::from_capsule};
 
 /// A component's input for profiles, as a configuration value.
 #[derive(Clone, Debug)]
-pub struct ProfilesReceiver(pub Arc<Port>);
+pub struct ProfilesReceiver(pub Arc<ComponentPort>);
 
 /// Returns a fanout to these receivers.
 pub fn fanout(receivers: &[ProfilesReceiver]) -> Fanout {

@@ -24,12 +24,12 @@
 use std::sync::Arc;
 
 use common::{
-    meters::{counter, gauge},
+    component_metrics::{counter, gauge},
     relabeller::{RelabelArguments, Relabeller},
 };
 use engine::{
-    batch::{Batch, Consumer, Effects, Payload, Profile, PyroscopePayload, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, LabeledProfile, Payload, PyroscopePayload, Refusal},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
     relabel::RelabelRules,
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -113,7 +113,7 @@ impl Processor for ProfileRelabeler {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             receiver: ProfilesReceiver(input),
             rules: self.relabeller.rules().clone(),
@@ -124,7 +124,7 @@ impl Processor for ProfileRelabeler {
         &self,
         batch: &mut Batch,
         _: &ComponentContext,
-        effects: &mut Effects,
+        effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let kept = self.apply(batch.payload.pyroscope()?);
         let (came, written) = (batch.items(), kept.len() as u64);
@@ -137,13 +137,13 @@ impl Processor for ProfileRelabeler {
 }
 
 impl ProfileRelabeler {
-    fn apply(&self, pyroscope: &PyroscopePayload) -> Vec<Profile> {
+    fn apply(&self, pyroscope: &PyroscopePayload) -> Vec<LabeledProfile> {
         let mut relabelling = self.relabeller.begin();
         let profiles = pyroscope.profiles().iter().filter_map(|profile| {
             if profile.labels.is_empty() {
                 return Some(profile.clone());
             }
-            Some(Profile {
+            Some(LabeledProfile {
                 labels: relabelling.labels(&profile.labels)?,
                 content: profile.content.clone(),
             })

@@ -25,8 +25,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    scrape::{schedule, status::Statuses},
-    sharding::Clustering,
+    scrape::{schedule, status::TargetStatuses},
+    sharding::ClusteringBlock,
 };
 use engine::{
     discovery::Target,
@@ -55,7 +55,7 @@ pub struct Arguments {
     client: HttpClientArguments,
     /// Distributes targets across the cluster.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
     /// Duration of profiles with `delta = true`. Defaults to one second less than
     /// `scrape_interval`.
     #[attr]
@@ -129,7 +129,7 @@ pub struct Component {
     arguments: Arguments,
     client: HttpClient,
     ctx: ComponentContext,
-    statuses: Arc<Statuses>,
+    statuses: Arc<TargetStatuses>,
     /// Errors of the skipped targets.
     faults: Vec<String>,
 }
@@ -144,7 +144,7 @@ impl graph::Component for Component {
             client: HttpClient::new(&arguments.client)?,
             arguments,
             ctx,
-            statuses: Arc::new(Statuses::new(targets)),
+            statuses: Arc::new(TargetStatuses::new(targets)),
             faults,
         })
     }

@@ -24,10 +24,10 @@ use common::{
 };
 use engine::{
     batch::{
-        Batch, Codec, ConsumeFuture, Consumer, Content, Labels, Metadata, Profile, QueueKey,
-        Signal, Staged,
+        Batch, Codec, ConsumeFuture, Consumer, LabeledProfile, Labels, ProfileContent, QueueKey,
+        RequestMetadata, Signal, StagedWrites,
     },
-    delivery::{Family, QueueName, QueueSettings, Sender, Settings, admit},
+    delivery::{DeliverySettings, PayloadFamily, QueueName, QueueSender, QueueSettings, admit},
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::try_join_all;
@@ -69,7 +69,7 @@ impl Arguments {
 pub struct Component {
     ctx: ComponentContext,
     external_labels: Labels,
-    senders: Vec<Sender>,
+    senders: Vec<QueueSender>,
 }
 
 impl graph::Component for Component {
@@ -86,7 +86,7 @@ impl graph::Component for Component {
                 &engine::telemetry::redact::text(&endpoint.shown_url()),
             );
             let queue = QueueName::Endpoint(queues.clone(), number);
-            let settings = Settings {
+            let settings = DeliverySettings {
                 queue: Some(QueueSettings {
                     consumers: REQUESTS_MAX,
                     ..QueueSettings::default()
@@ -97,10 +97,16 @@ impl graph::Component for Component {
             };
             let backend = Arc::new(PyroscopeBackend::new(endpoint, metrics)?);
             admit(&ctx, &*backend)?;
-            let sender = Sender::of(Family::Pyroscope, queue, ctx.clone(), settings, backend);
+            let sender = QueueSender::of(
+                PayloadFamily::Pyroscope,
+                queue,
+                ctx.clone(),
+                settings,
+                backend,
+            );
             Ok(sender.sharing(&pauses))
         };
-        let senders: Result<Vec<Sender>, ComponentError> =
+        let senders: Result<Vec<QueueSender>, ComponentError> =
             endpoints.iter().enumerate().map(sender).collect();
         Ok(Self {
             senders: senders?,
@@ -137,7 +143,7 @@ impl Consumer for Component {
                 signal: Signal::Profiles,
                 tenant: batch.context.tenant.clone(),
             };
-            let mut staged = Staged::nothing();
+            let mut staged = StagedWrites::nothing();
             for profile in batch.payload.pyroscope()?.profiles() {
                 match self.request(profile) {
                     // All endpoints share one body, which the WAL stores once.
@@ -163,16 +169,16 @@ impl Component {
     ///
     /// # Errors
     /// If the profile's labels are invalid.
-    fn request(&self, profile: &Profile) -> Result<(Metadata, Bytes), String> {
+    fn request(&self, profile: &LabeledProfile) -> Result<(RequestMetadata, Bytes), String> {
         labels::check(&profile.labels)?;
         match &profile.content {
-            Content::Pprof { id, bytes } => {
+            ProfileContent::Pprof { id, bytes } => {
                 let labels = labels::shown(&profile.labels, &self.external_labels);
                 let profile = protos::pyroscope::Profile { id, bytes };
                 let body = protos::pyroscope::write(labels.iter(), &profile);
-                Ok((Metadata::default(), body.into()))
+                Ok((RequestMetadata::default(), body.into()))
             }
-            Content::Ingest {
+            ProfileContent::Ingest {
                 query,
                 content_type,
                 body,

@@ -49,7 +49,7 @@ impl MemoryBudget {
     ///
     /// # Errors
     /// If fewer bytes are free. Nothing is reserved in that case.
-    pub fn reserve(&self, bytes: u64) -> Result<Reservation, BudgetExhausted> {
+    pub fn reserve(&self, bytes: u64) -> Result<MemoryReservation, BudgetExhausted> {
         let mut reservation = self.empty_reservation(None);
         reservation.grow(bytes)?;
         Ok(reservation)
@@ -57,8 +57,8 @@ impl MemoryBudget {
 
     /// Returns an empty reservation. If it has a tenant, it can only grow within that tenant's fair
     /// share.
-    pub fn empty_reservation(&self, tenant: Option<Tenant>) -> Reservation {
-        Reservation {
+    pub fn empty_reservation(&self, tenant: Option<Tenant>) -> MemoryReservation {
+        MemoryReservation {
             budget: self.clone(),
             tenant,
             bytes: 0,
@@ -156,13 +156,13 @@ impl std::error::Error for BudgetExhausted {}
 
 /// Reserved memory, released on drop.
 #[derive(Debug)]
-pub struct Reservation {
+pub struct MemoryReservation {
     budget: MemoryBudget,
     tenant: Option<Tenant>,
     bytes: u64,
 }
 
-impl Reservation {
+impl MemoryReservation {
     /// Reserves `bytes` more.
     ///
     /// # Errors
@@ -191,7 +191,7 @@ impl Reservation {
     }
 }
 
-impl Drop for Reservation {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.shrink_to(0);
     }
@@ -221,7 +221,7 @@ mod tests {
         assert!(budget.reserve(u64::MAX).is_err());
     }
 
-    fn reserve_for(budget: &MemoryBudget, tenant: &str, bytes: u64) -> Option<Reservation> {
+    fn reserve_for(budget: &MemoryBudget, tenant: &str, bytes: u64) -> Option<MemoryReservation> {
         let mut reservation = budget.empty_reservation(Some(Tenant::new(tenant).unwrap()));
         reservation.grow(bytes).ok().map(|()| reservation)
     }

@@ -1,16 +1,17 @@
 //! How one component passes a batch to the next.
 //!
 //! A consumer does not write to the WAL. It returns the records that destinations need
-//! ([`Staged`]), and the source commits them all atomically before it responds to its client. A
+//! ([`StagedWrites`]), and the source commits them all atomically before it responds to its client. A
 //! fan-out is therefore all or nothing, and a client that must retry leaves no partial batch
 //! behind.
 
 use std::{borrow::Cow, fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use super::{Batch, Effects, QueueKey};
+use super::{Batch, CommitEffects, QueueKey};
 
 /// The future that [`Consumer::consume`] returns.
-pub type ConsumeFuture<'a> = Pin<Box<dyn Future<Output = Result<Staged, Refusal>> + Send + 'a>>;
+pub type ConsumeFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<StagedWrites, Refusal>> + Send + 'a>>;
 
 /// A processor, an exporter, or the input port of one.
 pub trait Consumer: Send + Sync + 'static {
@@ -23,7 +24,7 @@ pub trait Consumer: Send + Sync + 'static {
 
 /// The writes that must be durable before the client is acknowledged.
 #[derive(Debug, Default)]
-pub struct Staged {
+pub struct StagedWrites {
     /// Records, each with the queue of a destination.
     pub appends: Vec<(wal::Queue, wal::Record)>,
     /// Whether the client waits for space in a full queue instead of being refused.
@@ -33,7 +34,7 @@ pub struct Staged {
     /// The first reason for a rejection, as a message for the client.
     pub rejection: Option<String>,
     /// Counters to update once the batch is durable.
-    pub effects: Effects,
+    pub effects: CommitEffects,
     /// The roles of queues that are not destinations themselves. The last entry for a queue wins.
     pub roles: Vec<(wal::Queue, QueueRole)>,
     /// Guards by which components know that a commit for them is still in flight.
@@ -54,7 +55,7 @@ pub enum QueueRole {
     Rest,
 }
 
-impl Staged {
+impl StagedWrites {
     /// Nothing to write: the batch was already delivered, or was dropped and counted.
     pub fn nothing() -> Self {
         Self::default()

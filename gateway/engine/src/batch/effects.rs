@@ -5,19 +5,19 @@ use std::{fmt, sync::Arc};
 
 use prometheus_client::metrics::counter::Counter;
 
-use super::{Batch, ConsumeFuture, Consumer, QueueRole, Signal, Staged, Tenant};
+use super::{Batch, ConsumeFuture, Consumer, QueueRole, Signal, StagedWrites, Tenant};
 
 /// Updates to apply once a batch is durable. Clones share their actions.
 #[derive(Clone, Default)]
-pub struct Effects {
-    drops: Vec<Dropped>,
+pub struct CommitEffects {
+    drops: Vec<DroppedItems>,
     counts: Vec<(Counter, u64)>,
     actions: Vec<Arc<dyn Fn() + Send + Sync>>,
 }
 
 /// Items that a component accepted and did not forward. They are recorded in the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dropped {
+pub struct DroppedItems {
     /// The component's ID.
     pub component: Arc<str>,
     /// The signal of the items.
@@ -30,7 +30,7 @@ pub struct Dropped {
     pub items: u64,
 }
 
-impl Effects {
+impl CommitEffects {
     /// Records that a component dropped items.
     pub fn dropped(
         &mut self,
@@ -41,7 +41,7 @@ impl Effects {
         items: u64,
     ) {
         if items > 0 {
-            self.drops.push(Dropped {
+            self.drops.push(DroppedItems {
                 component: component.clone(),
                 signal: signal.into(),
                 tenant: tenant.clone(),
@@ -76,7 +76,7 @@ impl Effects {
     }
 
     /// The drops, which are counted in the same commit as the batch.
-    pub fn drops(&self) -> &[Dropped] {
+    pub fn drops(&self) -> &[DroppedItems] {
         &self.drops
     }
 
@@ -89,10 +89,10 @@ impl Effects {
     }
 }
 
-impl fmt::Debug for Effects {
+impl fmt::Debug for CommitEffects {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("Effects")
+            .debug_struct("CommitEffects")
             .field("drops", &self.drops)
             .field("counts", &self.counts)
             .field("actions", &self.actions.len())
@@ -109,19 +109,19 @@ pub struct WithEffects<C> {
     /// Records in addition to those of the destinations.
     pub appends: Vec<(wal::Queue, wal::Record)>,
     /// The source's effects.
-    pub effects: Effects,
+    pub effects: CommitEffects,
 }
 
 impl<C: Consumer> Consumer for WithEffects<C> {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let mut staged = match batch.items() {
-                0 => Staged::nothing(),
+                0 => StagedWrites::nothing(),
                 _ => self.consumer.consume(batch).await?,
             };
-            let beside = Staged {
+            let beside = StagedWrites {
                 appends: self.appends.clone(),
-                ..Staged::default()
+                ..StagedWrites::default()
             };
             staged.merge(beside.with_role(&QueueRole::Rest));
             staged.effects.merge(self.effects.clone());

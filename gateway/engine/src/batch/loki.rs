@@ -7,23 +7,23 @@ use super::Labels;
 
 /// The entries of one or more streams. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loki {
-    streams: Arc<[Stream]>,
+pub struct LokiPayload {
+    streams: Arc<[LokiStream]>,
     entries: u64,
 }
 
 /// Entries that share a label set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stream {
+pub struct LokiStream {
     /// The labels that identify the stream.
     pub labels: Labels,
     /// The entries, in order of arrival.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<LokiEntry>,
 }
 
 /// One log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Entry {
+pub struct LokiEntry {
     /// The timestamp in Unix nanoseconds, or zero if it is unknown.
     pub timestamp_nanoseconds: i64,
     /// The line, without its line ending.
@@ -32,9 +32,9 @@ pub struct Entry {
     pub metadata: Vec<(String, String)>,
 }
 
-impl Loki {
+impl LokiPayload {
     /// Creates a payload from streams.
-    pub fn new(streams: Vec<Stream>) -> Self {
+    pub fn new(streams: Vec<LokiStream>) -> Self {
         let entries = streams.iter().map(|stream| stream.entries.len() as u64);
         Self {
             entries: entries.sum(),
@@ -43,8 +43,8 @@ impl Loki {
     }
 
     /// Groups entries into streams, in the order in which their labels first appear.
-    pub fn gather(lines: impl IntoIterator<Item = (Arc<Labels>, Entry)>) -> Self {
-        let mut streams: Vec<Stream> = Vec::new();
+    pub fn gather(lines: impl IntoIterator<Item = (Arc<Labels>, LokiEntry)>) -> Self {
+        let mut streams: Vec<LokiStream> = Vec::new();
         let mut places: HashMap<Arc<Labels>, usize> = HashMap::new();
         // Most entries share an `Arc<Labels>`, so the pointer is looked up first. The `Arc` is
         // retained so that its address cannot be reused.
@@ -52,7 +52,7 @@ impl Loki {
         for (labels, entry) in lines {
             let (_, place) = known.entry(Arc::as_ptr(&labels)).or_insert_with(|| {
                 let place = places.entry(labels.clone()).or_insert_with(|| {
-                    streams.push(Stream {
+                    streams.push(LokiStream {
                         labels: Labels::clone(&labels),
                         entries: Vec::new(),
                     });
@@ -66,7 +66,7 @@ impl Loki {
     }
 
     /// The streams.
-    pub fn streams(&self) -> &[Stream] {
+    pub fn streams(&self) -> &[LokiStream] {
         &self.streams
     }
 
@@ -82,12 +82,12 @@ mod tests {
 
     #[test]
     fn lines_are_counted_over_all_streams() {
-        let stream = |lines: usize| Stream {
-            entries: vec![Entry::default(); lines],
-            ..Stream::default()
+        let stream = |lines: usize| LokiStream {
+            entries: vec![LokiEntry::default(); lines],
+            ..LokiStream::default()
         };
         assert_eq!(
-            Loki::new(vec![stream(2), stream(0), stream(3)]).entries(),
+            LokiPayload::new(vec![stream(2), stream(0), stream(3)]).entries(),
             5
         );
     }

@@ -18,19 +18,19 @@ mod queue_key;
 mod signal;
 mod tenant;
 
-pub use budget::{BudgetExhausted, MemoryBudget, Reservation};
+pub use budget::{BudgetExhausted, MemoryBudget, MemoryReservation};
 pub use codec::{Codec, CodecError};
-pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, Staged};
-pub use effects::{Dropped, Effects, WithEffects};
+pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, StagedWrites};
+pub use effects::{CommitEffects, DroppedItems, WithEffects};
 pub use labels::{Labels, SERVICE_NAME};
-pub use loki::{Entry, Loki, Stream};
+pub use loki::{LokiEntry, LokiPayload, LokiStream};
 pub use offload::offload;
-pub use otlp::{Frame, Otlp};
-pub use prometheus::Prometheus;
-pub use pyroscope::{Content, Profile, PyroscopePayload};
-pub use queue_key::{QueueKey, QueuePlace, component_of, dead_letters_name, dead_letters_of};
+pub use otlp::{OtlpFrame, OtlpPayload};
+pub use prometheus::PrometheusPayload;
+pub use pyroscope::{LabeledProfile, ProfileContent, PyroscopePayload};
+pub use queue_key::{QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of};
 pub use signal::{Signal, UnknownSignal};
-pub use tenant::{InvalidTenant, Metadata, Tenant};
+pub use tenant::{InvalidTenant, RequestMetadata, Tenant};
 
 pub use protos::prometheus::to_otlp::Origin;
 
@@ -40,7 +40,7 @@ use std::{net::IpAddr, sync::Arc};
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// Information about the sender, and settings for downstream components.
-    pub context: Context,
+    pub context: BatchContext,
     /// The telemetry itself.
     pub payload: Payload,
 }
@@ -64,17 +64,17 @@ impl Batch {
 
 /// The information that accompanies a payload.
 #[derive(Clone, Debug, Default)]
-pub struct Context {
+pub struct BatchContext {
     /// The tenant. Batches of different tenants are never merged.
     pub tenant: Tenant,
     /// The request headers or gRPC metadata that the receiver is configured to keep.
-    pub metadata: Metadata,
+    pub metadata: RequestMetadata,
     /// The client's IP address, if the data arrived over TCP.
     pub client: Option<IpAddr>,
     /// How downstream exporters merge this batch with others.
-    pub merging: Option<Merging>,
+    pub merging: Option<MergeSettings>,
     /// The memory that the batch holds in the budget while it is in flight.
-    pub reservation: Option<Arc<Reservation>>,
+    pub reservation: Option<Arc<MemoryReservation>>,
     /// The target from which the series were scraped, with its metric metadata.
     pub origin: Option<Arc<Origin>>,
     /// Whether this is Corten's own telemetry. Processing it creates no spans, which would cause an
@@ -87,7 +87,7 @@ pub struct Context {
 
 /// The batch size and timeout that `otelcol.processor.batch` sets for downstream exporters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Merging {
+pub struct MergeSettings {
     /// The number of items at which a request is sent immediately.
     pub items: u64,
     /// Maximum number of items per request; 0 means no limit.
@@ -96,7 +96,7 @@ pub struct Merging {
     pub wait_milliseconds: u64,
 }
 
-impl Merging {
+impl MergeSettings {
     /// No merging: one request per batch.
     pub const NONE: Self = Self {
         items: 1,
@@ -110,23 +110,23 @@ impl Merging {
 #[derive(Clone, Debug)]
 pub enum Payload {
     /// OpenTelemetry logs, metrics or traces.
-    Otlp(Otlp),
+    Otlp(OtlpPayload),
     /// Prometheus series.
-    Prometheus(Prometheus),
+    Prometheus(PrometheusPayload),
     /// Loki log streams.
-    Loki(Loki),
+    Loki(LokiPayload),
     /// Profiles for Pyroscope.
     Pyroscope(PyroscopePayload),
 }
 
-impl From<Loki> for Payload {
-    fn from(loki: Loki) -> Self {
+impl From<LokiPayload> for Payload {
+    fn from(loki: LokiPayload) -> Self {
         Self::Loki(loki)
     }
 }
 
-impl From<Otlp> for Payload {
-    fn from(otlp: Otlp) -> Self {
+impl From<OtlpPayload> for Payload {
+    fn from(otlp: OtlpPayload) -> Self {
         Self::Otlp(otlp)
     }
 }
@@ -154,7 +154,7 @@ impl Payload {
     /// # Errors
     /// If it is of another family. No configuration can cause this, because inputs are typed by
     /// family.
-    pub fn otlp(&self) -> Result<&Otlp, Refusal> {
+    pub fn otlp(&self) -> Result<&OtlpPayload, Refusal> {
         match self {
             Self::Otlp(otlp) => Ok(otlp),
             other => Err(other.wrong_family("OTLP")),
@@ -165,7 +165,7 @@ impl Payload {
     ///
     /// # Errors
     /// As [`Payload::otlp`].
-    pub fn prometheus(&self) -> Result<&Prometheus, Refusal> {
+    pub fn prometheus(&self) -> Result<&PrometheusPayload, Refusal> {
         match self {
             Self::Prometheus(series) => Ok(series),
             other => Err(other.wrong_family("Prometheus series")),
@@ -176,7 +176,7 @@ impl Payload {
     ///
     /// # Errors
     /// As [`Payload::otlp`].
-    pub fn loki(&self) -> Result<&Loki, Refusal> {
+    pub fn loki(&self) -> Result<&LokiPayload, Refusal> {
         match self {
             Self::Loki(loki) => Ok(loki),
             other => Err(other.wrong_family("Loki streams")),

@@ -9,7 +9,7 @@ use super::{Codec, CodecError};
 
 /// An encoded `Export{Logs,Metrics,Trace}ServiceRequest` in its wire format.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct OtlpFrame {
     /// How `bytes` are compressed.
     pub codec: Codec,
     /// The body.
@@ -23,16 +23,16 @@ pub struct Frame {
 /// The creator must have validated the body with `protos::check`, so readers can assume that it is
 /// well formed.
 #[derive(Clone, Debug)]
-pub struct Otlp {
+pub struct OtlpPayload {
     signal: Signal,
     items: u64,
-    frame: Frame,
+    frame: OtlpFrame,
     plain: Arc<OnceLock<Bytes>>,
 }
 
-impl Otlp {
+impl OtlpPayload {
     /// Creates a request from a frame, with its uncompressed bytes if they are already available.
-    pub fn new(signal: Signal, items: u64, frame: Frame, plain: Option<Bytes>) -> Self {
+    pub fn new(signal: Signal, items: u64, frame: OtlpFrame, plain: Option<Bytes>) -> Self {
         let cell = OnceLock::new();
         if let Some(plain) = plain {
             let _ = cell.set(plain);
@@ -48,7 +48,7 @@ impl Otlp {
     /// Creates an uncompressed request.
     pub fn plain(signal: Signal, items: u64, bytes: Bytes) -> Self {
         let plain_length = bytes.len() as u64;
-        let frame = Frame {
+        let frame = OtlpFrame {
             codec: Codec::Identity,
             bytes,
             plain_length,
@@ -67,7 +67,7 @@ impl Otlp {
     }
 
     /// The request as it was received.
-    pub fn frame(&self) -> &Frame {
+    pub fn frame(&self) -> &OtlpFrame {
         &self.frame
     }
 

@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use protos::prometheus::Written;
 
-use super::{Codec, Frame};
+use super::{Codec, OtlpFrame};
 
 /// A request that was validated or written by Corten: series with sorted labels, their samples, and
 /// metric metadata. See [`protos::prometheus`]. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Prometheus {
+pub struct PrometheusPayload {
     body: Bytes,
     written: Written,
     /// The compressed request, if it is available.
-    packed: Option<Frame>,
+    packed: Option<OtlpFrame>,
 }
 
-impl Prometheus {
+impl PrometheusPayload {
     /// Creates a payload from a request and its counts.
     pub fn new(body: Bytes, written: Written) -> Self {
         Self {
@@ -28,7 +28,7 @@ impl Prometheus {
     /// Attaches the compressed form of the request.
     #[must_use]
     pub fn packed(self, codec: Codec, bytes: Bytes) -> Self {
-        let packed = Frame {
+        let packed = OtlpFrame {
             codec,
             bytes,
             plain_length: self.body.len() as u64,
@@ -45,8 +45,8 @@ impl Prometheus {
     }
 
     /// Returns the compressed request if it is available, and the uncompressed one otherwise.
-    pub fn frame(&self) -> Frame {
-        self.packed.clone().unwrap_or_else(|| Frame {
+    pub fn frame(&self) -> OtlpFrame {
+        self.packed.clone().unwrap_or_else(|| OtlpFrame {
             codec: Codec::Identity,
             bytes: self.body.clone(),
             plain_length: self.body.len() as u64,

@@ -9,21 +9,21 @@ use super::Labels;
 /// One or more profiles. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PyroscopePayload {
-    profiles: Arc<[Profile]>,
+    profiles: Arc<[LabeledProfile]>,
 }
 
 /// A profile with its labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Profile {
+pub struct LabeledProfile {
     /// The labels, including `service_name`, and `__name__` for the profile type.
     pub labels: Labels,
     /// The profile as it was received.
-    pub content: Content,
+    pub content: ProfileContent,
 }
 
 /// A profile in its received format. Pyroscope has a separate API for each.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Content {
+pub enum ProfileContent {
     /// A pprof profile, for the push API.
     Pprof {
         /// The ID that the client assigned. May be empty.
@@ -44,19 +44,19 @@ pub enum Content {
 
 impl PyroscopePayload {
     /// Creates a payload from profiles.
-    pub fn new(profiles: Vec<Profile>) -> Self {
+    pub fn new(profiles: Vec<LabeledProfile>) -> Self {
         Self {
             profiles: profiles.into(),
         }
     }
 
     /// The profiles.
-    pub fn profiles(&self) -> &[Profile] {
+    pub fn profiles(&self) -> &[LabeledProfile] {
         &self.profiles
     }
 }
 
-impl Content {
+impl ProfileContent {
     /// The profile's bytes.
     pub fn bytes(&self) -> &Bytes {
         match self {

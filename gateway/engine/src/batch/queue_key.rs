@@ -14,14 +14,14 @@ pub struct QueueKey {
 /// One of the two queues of a signal and tenant. Usually only the first exists. The second lets
 /// fresh data bypass a backlog in the first, and the roles swap for the next backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum QueuePlace {
+pub enum QueueLocation {
     /// The queue that always exists.
     First,
     /// The additional queue.
     Second,
 }
 
-impl QueuePlace {
+impl QueueLocation {
     /// Returns the other queue.
     #[must_use]
     pub fn other(self) -> Self {
@@ -37,10 +37,10 @@ const SECOND: &str = "second-queue/";
 
 impl QueueKey {
     /// Returns the name of a component's queue. Signals and tenants cannot contain a slash.
-    pub fn queue_name(&self, component: &str, place: QueuePlace) -> String {
+    pub fn queue_name(&self, component: &str, place: QueueLocation) -> String {
         let prefix = match place {
-            QueuePlace::First => "",
-            QueuePlace::Second => SECOND,
+            QueueLocation::First => "",
+            QueueLocation::Second => SECOND,
         };
         format!(
             "{prefix}{component}/{}/{}",
@@ -108,8 +108,8 @@ mod tests {
                 tenant: Tenant::new(tenant).unwrap(),
             };
             let component = "module.x/otelcol.exporter.otlp.y";
-            let name = key.queue_name(component, QueuePlace::First);
-            let second = key.queue_name(component, QueuePlace::First.other());
+            let name = key.queue_name(component, QueueLocation::First);
+            let second = key.queue_name(component, QueueLocation::First.other());
             assert_ne!(name, second);
             for name in [name, second] {
                 let parsed = QueueKey::parse(&name).unwrap();

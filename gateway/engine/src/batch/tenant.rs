@@ -94,9 +94,9 @@ impl std::error::Error for InvalidTenant {}
 
 /// The headers that stay with a batch, in order and with lowercase names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Metadata(Option<Arc<[(String, String)]>>);
+pub struct RequestMetadata(Option<Arc<[(String, String)]>>);
 
-impl Metadata {
+impl RequestMetadata {
     /// Creates metadata from pairs, and lowercases the names.
     pub fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let pairs: Vec<_> = pairs
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn metadata_names_are_case_insensitive() {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let metadata = Metadata::new([pair("X-Scope-OrgID", "a"), pair("other", "b")]);
+        let metadata = RequestMetadata::new([pair("X-Scope-OrgID", "a"), pair("other", "b")]);
         assert_eq!(metadata.values("x-scope-orgid").collect::<Vec<_>>(), ["a"]);
         let kept = metadata.only(&["X-SCOPE-ORGID".to_owned()]);
         assert_eq!(kept.iter().collect::<Vec<_>>(), [("x-scope-orgid", "a")]);

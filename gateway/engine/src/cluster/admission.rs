@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// The condition that a node waits for before it works on its shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wait {
+pub struct MinimumSize {
     /// Minimum number of members. 0 disables waiting.
     pub size: usize,
     /// Maximum time to wait. Zero waits indefinitely.
@@ -15,7 +15,7 @@ pub struct Wait {
 
 /// The state of the wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum ClusterAdmission {
     /// The cluster is large enough.
     Open,
     /// The cluster is too small.
@@ -27,9 +27,9 @@ pub(super) enum Admission {
     Overdue,
 }
 
-impl Admission {
+impl ClusterAdmission {
     /// The initial state.
-    pub(super) fn new(wait: Wait, now: Instant) -> Self {
+    pub(super) fn new(wait: MinimumSize, now: Instant) -> Self {
         match wait.size {
             0 => Self::Open,
             _ => Self::Waiting { since: now },
@@ -37,7 +37,7 @@ impl Admission {
     }
 
     /// The next state, given the current number of members. A cluster that shrinks waits again.
-    pub(super) fn next(self, wait: Wait, members: usize, now: Instant) -> Self {
+    pub(super) fn next(self, wait: MinimumSize, members: usize, now: Instant) -> Self {
         if members >= wait.size {
             return Self::Open;
         }
@@ -49,7 +49,7 @@ impl Admission {
     }
 
     /// When the wait times out.
-    pub(super) fn deadline(self, wait: Wait) -> Option<Instant> {
+    pub(super) fn deadline(self, wait: MinimumSize) -> Option<Instant> {
         match self {
             Self::Waiting { since } if !wait.timeout.is_zero() => Some(since + wait.timeout),
             _ => None,
@@ -61,7 +61,7 @@ impl Admission {
         !matches!(self, Self::Waiting { .. })
     }
 
-    fn is_over(wait: Wait, since: Instant, now: Instant) -> bool {
+    fn is_over(wait: MinimumSize, since: Instant, now: Instant) -> bool {
         !wait.timeout.is_zero() && now >= since + wait.timeout
     }
 }
@@ -72,22 +72,28 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn wait(size: usize, timeout: u32) -> Wait {
+    fn wait(size: usize, timeout: u32) -> MinimumSize {
         let timeout = timeout * SECOND;
-        Wait { size, timeout }
+        MinimumSize { size, timeout }
     }
 
     #[tokio::test]
     async fn size_zero_does_not_wait() {
         let now = Instant::now();
-        assert_eq!(Admission::new(wait(0, 0), now), Admission::Open);
-        assert_eq!(Admission::Open.next(wait(0, 0), 0, now), Admission::Open);
+        assert_eq!(
+            ClusterAdmission::new(wait(0, 0), now),
+            ClusterAdmission::Open
+        );
+        assert_eq!(
+            ClusterAdmission::Open.next(wait(0, 0), 0, now),
+            ClusterAdmission::Open
+        );
     }
 
     #[tokio::test]
     async fn waits_for_size_and_again_after_shrinking() {
         let (wait, start) = (wait(3, 0), Instant::now());
-        let waiting = Admission::new(wait, start);
+        let waiting = ClusterAdmission::new(wait, start);
         assert!(!waiting.admits() && waiting.deadline(wait).is_none());
         let later = start + 3600 * SECOND;
         assert_eq!(waiting.next(wait, 2, later), waiting);
@@ -95,17 +101,17 @@ mod tests {
         assert!(open.admits());
         let shrunk = open.next(wait, 2, later + SECOND);
         let since = later + SECOND;
-        assert_eq!(shrunk, Admission::Waiting { since });
+        assert_eq!(shrunk, ClusterAdmission::Waiting { since });
     }
 
     #[tokio::test]
     async fn wait_ends_at_the_timeout() {
         let (wait, start) = (wait(3, 10), Instant::now());
-        let waiting = Admission::new(wait, start);
+        let waiting = ClusterAdmission::new(wait, start);
         assert_eq!(waiting.deadline(wait), Some(start + 10 * SECOND));
         assert_eq!(waiting.next(wait, 1, start + 9 * SECOND), waiting);
         let overdue = waiting.next(wait, 1, start + 10 * SECOND);
-        assert_eq!(overdue, Admission::Overdue);
+        assert_eq!(overdue, ClusterAdmission::Overdue);
         assert!(overdue.admits());
         // It waits again only after the cluster has reached the size once.
         assert_eq!(overdue.next(wait, 2, start + 99 * SECOND), overdue);

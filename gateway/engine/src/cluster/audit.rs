@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ring::Claim;
+use ring::KeyChecksum;
 use tokio::time::Instant;
 
 /// How long a mismatch must last to be reported. Claims take time to propagate, so every membership
@@ -12,9 +12,9 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Compares one component's keys with the keys that members have claimed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Audit {
-    all: Claim,
-    claimed: Claim,
+pub(super) struct OwnershipAudit {
+    all: KeyChecksum,
+    claimed: KeyChecksum,
     differs_since: Option<Instant>,
 }
 
@@ -25,23 +25,23 @@ pub(super) struct AuditResult {
     pub(super) multiply_owned: u64,
 }
 
-impl Audit {
+impl OwnershipAudit {
     /// Starts an audit of `all`, with no claims yet.
-    pub(super) fn new(all: Claim, now: Instant) -> Self {
+    pub(super) fn new(all: KeyChecksum, now: Instant) -> Self {
         Self {
             all,
-            claimed: Claim::default(),
+            claimed: KeyChecksum::default(),
             differs_since: Some(now),
         }
     }
 
     /// Updates the full set of keys.
-    pub(super) fn of(self, all: Claim, now: Instant) -> Self {
+    pub(super) fn of(self, all: KeyChecksum, now: Instant) -> Self {
         Self { all, ..self }.seen(self.claimed, now)
     }
 
     /// Updates the sum of all members' claims.
-    pub(super) fn seen(self, claimed: Claim, now: Instant) -> Self {
+    pub(super) fn seen(self, claimed: KeyChecksum, now: Instant) -> Self {
         let differs_since = if claimed == self.all {
             None
         } else {
@@ -82,15 +82,15 @@ mod tests {
 
     use super::*;
 
-    fn claim(numbers: impl IntoIterator<Item = u8>) -> Claim {
-        Claim::of(numbers.into_iter().map(|number| RingKey::of(&[number])))
+    fn claim(numbers: impl IntoIterator<Item = u8>) -> KeyChecksum {
+        KeyChecksum::of(numbers.into_iter().map(|number| RingKey::of(&[number])))
     }
 
     #[tokio::test]
     async fn only_lasting_mismatches_are_reported() {
         let start = Instant::now();
         let late = start + GRACE_PERIOD;
-        let audit = Audit::new(claim(0..10), start);
+        let audit = OwnershipAudit::new(claim(0..10), start);
         assert_eq!(audit.finding(start), AuditResult::default());
         let finding = |numbers: Vec<u8>| {
             let finding = audit.seen(claim(numbers), start).finding(late);

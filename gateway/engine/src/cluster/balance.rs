@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use ring::Cluster;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{node::Shared, workload::Workload};
+use super::{node::NodeState, workload::Workload};
 
 /// Number of windows for which ownership must be stable before keys are pinned. Reported loads
 /// average two windows, and members' windows are not aligned.
@@ -15,7 +15,7 @@ const STABLE_WINDOWS: u32 = 3;
 /// the load is uneven.
 pub(super) async fn run(
     cluster: Arc<Cluster>,
-    shared: Arc<Shared>,
+    shared: Arc<NodeState>,
     workload: Workload,
     window: Duration,
 ) {

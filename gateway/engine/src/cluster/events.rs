@@ -7,11 +7,11 @@ use std::{
 
 use ring::{Member, View};
 
-use super::{Wait, admission::Admission};
+use super::{MinimumSize, admission::ClusterAdmission};
 
 /// Cumulative counts of membership events.
 #[derive(Debug, Default)]
-pub(super) struct Events {
+pub(super) struct MembershipEvents {
     pub(super) joined: AtomicU64,
     pub(super) left: AtomicU64,
     pub(super) updated: AtomicU64,
@@ -20,7 +20,7 @@ pub(super) struct Events {
 
 // === impl Events ===
 
-impl Events {
+impl MembershipEvents {
     pub(super) fn count(&self, before: &View, after: &View) {
         let add = |meter: &AtomicU64, number: usize| {
             meter.fetch_add(number as u64, Ordering::Relaxed);
@@ -132,16 +132,18 @@ pub(super) fn log_size(before: Option<&View>, after: &View) {
     }
 }
 
-pub(super) fn log_admission(admission: Admission, members: usize, wait: Wait) {
+pub(super) fn log_admission(admission: ClusterAdmission, members: usize, wait: MinimumSize) {
     let wanted = wait.size;
     match admission {
-        Admission::Open => tracing::info!(members, "the cluster has reached its minimum size"),
-        Admission::Waiting { .. } => tracing::warn!(
+        ClusterAdmission::Open => {
+            tracing::info!(members, "the cluster has reached its minimum size")
+        }
+        ClusterAdmission::Waiting { .. } => tracing::warn!(
             members,
             wanted,
             "the cluster is too small; scraping is paused (--cluster.wait-for-size)"
         ),
-        Admission::Overdue => tracing::warn!(
+        ClusterAdmission::Overdue => tracing::warn!(
             members,
             wanted,
             "the cluster is still too small, but the wait has timed out; scraping starts \

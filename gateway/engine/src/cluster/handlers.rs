@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{PeerAck, PeerRequest};
-use crate::batch::{Refusal, Reservation};
+use crate::batch::{MemoryReservation, Refusal};
 
 /// The future returned by [`PeerHandler::take`].
 pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<PeerAck, Refusal>> + Send + 'a>>;
@@ -22,7 +22,11 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// # Errors
     ///
     /// If the request is refused, in which case none of it is stored.
-    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> PeerFuture<'_>;
+    fn handle(
+        &self,
+        request: PeerRequest,
+        reservation: Option<Arc<MemoryReservation>>,
+    ) -> PeerFuture<'_>;
 }
 
 /// This node's handlers by component ID.
@@ -33,7 +37,7 @@ pub(super) struct PeerHandlers {
 
 /// Keeps a handler registered.
 #[must_use = "the handler is unregistered when this is dropped"]
-pub struct Open {
+pub struct HandlerGuard {
     handlers: PeerHandlers,
     component: String,
     handler: Arc<dyn PeerHandler>,
@@ -41,9 +45,9 @@ pub struct Open {
 
 impl PeerHandlers {
     /// Registers a component's handler, replacing any previous one.
-    pub(super) fn open(&self, component: &str, handler: Arc<dyn PeerHandler>) -> Open {
+    pub(super) fn open(&self, component: &str, handler: Arc<dyn PeerHandler>) -> HandlerGuard {
         self.lock().insert(component.to_owned(), handler.clone());
-        Open {
+        HandlerGuard {
             handlers: self.clone(),
             component: component.to_owned(),
             handler,
@@ -67,7 +71,7 @@ impl PeerHandlers {
     }
 }
 
-impl Drop for Open {
+impl Drop for HandlerGuard {
     fn drop(&mut self) {
         let mut open = self.handlers.lock();
         // A replaced component may stop after its successor has registered.

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use self::report::Report;
 pub(super) use self::{report::queue_group, times::HandoverTimes};
 use super::{
-    Owners,
+    OwnershipSnapshot,
     order::{Schedule, unix_milliseconds},
 };
 
@@ -61,7 +61,7 @@ struct Pending {
     since: u64,
     deadline: Instant,
     /// The replaced snapshots, which may still be leased.
-    replaced: Vec<Arc<Owners>>,
+    replaced: Vec<Arc<OwnershipSnapshot>>,
 }
 
 impl Pending {
@@ -83,7 +83,7 @@ impl Handovers {
     }
 
     /// Runs until the node stops.
-    pub(super) async fn run(self, owners: watch::Receiver<Arc<Owners>>) {
+    pub(super) async fn run(self, owners: watch::Receiver<Arc<OwnershipSnapshot>>) {
         let saved = self.schedule.borrow().handovers.clone();
         // A stalled disk must not delay handovers.
         let save = async {
@@ -102,7 +102,7 @@ impl Handovers {
         }
     }
 
-    async fn follow(&self, mut owners: watch::Receiver<Arc<Owners>>) {
+    async fn follow(&self, mut owners: watch::Receiver<Arc<OwnershipSnapshot>>) {
         let mut views = self.cluster.views();
         let mut current = owners.borrow_and_update().clone();
         let mut pending = Some(Pending::new());
@@ -155,7 +155,7 @@ impl Handovers {
     }
 
     /// Records a handover, and lets metrics be routed by `owners`.
-    fn complete(&self, owners: &Owners, is_agreed: bool) {
+    fn complete(&self, owners: &OwnershipSnapshot, is_agreed: bool) {
         if !is_agreed {
             tracing::warn!(
                 "cluster members did not agree on ownership within {AGREEMENT_TIMEOUT:?}; \

@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom;
 use ring::Cluster;
 use tokio::time::Instant;
 
-use super::Seeds;
+use super::JoinAddresses;
 
 /// The interval while this node is the only member.
 const ALONE_INTERVAL: Duration = Duration::from_secs(2);
@@ -19,15 +19,15 @@ const UNSETTLED_INTERVAL: Duration = Duration::from_secs(5);
 const STARTUP_PERIOD: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug)]
-pub(super) struct Joiner {
-    pub(super) seeds: Seeds,
+pub(super) struct ClusterJoiner {
+    pub(super) seeds: JoinAddresses,
     /// Number of addresses contacted per round. 0 means all.
     pub(super) peers_max: usize,
     /// The interval in a stable cluster.
     pub(super) interval: Duration,
 }
 
-impl Joiner {
+impl ClusterJoiner {
     /// Resolves the join addresses and picks a random subset.
     pub(super) async fn pick(&self) -> Vec<SocketAddr> {
         let (found, errors) = self.seeds.resolve().await;

@@ -6,14 +6,14 @@ use ring::{Key, KeyError, KeyRing};
 
 /// The source of the cluster's keys.
 #[derive(Clone, Debug)]
-pub enum Keys {
+pub enum ClusterKeys {
     /// A file with one key per line, reloaded when it changes.
     File(PathBuf),
     /// A well-known key. Any host that can reach the port can join.
     Public,
 }
 
-impl Keys {
+impl ClusterKeys {
     /// Reads the current keys.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ mod tests {
     async fn key_file_errors_do_not_leak_its_content() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("keys");
-        let keys = Keys::File(path.clone());
+        let keys = ClusterKeys::File(path.clone());
         let missing = keys.read().await.unwrap_err();
         assert!(missing.contains("--cluster.key-file"), "{missing}");
         std::fs::write(&path, "hunter2").unwrap();

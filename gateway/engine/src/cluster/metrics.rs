@@ -12,13 +12,13 @@ use prometheus_client::{
 };
 use ring::{Counts, Health, State};
 
-use super::{audit::AuditResult, node::Shared, status::alloy_state};
+use super::{audit::AuditResult, node::NodeState, status::alloy_state};
 
 const STATES: [State; 3] = [State::Joining, State::Active, State::Leaving];
 
 /// Collects the metrics for as long as the node is a member.
 #[derive(Debug)]
-pub(super) struct ClusterMetrics(pub(super) Weak<Shared>);
+pub(super) struct ClusterMetrics(pub(super) Weak<NodeState>);
 
 impl Collector for ClusterMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
@@ -38,7 +38,7 @@ struct MetricWriter<'a> {
 }
 
 impl MetricWriter<'_> {
-    fn write(&mut self, shared: &Shared) -> fmt::Result {
+    fn write(&mut self, shared: &NodeState) -> fmt::Result {
         let view = shared.view();
         let me = view.member(view.me()).map_or(State::Joining, |me| me.state);
         let info = [(alloy_state(me), 1.0)];

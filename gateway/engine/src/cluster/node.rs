@@ -10,8 +10,8 @@ use std::{
 };
 
 use ring::{
-    Claim, Cluster, Counts, EncryptedUdp, GOSSIP_INTERVAL, Health, LEAVE_NOTICE, Load, Member,
-    Ring, RingKey, State, View,
+    Cluster, Counts, EncryptedUdp, GOSSIP_INTERVAL, Health, KeyChecksum, LEAVE_NOTICE, Load,
+    Member, Ring, RingKey, State, View,
 };
 use tokio::{
     sync::watch,
@@ -21,15 +21,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ClusterStatus, Keys, Lease, Open, Owners, Ownership, PeerAck, PeerError, PeerHandler,
-    PeerRequest, QueueOrder, Seeds, Wait, Workload,
-    admission::Admission,
-    audit::{Audit, AuditResult},
+    ClusterKeys, ClusterStatus, HandlerGuard, JoinAddresses, KeyOwnership, Lease, MinimumSize,
+    OwnershipSnapshot, PeerAck, PeerError, PeerHandler, PeerRequest, QueueOrder, Workload,
+    admission::ClusterAdmission,
+    audit::{AuditResult, OwnershipAudit},
     balance,
-    events::{Events, log_admission, log_changes, log_size},
+    events::{MembershipEvents, log_admission, log_changes, log_size},
     handlers::PeerHandlers,
     handover::Handovers,
-    join::Joiner,
+    join::ClusterJoiner,
     metrics::ClusterMetrics,
     order::{DeliveryOrder, Schedule},
     ownership::PreviousRing,
@@ -38,8 +38,8 @@ use super::{
 use crate::{
     batch::MemoryBudget,
     boxed,
-    net::{Address, Listeners, pinned::Identity},
-    telemetry::Metrics,
+    net::{ListenAddress, ListenerRegistry, pinned::NodeIdentity},
+    telemetry::MetricsRegistry,
 };
 
 /// Minimum time between ownership updates, so that a restart of many nodes causes few of them.
@@ -60,7 +60,7 @@ const HANDOVERS_FILE: &str = "cluster-handovers";
 
 /// Settings for joining a cluster.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct NodeOptions {
     /// The cluster's name. Members of other clusters are ignored.
     pub cluster: String,
     /// This node's name, which must be unique and stable across restarts.
@@ -70,19 +70,19 @@ pub struct Options {
     /// The gossip address that peers use.
     pub advertise: SocketAddr,
     /// The TCP address to listen on for data from peers.
-    pub peer_listen: Address,
+    pub peer_listen: ListenAddress,
     /// The address that peers send data to.
     pub peer_advertise: SocketAddr,
     /// The join addresses.
-    pub seeds: Seeds,
+    pub seeds: JoinAddresses,
     /// Number of join addresses contacted per round. 0 means all.
     pub join_peers_max: usize,
     /// How often the join addresses are contacted.
     pub rejoin_interval: Duration,
     /// The cluster size to wait for.
-    pub wait: Wait,
+    pub wait: MinimumSize,
     /// The keys that encrypt gossip.
-    pub keys: Keys,
+    pub keys: ClusterKeys,
     /// The window over which load is measured before heavy keys are pinned. Zero disables pinning.
     pub balance_interval: Duration,
 }
@@ -90,14 +90,14 @@ pub struct Options {
 /// This node's handle on its cluster, if it has one. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ClusterNode {
-    owners: watch::Receiver<Arc<Owners>>,
+    owners: watch::Receiver<Arc<OwnershipSnapshot>>,
     handlers: PeerHandlers,
     workload: Workload,
-    node: Option<Arc<Node>>,
+    node: Option<Arc<RunningNode>>,
 }
 
-struct Node {
-    shared: Arc<Shared>,
+struct RunningNode {
+    shared: Arc<NodeState>,
     client: PeerClient,
     order: DeliveryOrder,
     /// Cancelled when the node's components have stopped.
@@ -107,17 +107,17 @@ struct Node {
 }
 
 /// State shared with the background tasks and the metrics collector.
-pub(super) struct Shared {
+pub(super) struct NodeState {
     pub(super) name: String,
-    pub(super) wait: Wait,
-    pub(super) events: Events,
+    pub(super) wait: MinimumSize,
+    pub(super) events: MembershipEvents,
     cluster: Arc<Cluster>,
     views: watch::Receiver<Arc<View>>,
-    admission: Mutex<Admission>,
+    admission: Mutex<ClusterAdmission>,
     /// By component ID.
-    audits: Mutex<BTreeMap<String, Audit>>,
+    audits: Mutex<BTreeMap<String, OwnershipAudit>>,
     transport: EncryptedUdp,
-    owners: watch::Sender<Arc<Owners>>,
+    owners: watch::Sender<Arc<OwnershipSnapshot>>,
     /// The members before the last change.
     previous: Mutex<Option<PreviousRing>>,
 }
@@ -128,7 +128,7 @@ impl ClusterNode {
     /// A node without a cluster.
     pub fn alone() -> Self {
         // The receiver keeps the value after the sender is dropped.
-        let (_, owners) = watch::channel(Arc::new(Owners::alone()));
+        let (_, owners) = watch::channel(Arc::new(OwnershipSnapshot::alone()));
         Self {
             owners,
             handlers: PeerHandlers::default(),
@@ -145,15 +145,15 @@ impl ClusterNode {
     /// If the keys cannot be read, an address is in use, or a live member has the same name.
     #[boxed]
     pub async fn join(
-        options: Options,
-        metrics: &Metrics,
-        listeners: &Listeners,
+        options: NodeOptions,
+        metrics: &MetricsRegistry,
+        listeners: &ListenerRegistry,
         memory: &MemoryBudget,
         wal: &wal::Wal,
         storage: &Path,
     ) -> Result<Self, String> {
         let transport = EncryptedUdp::new(options.keys.read().await?);
-        let joiner = Joiner {
+        let joiner = ClusterJoiner {
             seeds: options.seeds,
             peers_max: options.join_peers_max,
             interval: options.rejoin_interval,
@@ -164,7 +164,7 @@ impl ClusterNode {
                 "no join address could be resolved yet; starting as a single-node cluster"
             );
         }
-        let identity = Arc::new(Identity::generate().map_err(|error| error.to_string())?);
+        let identity = Arc::new(NodeIdentity::generate().map_err(|error| error.to_string())?);
         let listener = listeners
             .open(&options.peer_listen)
             .await
@@ -184,15 +184,15 @@ impl ClusterNode {
         let cluster = Cluster::join(joined, &transport).await;
         let cluster =
             Arc::new(cluster.map_err(|error| format!("cannot join the cluster: {error}"))?);
-        let admission = Admission::new(options.wait, Instant::now());
+        let admission = ClusterAdmission::new(options.wait, Instant::now());
         let views = cluster.views();
         let view = views.borrow().clone();
         let initial = owners(&view, build_ring(&view).await, admission);
         let (sender, receiver) = watch::channel(Arc::new(initial));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(NodeState {
             name: options.cluster,
             wait: options.wait,
-            events: Events::default(),
+            events: MembershipEvents::default(),
             cluster: cluster.clone(),
             views,
             admission: Mutex::new(admission),
@@ -249,7 +249,7 @@ impl ClusterNode {
                 }
             }
         });
-        let node = Arc::new(Node {
+        let node = Arc::new(RunningNode {
             client: PeerClient::new(identity, shared.views.clone()),
             shared,
             order,
@@ -281,12 +281,12 @@ impl ClusterNode {
     }
 
     /// Subscribes to key ownership.
-    pub fn owners(&self) -> watch::Receiver<Arc<Owners>> {
+    pub fn owners(&self) -> watch::Receiver<Arc<OwnershipSnapshot>> {
         self.owners.clone()
     }
 
     /// Waits until the members agree on the ring, for a few seconds at most, and leases it.
-    pub async fn agreed_owners(&self) -> (Arc<Owners>, Lease) {
+    pub async fn agreed_owners(&self) -> (Arc<OwnershipSnapshot>, Lease) {
         let mut owners = self.owners();
         loop {
             let current = {
@@ -326,11 +326,11 @@ impl ClusterNode {
     }
 
     /// The current and previous owner of a key, or `None` without a cluster.
-    pub fn ownership(&self, key: RingKey) -> Option<Ownership> {
+    pub fn ownership(&self, key: RingKey) -> Option<KeyOwnership> {
         let shared = &self.node.as_ref()?.shared;
         let owners = shared.owners.borrow().clone();
         let previous = shared.previous();
-        Some(Ownership {
+        Some(KeyOwnership {
             now: owners.ring()?.owner(key).map(str::to_owned),
             before: previous.as_ref().and_then(|previous| previous.owner(key)),
         })
@@ -342,7 +342,7 @@ impl ClusterNode {
     }
 
     /// Registers a component's handler for peer requests until the returned guard is dropped.
-    pub fn register_handler(&self, component: &str, handler: Arc<dyn PeerHandler>) -> Open {
+    pub fn register_handler(&self, component: &str, handler: Arc<dyn PeerHandler>) -> HandlerGuard {
         self.handlers.open(component, handler)
     }
 
@@ -387,14 +387,15 @@ impl ClusterNode {
 
     /// Publishes that this node works on `owned`, out of `all` keys of a component.
     #[boxed]
-    pub async fn claim(&self, component: &str, owned: Claim, all: Claim) {
+    pub async fn claim(&self, component: &str, owned: KeyChecksum, all: KeyChecksum) {
         let Some(node) = &self.node else {
             return;
         };
         let now = Instant::now();
         node.shared.audits(|audits| {
             let audit = audits.get(component);
-            let audit = audit.map_or_else(|| Audit::new(all, now), |audit| audit.of(all, now));
+            let audit =
+                audit.map_or_else(|| OwnershipAudit::new(all, now), |audit| audit.of(all, now));
             audits.insert(component.to_owned(), audit);
         });
         node.shared.cluster.set_claim(component, Some(owned)).await;
@@ -438,7 +439,7 @@ impl ClusterNode {
         node.shared.cluster.set_state(State::Leaving).await;
         let handed_over = async {
             let me = node.shared.view().me().to_owned();
-            let has_left = |owners: &Arc<Owners>| {
+            let has_left = |owners: &Arc<OwnershipSnapshot>| {
                 let ring = owners.ring();
                 ring.is_none_or(|ring| !ring.members().contains(&me))
             };
@@ -478,20 +479,20 @@ impl ClusterNode {
     }
 }
 
-impl fmt::Debug for Node {
+impl fmt::Debug for RunningNode {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Node({:?})", self.shared.cluster)
+        write!(formatter, "RunningNode({:?})", self.shared.cluster)
     }
 }
 
 // === impl Shared ===
 
-impl Shared {
+impl NodeState {
     pub(super) fn view(&self) -> Arc<View> {
         self.views.borrow().clone()
     }
 
-    pub(super) fn owners(&self) -> watch::Receiver<Arc<Owners>> {
+    pub(super) fn owners(&self) -> watch::Receiver<Arc<OwnershipSnapshot>> {
         self.owners.subscribe()
     }
 
@@ -507,7 +508,7 @@ impl Shared {
         self.cluster.health()
     }
 
-    fn admission(&self) -> Admission {
+    fn admission(&self) -> ClusterAdmission {
         *self
             .admission
             .lock()
@@ -522,13 +523,14 @@ impl Shared {
     pub(super) fn findings(&self) -> Vec<(String, AuditResult)> {
         let now = Instant::now();
         self.audits(|audits| {
-            let finding =
-                |(component, audit): (&String, &Audit)| (component.clone(), audit.finding(now));
+            let finding = |(component, audit): (&String, &OwnershipAudit)| {
+                (component.clone(), audit.finding(now))
+            };
             audits.iter().map(finding).collect()
         })
     }
 
-    fn audits<T>(&self, action: impl FnOnce(&mut BTreeMap<String, Audit>) -> T) -> T {
+    fn audits<T>(&self, action: impl FnOnce(&mut BTreeMap<String, OwnershipAudit>) -> T) -> T {
         action(&mut self.audits.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -571,9 +573,9 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for NodeState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Shared({})", self.name)
+        write!(formatter, "NodeState({})", self.name)
     }
 }
 
@@ -584,7 +586,7 @@ fn size(view: &View) -> usize {
 }
 
 /// Whether this node works on the targets that it owns.
-fn is_working(view: &View, admission: Admission) -> bool {
+fn is_working(view: &View, admission: ClusterAdmission) -> bool {
     admission.admits() && !view.is_superseded()
 }
 
@@ -596,12 +598,12 @@ async fn build_ring(view: &Arc<View>) -> Ring {
     built.unwrap_or_else(|_| view.ring())
 }
 
-fn owners(view: &View, ring: Ring, admission: Admission) -> Owners {
-    Owners::member(view.me().to_owned(), ring, is_working(view, admission))
+fn owners(view: &View, ring: Ring, admission: ClusterAdmission) -> OwnershipSnapshot {
+    OwnershipSnapshot::member(view.me().to_owned(), ring, is_working(view, admission))
 }
 
 /// Applies each new view for as long as the node is a member.
-async fn follow(shared: Arc<Shared>) {
+async fn follow(shared: Arc<NodeState>) {
     let mut views = shared.views.clone();
     let mut known = shared.view();
     log_size(None, &known);
@@ -636,8 +638,8 @@ async fn until(deadline: Option<Instant>) {
 }
 
 /// Reloads the key file when it changes. If it is invalid, the current keys remain in use.
-async fn renew_keys(keys: Keys, shared: Arc<Shared>) {
-    let Keys::File(path) = &keys else {
+async fn renew_keys(keys: ClusterKeys, shared: Arc<NodeState>) {
+    let ClusterKeys::File(path) = &keys else {
         return;
     };
     let written = || async { tokio::fs::metadata(path).await?.modified() };

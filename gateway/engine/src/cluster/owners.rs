@@ -9,7 +9,7 @@ use xxhash_rust::xxh64::xxh64;
 
 /// A snapshot of key ownership.
 #[derive(Clone, Debug)]
-pub struct Owners {
+pub struct OwnershipSnapshot {
     /// `None` without a cluster, where this node owns everything.
     membership: Option<Membership>,
 }
@@ -34,7 +34,7 @@ pub struct Lease {
     _token: Option<TaskTrackerToken>,
 }
 
-impl Owners {
+impl OwnershipSnapshot {
     /// A node without a cluster.
     pub(super) fn alone() -> Self {
         Self { membership: None }
@@ -135,22 +135,23 @@ impl Owners {
 mod tests {
     use super::*;
 
-    fn member(me: &str, members: &[&str], is_working: bool) -> Owners {
+    fn member(me: &str, members: &[&str], is_working: bool) -> OwnershipSnapshot {
         let ring = Ring::new(members.iter().map(|name| (*name).to_owned()));
-        Owners::member(me.to_owned(), ring, is_working)
+        OwnershipSnapshot::member(me.to_owned(), ring, is_working)
     }
 
     #[test]
     fn each_key_has_exactly_one_owner() {
         let names = ["a", "b", "c"];
-        let members: Vec<Owners> = names.iter().map(|me| member(me, &names, true)).collect();
+        let members: Vec<OwnershipSnapshot> =
+            names.iter().map(|me| member(me, &names, true)).collect();
         for number in 0..1000_u32 {
             let key = RingKey::of(&number.to_be_bytes());
             let owners = members.iter().filter(|owners| owners.has(key));
             assert_eq!(owners.count(), 1, "{number}");
         }
         let key = RingKey::of(b"x");
-        assert!(Owners::alone().has(key));
+        assert!(OwnershipSnapshot::alone().has(key));
         assert!(!member("a", &["a"], false).has(key));
         assert!(!member("a", &[], true).has(key));
         assert!(!member("a", &["b"], true).has(key));
@@ -164,6 +165,6 @@ mod tests {
         assert!(!owners.is_current(["a"].into_iter(), &none, true));
         assert!(!owners.is_current(["a", "b"].into_iter(), &some, true));
         assert!(!owners.is_current(["a", "b"].into_iter(), &none, false));
-        assert!(!Owners::alone().is_current([].into_iter(), &none, true));
+        assert!(!OwnershipSnapshot::alone().is_current([].into_iter(), &none, true));
     }
 }

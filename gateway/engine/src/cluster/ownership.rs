@@ -6,7 +6,7 @@ use ring::{Pins, Ring, RingKey};
 
 /// The current and previous owner of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ownership {
+pub struct KeyOwnership {
     /// The current owner, or `None` if no member is active.
     pub now: Option<String>,
     /// The owner before the last membership change and the time of that change, if this node saw

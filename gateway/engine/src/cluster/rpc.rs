@@ -26,18 +26,18 @@ use super::{
     wire::{self, METHOD},
 };
 use crate::{
-    batch::{Codec, MemoryBudget, Refusal, Reservation},
+    batch::{Codec, MemoryBudget, MemoryReservation, Refusal},
     net::{
-        Listener, Server,
+        Listener, ServerConfig,
         body::PacedBodyReader,
         dial,
         grpc::{self, GrpcMessage, GrpcResponseBody},
         grpc_client::{CallError, GrpcChannel, OutgoingCall},
         grpc_server::{self, CallBody},
         peers::{self, BalancingPolicy, KeepaliveSettings},
-        pinned::{CertificateFingerprint, Identity},
+        pinned::{CertificateFingerprint, NodeIdentity},
         reservation::RequestReservation,
-        server::{Limits, Versions},
+        server::{HttpVersions, ServerLimits},
     },
 };
 
@@ -73,7 +73,7 @@ pub enum PeerError {
 /// Sends requests to peers.
 #[derive(Debug)]
 pub(super) struct PeerClient {
-    identity: Arc<Identity>,
+    identity: Arc<NodeIdentity>,
     views: watch::Receiver<Arc<View>>,
     connections: Mutex<HashMap<String, PeerConnection>>,
 }
@@ -106,7 +106,7 @@ struct PendingRequest {
 // === impl PeerClient ===
 
 impl PeerClient {
-    pub(super) fn new(identity: Arc<Identity>, views: watch::Receiver<Arc<View>>) -> Self {
+    pub(super) fn new(identity: Arc<NodeIdentity>, views: watch::Receiver<Arc<View>>) -> Self {
         Self {
             identity,
             views,
@@ -184,9 +184,9 @@ impl PeerClient {
             .map_err(|error| format!("{address}: {error}"))?;
         let settings = peers::PeerSettings {
             destination,
-            dial: dial::Settings {
+            dial: dial::DialSettings {
                 tls: Some(Arc::new(tls)),
-                ..dial::Settings::default()
+                ..dial::DialSettings::default()
             },
             balancing: BalancingPolicy::PickFirst,
             pings: Some(PINGS),
@@ -280,7 +280,7 @@ fn endpoint(member: &Member) -> Option<(SocketAddr, CertificateFingerprint)> {
 /// Serves peer requests until `stop` is cancelled.
 pub(super) async fn serve(
     listener: Listener,
-    identity: &Identity,
+    identity: &NodeIdentity,
     views: watch::Receiver<Arc<View>>,
     service: PeerServer,
     stop: CancellationToken,
@@ -292,13 +292,13 @@ pub(super) async fn serve(
                 .any(|member| member.certificate == Some(shown.0))
         }))
         .map_err(|error| error.to_string())?;
-    let server = Server {
-        limits: Limits {
+    let server = ServerConfig {
+        limits: ServerLimits {
             age: None,
             frame_size: FRAME_BYTES,
-            ..Limits::default()
+            ..ServerLimits::default()
         },
-        versions: Versions::Http2,
+        versions: HttpVersions::Http2,
         tls: Some(tls).into(),
     };
     server.serve_grpc(listener, service, stop).await;
@@ -321,7 +321,7 @@ impl grpc_server::GrpcMethodService for PeerServer {
             *response.status_mut() = StatusCode::NOT_FOUND;
             return response;
         }
-        match self.take(call.body()).await {
+        match self.handle(call.body()).await {
             Ok(results) => grpc::succeed(grpc::frame(&GrpcMessage {
                 compressed: false,
                 bytes: wire::encode_responses(results),
@@ -333,7 +333,7 @@ impl grpc_server::GrpcMethodService for PeerServer {
 
 impl PeerServer {
     /// Handles the requests of a batch concurrently and independently.
-    async fn take(
+    async fn handle(
         &self,
         body: PacedBodyReader<&mut CallBody>,
     ) -> Result<Vec<Result<PeerAck, Refusal>>, Refusal> {
@@ -344,7 +344,7 @@ impl PeerServer {
             async move {
                 let request = request?;
                 let handler = self.handlers.find(&request.component)?;
-                handler.take(request, reservation).await
+                handler.handle(request, reservation).await
             }
         });
         Ok(join_all(tasks).await)
@@ -354,7 +354,7 @@ impl PeerServer {
     async fn read(
         &self,
         mut body: PacedBodyReader<&mut CallBody>,
-    ) -> Result<(Bytes, Option<Arc<Reservation>>), Refusal> {
+    ) -> Result<(Bytes, Option<Arc<MemoryReservation>>), Refusal> {
         let mut share = RequestReservation::new(self.memory.clone());
         let message = {
             let mut admit = |bytes| share.try_grow(bytes);

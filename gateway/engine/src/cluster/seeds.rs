@@ -14,7 +14,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The addresses at which to look for members (`--cluster.join-addresses`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seeds {
+pub struct JoinAddresses {
     seeds: Vec<JoinAddress>,
     /// The default port.
     port: u16,
@@ -32,7 +32,7 @@ enum JoinAddress {
     File(PathBuf),
 }
 
-impl Seeds {
+impl JoinAddresses {
     /// Parses Alloy's forms `host`, `host:port`, `dns+host:port`, `dnssrv+name` and
     /// `dnssrvnoa+name`, and `file+path`, a file with one of these per line.
     ///
@@ -192,8 +192,8 @@ async fn services(name: &str) -> Result<Vec<SocketAddr>, String> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Seeds, String> {
-        Seeds::parse(text.split(','), 12345)
+    fn parse(text: &str) -> Result<JoinAddresses, String> {
+        JoinAddresses::parse(text.split(','), 12345)
     }
 
     #[test]
@@ -224,7 +224,7 @@ mod tests {
     async fn address_file_is_reread_and_invalid_lines_are_reported() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("members");
-        let seeds = Seeds::parse([&*format!("file+{}", path.display())], 12345).unwrap();
+        let seeds = JoinAddresses::parse([&*format!("file+{}", path.display())], 12345).unwrap();
         let (found, errors) = seeds.resolve().await;
         assert!(found.is_empty() && errors.len() == 1, "{errors:?}");
         std::fs::write(&path, "# ours\n127.0.0.1\n\n127.0.0.2:7946\na:b:c\n").unwrap();

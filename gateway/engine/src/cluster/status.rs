@@ -3,12 +3,12 @@
 use ring::{Health, Member, State, View};
 use serde::Serialize;
 
-use super::admission::Admission;
+use super::admission::ClusterAdmission;
 
 /// A member, in the format of Alloy's API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Peer {
+pub struct PeerStatus {
     /// The node name.
     pub name: String,
     /// The gossip address.
@@ -62,10 +62,10 @@ pub struct ClusterStatus {
     /// Number of heavy targets and streams pinned to another member to balance the load.
     pub pinned: usize,
     /// The live members.
-    pub peers: Vec<Peer>,
+    pub peers: Vec<PeerStatus>,
 }
 
-impl Peer {
+impl PeerStatus {
     pub(super) fn of(member: &Member, me: &str) -> Self {
         Self {
             name: member.name.clone(),
@@ -84,7 +84,12 @@ impl Peer {
 }
 
 impl ClusterStatus {
-    pub(super) fn new(cluster: &str, admission: Admission, view: &View, gossip: &Health) -> Self {
+    pub(super) fn new(
+        cluster: &str,
+        admission: ClusterAdmission,
+        view: &View,
+        gossip: &Health,
+    ) -> Self {
         Self {
             cluster: cluster.to_owned(),
             admitted: admission.admits(),
@@ -103,7 +108,7 @@ impl ClusterStatus {
             pinned: view.pins().len(),
             peers: view
                 .members()
-                .map(|member| Peer::of(member, view.me()))
+                .map(|member| PeerStatus::of(member, view.me()))
                 .collect(),
         }
     }

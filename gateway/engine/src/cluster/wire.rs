@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
 use crate::{
-    batch::{Metadata, Refusal, RefusalKind, Tenant},
+    batch::{Refusal, RefusalKind, RequestMetadata, Tenant},
     net::grpc,
 };
 
@@ -30,10 +30,10 @@ pub struct PeerRequest {
     /// The tenant of the data.
     pub tenant: Tenant,
     /// The client headers that the receiver retained.
-    pub metadata: Metadata,
+    pub metadata: RequestMetadata,
     /// The client's address.
     pub client: Option<IpAddr>,
-    /// The [fingerprint](super::Owners::fingerprint) of the agreed ring by which metrics were routed.
+    /// The [fingerprint](super::OwnershipSnapshot::fingerprint) of the agreed ring by which metrics were routed.
     pub ring: Option<u64>,
     /// The uncompressed payload, in a format defined by the component.
     pub body: Bytes,
@@ -73,7 +73,7 @@ struct WireRequest {
     #[prost(string, tag = "3")]
     tenant: String,
     #[prost(message, repeated, tag = "4")]
-    metadata: Vec<Header>,
+    metadata: Vec<WireHeader>,
     #[prost(bytes = "bytes", tag = "5")]
     body: Bytes,
     #[prost(string, tag = "6")]
@@ -83,7 +83,7 @@ struct WireRequest {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Header {
+struct WireHeader {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, tag = "2")]
@@ -142,7 +142,7 @@ fn unreadable(why: String) -> Refusal {
 impl PeerRequest {
     /// Returns the encoded fields before the body, and the body.
     fn encode(self) -> (Vec<u8>, Bytes) {
-        let header = |(name, value): (&str, &str)| Header {
+        let header = |(name, value): (&str, &str)| WireHeader {
             name: name.to_owned(),
             value: value.to_owned(),
         };
@@ -174,7 +174,7 @@ impl PeerRequest {
                 .parse()
                 .map_err(|error| unreadable(format!("{error}")))?,
             tenant: Tenant::new(&wire.tenant).map_err(|error| unreadable(error.to_string()))?,
-            metadata: Metadata::new(pairs.map(|header| (header.name, header.value))),
+            metadata: RequestMetadata::new(pairs.map(|header| (header.name, header.value))),
             client: wire.client.parse().ok(),
             ring: wire.ring,
             body: wire.body,
@@ -268,7 +268,7 @@ mod tests {
             component: "otelcol.receiver.otlp.default".to_owned(),
             signal: Signal::Traces,
             tenant: Tenant::new(tenant).unwrap(),
-            metadata: Metadata::new([("x-a".to_owned(), "1".to_owned())]),
+            metadata: RequestMetadata::new([("x-a".to_owned(), "1".to_owned())]),
             client: Some([192, 0, 2, 1].into()),
             ring: Some(7),
             body: Bytes::from_static(body),

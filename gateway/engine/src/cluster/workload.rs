@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ring::{HEAVY_MAX, HEAVY_PART, RingKey, Work};
+use ring::{HEAVY_MAX, HEAVY_PART, RingKey, ShardWorkload};
 
 /// Maximum keys tracked per window. Frequent keys are likely to be among the first.
 const KEYS_MAX: usize = 10_000;
@@ -67,8 +67,8 @@ impl Workload {
     }
 
     /// Returns the load over the last two windows, each of length `window`, and starts a new one.
-    pub(super) fn turn(&self, window: Duration) -> Work {
-        let mut work = Work::default();
+    pub(super) fn turn(&self, window: Duration) -> ShardWorkload {
+        let mut work = ShardWorkload::default();
         self.with(|windows| {
             let LoadWindows { present, last } = windows;
             let seconds = (2 * window).as_secs_f64();
@@ -86,7 +86,7 @@ impl Workload {
             heavy.sort_by_key(|(key, rate)| (Reverse(*rate), *key));
             heavy.truncate(HEAVY_MAX);
             *last = std::mem::take(present);
-            work = Work {
+            work = ShardWorkload {
                 rate: rate(bytes),
                 heavy,
             };
@@ -128,10 +128,10 @@ mod tests {
         assert_eq!(workload.turn(WINDOW).heavy.len(), 2);
         let work = workload.turn(WINDOW);
         assert_eq!((work.rate, work.heavy), (1000, vec![(key(3), 210)]));
-        assert_eq!(workload.turn(WINDOW), Work::default());
+        assert_eq!(workload.turn(WINDOW), ShardWorkload::default());
         let nobodys = Workload::default();
         nobodys.load_meter(key(1)).add(5);
-        assert_eq!(nobodys.turn(WINDOW), Work::default());
+        assert_eq!(nobodys.turn(WINDOW), ShardWorkload::default());
     }
 
     #[test]

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use crate::{
     batch::{Signal, Tenant},
     graph::ComponentContext,
-    ledger::Outcome,
+    ledger::ItemOutcome,
     services::Services,
 };
 
 /// Counts the items that a destination delivers while the client waits.
 #[derive(Clone, Debug)]
-pub(super) struct Arrivals {
+pub(super) struct DeliveryCounter {
     component: Arc<str>,
     services: Services,
 }
 
-impl Arrivals {
+impl DeliveryCounter {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
             component: ctx.id().clone(),
@@ -42,8 +42,8 @@ impl Arrivals {
         let dropped = dropped.min(items);
         let ledger = self.services.ledger();
         let count = |outcome, items| ledger.count(&self.component, signal, tenant, outcome, items);
-        count(Outcome::Accepted, items);
-        count(Outcome::Delivered, items - dropped);
-        count(Outcome::Dropped(reason), dropped);
+        count(ItemOutcome::Accepted, items);
+        count(ItemOutcome::Delivered, items - dropped);
+        count(ItemOutcome::Dropped(reason), dropped);
     }
 }

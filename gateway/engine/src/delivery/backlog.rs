@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     batch::{
-        Batch, Codec, ConsumeFuture, Consumer, Context, Frame, Otlp, Payload, QueueKey, QueuePlace,
-        QueueRole, Refusal, Signal, Staged, Tenant,
+        Batch, BatchContext, Codec, ConsumeFuture, Consumer, OtlpFrame, OtlpPayload, Payload,
+        QueueKey, QueueLocation, QueueRole, Refusal, Signal, StagedWrites, Tenant,
     },
     boxed,
     graph::ComponentContext,
@@ -25,14 +25,14 @@ use crate::{
 
 /// A stateful component's pending input. As a [`Consumer`] it accepts OTLP, which is durable once
 /// the source has committed it.
-pub struct Backlog {
+pub struct InputBacklog {
     ctx: ComponentContext,
     queues: Mutex<HashMap<QueueKey, wal::Queue>>,
     /// Notified when a queue is opened.
     opened: Notify,
 }
 
-impl Backlog {
+impl InputBacklog {
     /// Creates the backlog of a component. It does not access the WAL until it runs or receives a
     /// batch.
     pub fn new(ctx: ComponentContext) -> Self {
@@ -108,7 +108,7 @@ impl Backlog {
             return Ok(queue.clone());
         }
         let log = self.ctx.services().log().clone();
-        let name = key.queue_name(self.ctx.id(), QueuePlace::First);
+        let name = key.queue_name(self.ctx.id(), QueueLocation::First);
         // Creating a queue blocks on an fsync.
         let opened = tokio::task::spawn_blocking(move || {
             let queue = log.queue(&name, wal::QueueLimits::default())?;
@@ -121,7 +121,7 @@ impl Backlog {
         Ok(queue)
     }
 
-    async fn stage(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn stage(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         // Stored uncompressed, because the worker reads it more than once.
         let plain = batch.payload.otlp()?.bytes();
         let plain = plain.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
@@ -137,10 +137,10 @@ impl Backlog {
     pub async fn stage_as(
         &self,
         signal: Signal,
-        context: &Context,
+        context: &BatchContext,
         body: Bytes,
         items: u64,
-    ) -> Result<Staged, Refusal> {
+    ) -> Result<StagedWrites, Refusal> {
         let record = record_of(context, body, items);
         self.stage_record(signal, &context.tenant, record).await
     }
@@ -149,8 +149,8 @@ impl Backlog {
     /// destination also receives it unchanged, the WAL stores it only once.
     ///
     /// # Errors
-    /// As [`Backlog::stage_as`].
-    pub async fn stage_as_it_came(&self, batch: &Batch) -> Result<Staged, Refusal> {
+    /// As [`InputBacklog::stage_as`].
+    pub async fn stage_as_it_came(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
         let (context, frame) = (&batch.context, batch.payload.otlp()?.frame());
         let record = record::encode(frame, batch.items(), &context.metadata, context);
         self.stage_record(batch.signal(), &context.tenant, record)
@@ -162,7 +162,7 @@ impl Backlog {
         signal: Signal,
         tenant: &Tenant,
         record: wal::Record,
-    ) -> Result<Staged, Refusal> {
+    ) -> Result<StagedWrites, Refusal> {
         let key = QueueKey {
             signal,
             tenant: tenant.clone(),
@@ -180,7 +180,7 @@ impl Backlog {
         }
         let queue = self.queue(&key).await;
         let queue = queue.map_err(|error| Refusal::unavailable("log_unavailable", error))?;
-        Ok(Staged::append(queue, record).with_role(&QueueRole::Backlog))
+        Ok(StagedWrites::append(queue, record).with_role(&QueueRole::Backlog))
     }
 
     /// Whether this signal and tenant have pending records, including those from before a restart.
@@ -191,7 +191,7 @@ impl Backlog {
         };
         let queue = self.lock().get(&key).cloned();
         let log = self.ctx.services().log();
-        let find = || log.find_queue(&key.queue_name(self.ctx.id(), QueuePlace::First));
+        let find = || log.find_queue(&key.queue_name(self.ctx.id(), QueueLocation::First));
         queue
             .or_else(find)
             .is_some_and(|queue| queue.pending_records() > 0)
@@ -203,15 +203,15 @@ impl Backlog {
     }
 }
 
-impl Consumer for Backlog {
+impl Consumer for InputBacklog {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.stage(batch))
     }
 }
 
 /// Encodes an uncompressed body as a backlog record.
-pub fn record_of(context: &Context, body: Bytes, items: u64) -> wal::Record {
-    let frame = Frame {
+pub fn record_of(context: &BatchContext, body: Bytes, items: u64) -> wal::Record {
+    let frame = OtlpFrame {
         codec: Codec::Identity,
         plain_length: body.len() as u64,
         bytes: body,
@@ -223,15 +223,15 @@ pub fn record_of(context: &Context, body: Bytes, items: u64) -> wal::Record {
 ///
 /// # Errors
 /// As [`batch_of`].
-pub fn body_of(key: &QueueKey, record: &wal::Record) -> Result<(Context, Bytes), String> {
+pub fn body_of(key: &QueueKey, record: &wal::Record) -> Result<(BatchContext, Bytes), String> {
     let stored = record::decode(record)?;
     let body = stored.plain().map_err(|error| error.to_string())?;
-    let context = Context {
+    let context = BatchContext {
         tenant: key.tenant.clone(),
         metadata: stored.metadata,
         merging: stored.merging,
         own: stored.own,
-        ..Context::default()
+        ..BatchContext::default()
     };
     Ok((context, body))
 }
@@ -245,13 +245,13 @@ pub fn batch_of(key: &QueueKey, record: &wal::Record) -> Result<Batch, String> {
     let signal = key.signal.otlp();
     let signal = signal.ok_or_else(|| format!("{} cannot be represented as OTLP", key.signal))?;
     Ok(Batch {
-        context: Context {
+        context: BatchContext {
             tenant: key.tenant.clone(),
             metadata: stored.metadata,
             merging: stored.merging,
             own: stored.own,
-            ..Context::default()
+            ..BatchContext::default()
         },
-        payload: Payload::Otlp(Otlp::new(signal, stored.items, stored.frame, None)),
+        payload: Payload::Otlp(OtlpPayload::new(signal, stored.items, stored.frame, None)),
     })
 }

@@ -6,7 +6,7 @@
 //! destination. Only errors about the data are rejections; [`refusals`] tells what happened to the
 //! other items of the request.
 
-pub mod refusals;
+pub mod rejections;
 pub mod remote_write;
 
 use std::time::{Duration, SystemTime};
@@ -15,8 +15,8 @@ use http::{HeaderMap, StatusCode, header};
 use protos::{Signal, response::PartialSuccess, status};
 use tonic::Code;
 
-use super::{Refused, Verdict, dead_letter::words};
-use refusals::{Fault, Known, Rest, look_up};
+use super::{DeliveryVerdict, Rejection, dead_letter::words};
+use rejections::{KnownRejection, RejectionCause, ValidItemsOutcome, look_up};
 
 /// The longest delay that a backend can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -76,7 +76,7 @@ const NO_TLS_WORDS: &[u8] = b"Client sent an HTTP request to an HTTPS server";
 const CANCELED: u16 = 499;
 
 /// Classifies the error status or the response message of a gRPC call.
-pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> Verdict {
+pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> DeliveryVerdict {
     let status = match result {
         Ok(message) => return success(PartialSuccess::decode(message).unwrap_or_default()),
         Err(status) => status,
@@ -88,26 +88,26 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> Verdict {
     let said = status.message();
     let known = look_up(signal, said);
     match status.code() {
-        _ if words.contains(NO_TENANT_WORDS) => Verdict::Pause { message },
-        Code::ResourceExhausted if is_above_burst(&words) => Verdict::TooLarge { message },
+        _ if words.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
+        Code::ResourceExhausted if is_above_burst(&words) => DeliveryVerdict::TooLarge { message },
         Code::ResourceExhausted | Code::OutOfRange if after.is_none() && is_size(&words) => {
-            Verdict::TooLarge { message }
+            DeliveryVerdict::TooLarge { message }
         }
         Code::FailedPrecondition if words.contains(LIVE_TRACES_WORDS) => {
-            Verdict::Retry { after, message }
+            DeliveryVerdict::Retry { after, message }
         }
         Code::ResourceExhausted if is_limit(&known) => refused("refused", message, said, known),
         // OTLP defines RESOURCE_EXHAUSTED without RetryInfo as permanent, but Tempo can be
         // configured to omit RetryInfo from rate limit errors.
         Code::OutOfRange | Code::Unavailable | Code::ResourceExhausted => {
-            Verdict::Retry { after, message }
+            DeliveryVerdict::Retry { after, message }
         }
         Code::Cancelled | Code::DeadlineExceeded | Code::Aborted | Code::DataLoss => {
-            Verdict::Unanswered { after, message }
+            DeliveryVerdict::Unanswered { after, message }
         }
-        Code::Unknown | Code::Internal => Verdict::Failed { after, message },
+        Code::Unknown | Code::Internal => DeliveryVerdict::Failed { after, message },
         Code::Unauthenticated | Code::PermissionDenied | Code::NotFound | Code::Unimplemented => {
-            Verdict::Pause { message }
+            DeliveryVerdict::Pause { message }
         }
         Code::InvalidArgument => refused("invalid", message, said, known),
         Code::AlreadyExists | Code::FailedPrecondition | Code::Ok => {
@@ -124,22 +124,32 @@ pub(super) fn is_unavailable(message: &str) -> bool {
 
 /// Whether a retryable status reports a series or stream limit. The backend has stored the other
 /// items, and repeats the error while the limit is exceeded.
-fn is_limit(known: &Known) -> bool {
-    known.rest == Rest::Stored && known.fault == Fault::Origin
+fn is_limit(known: &KnownRejection) -> bool {
+    known.rest == ValidItemsOutcome::Stored && known.fault == RejectionCause::Origin
 }
 
-fn refused(reason: &'static str, message: String, said: &str, known: Known) -> Verdict {
-    let refused = Refused {
+fn refused(
+    reason: &'static str,
+    message: String,
+    said: &str,
+    known: KnownRejection,
+) -> DeliveryVerdict {
+    let refused = Rejection {
         reason,
         message,
         said: said.to_owned(),
-        ..Refused::default()
+        ..Rejection::default()
     };
-    Verdict::Refused(refused.known(known))
+    DeliveryVerdict::Refused(refused.known(known))
 }
 
 /// Classifies the response to an OTLP/HTTP request.
-pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Verdict {
+pub fn http(
+    signal: Signal,
+    status: StatusCode,
+    headers: &HeaderMap,
+    body: &[u8],
+) -> DeliveryVerdict {
     if status.is_success() && status.as_u16() != BLOCKED {
         return http_success(signal, headers, body);
     }
@@ -152,33 +162,35 @@ pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]
     let after = retry_after(headers, SystemTime::now());
     let is_blocked = status.as_u16() == BLOCKED || words.contains(BLOCKED_WORDS);
     match status.as_u16() {
-        _ if words.contains(NO_TENANT_WORDS) => Verdict::Pause { message },
+        _ if words.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
         _ if is_blocked && words.contains(BLOCKED_POLICY_WORDS) => {
             refused("blocked_ingestion", message, &said, known)
         }
-        _ if is_blocked => Verdict::Dropped {
+        _ if is_blocked => DeliveryVerdict::Dropped {
             // All items.
             items: u64::MAX,
             reason: "blocked_ingestion",
             message,
         },
-        429 if is_above_burst(&words) || is_above_rate(&words) => Verdict::TooLarge { message },
-        500 if words.contains(LIVE_TRACES_WORDS) => Verdict::Retry { after, message },
-        413 => Verdict::TooLarge { message },
-        400 if is_size(&words) => Verdict::TooLarge { message },
+        429 if is_above_burst(&words) || is_above_rate(&words) => {
+            DeliveryVerdict::TooLarge { message }
+        }
+        500 if words.contains(LIVE_TRACES_WORDS) => DeliveryVerdict::Retry { after, message },
+        413 => DeliveryVerdict::TooLarge { message },
+        400 if is_size(&words) => DeliveryVerdict::TooLarge { message },
         429 | 529 if is_limit(&known) => refused("refused", message, &said, known),
-        429 if after.is_none() && is_size(&words) => Verdict::TooLarge { message },
-        429 if words.contains(STREAM_RATE_WORDS) => Verdict::Throttled { after, message },
-        408 | 425 | 429 | 503 => Verdict::Retry { after, message },
-        502 | 504 | CANCELED => Verdict::Unanswered { after, message },
+        429 if after.is_none() && is_size(&words) => DeliveryVerdict::TooLarge { message },
+        429 if words.contains(STREAM_RATE_WORDS) => DeliveryVerdict::Throttled { after, message },
+        408 | 425 | 429 | 503 => DeliveryVerdict::Retry { after, message },
+        502 | 504 | CANCELED => DeliveryVerdict::Unanswered { after, message },
         500 if known.is_rollback() => refused("refused", message, &said, known),
-        500 | 506..=599 => Verdict::Failed { after, message },
+        500 | 506..=599 => DeliveryVerdict::Failed { after, message },
         // Following a redirect would send data and credentials to an address that is not
         // configured.
         300..=399 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
-            Verdict::Pause { message }
+            DeliveryVerdict::Pause { message }
         }
-        _ if is_proxy_error(headers, body) => Verdict::Pause { message },
+        _ if is_proxy_error(headers, body) => DeliveryVerdict::Pause { message },
         400 => refused("invalid", message, &said, known),
         _ => refused("refused", message, &said, known),
     }
@@ -190,10 +202,10 @@ fn is_proxy_error(headers: &HeaderMap, body: &[u8]) -> bool {
     is_page(headers, body) || body.starts_with(NO_TLS_WORDS)
 }
 
-fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> Verdict {
+fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVerdict {
     if is_page(headers, body) {
         let message = "the endpoint responded with a web page; it is not an OTLP server".to_owned();
-        return Verdict::Pause { message };
+        return DeliveryVerdict::Pause { message };
     }
     let partial = match content_type(headers) {
         "application/x-protobuf" => PartialSuccess::decode(body).ok(),
@@ -211,15 +223,15 @@ fn is_page(headers: &HeaderMap, body: &[u8]) -> bool {
     content_type(headers).starts_with("text/html") && (has(b"<html") || has(b"<!doctype"))
 }
 
-fn success(partial: PartialSuccess) -> Verdict {
+fn success(partial: PartialSuccess) -> DeliveryVerdict {
     let message = words(&partial.message);
     match u64::try_from(partial.rejected) {
-        Ok(rejected) if rejected > 0 => Verdict::Partial { rejected, message },
+        Ok(rejected) if rejected > 0 => DeliveryVerdict::Partial { rejected, message },
         _ => {
             if !message.is_empty() {
                 tracing::warn!("backend accepted all data with a warning: {message}");
             }
-            Verdict::Delivered
+            DeliveryVerdict::Delivered
         }
     }
 }
@@ -296,19 +308,19 @@ mod tests {
     use super::*;
     use crate::delivery::dead_letter::WORDS_BYTES_MAX;
 
-    fn name(verdict: &Verdict) -> &'static str {
+    fn name(verdict: &DeliveryVerdict) -> &'static str {
         match verdict {
-            Verdict::Delivered => "delivered",
-            Verdict::Partial { .. } => "partial",
-            Verdict::Dropped { reason, .. } => reason,
-            Verdict::Retry { .. } => "retry",
-            Verdict::Throttled { .. } => "throttled",
-            Verdict::Unanswered { .. } => "unanswered",
-            Verdict::Failed { .. } => "failed",
-            Verdict::TooLarge { .. } => "too large",
-            Verdict::Refused(Refused { reason, .. }) => reason,
-            Verdict::Pause { .. } => "pause",
-            Verdict::Unready { .. } => "unready",
+            DeliveryVerdict::Delivered => "delivered",
+            DeliveryVerdict::Partial { .. } => "partial",
+            DeliveryVerdict::Dropped { reason, .. } => reason,
+            DeliveryVerdict::Retry { .. } => "retry",
+            DeliveryVerdict::Throttled { .. } => "throttled",
+            DeliveryVerdict::Unanswered { .. } => "unanswered",
+            DeliveryVerdict::Failed { .. } => "failed",
+            DeliveryVerdict::TooLarge { .. } => "too large",
+            DeliveryVerdict::Refused(Rejection { reason, .. }) => reason,
+            DeliveryVerdict::Pause { .. } => "pause",
+            DeliveryVerdict::Unready { .. } => "unready",
         }
     }
 
@@ -428,7 +440,7 @@ mod tests {
             let answer = tonic::Status::with_details(code, text, details.clone());
             let found = grpc(Signal::Traces, Err(&answer));
             assert_eq!(name(&found), verdict, "{text}");
-            if let Verdict::Retry { after, .. } = found {
+            if let DeliveryVerdict::Retry { after, .. } = found {
                 assert_eq!(after, delay, "{text}");
             }
             // Tempo's HTTP server maps this code to 500.
@@ -445,7 +457,8 @@ mod tests {
             let text = "request larger than the limit";
             let status =
                 tonic::Status::with_details(Code::ResourceExhausted, text, details.encode());
-            let Verdict::Retry { after: found, .. } = grpc(Signal::Traces, Err(&status)) else {
+            let DeliveryVerdict::Retry { after: found, .. } = grpc(Signal::Traces, Err(&status))
+            else {
                 panic!()
             };
             assert_eq!(found, Some(Duration::from_secs(after)));
@@ -453,7 +466,7 @@ mod tests {
     }
 
     /// Classifies an HTTP response to a traces request.
-    fn on(status: u16, content_type: &str, body: impl AsRef<[u8]>) -> Verdict {
+    fn on(status: u16, content_type: &str, body: impl AsRef<[u8]>) -> DeliveryVerdict {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
         http(
@@ -492,16 +505,16 @@ mod tests {
             let status = StatusCode::from_u16(status).unwrap();
             let judge =
                 |words: &str| http(Signal::Logs, status, &HeaderMap::new(), words.as_bytes());
-            let Verdict::Dropped { items, reason, .. } = judge(ALL) else {
+            let DeliveryVerdict::Dropped { items, reason, .. } = judge(ALL) else {
                 panic!("{status}");
             };
             assert_eq!((items, reason), (u64::MAX, "blocked_ingestion"));
-            let Verdict::Refused(refused) = judge(SOME) else {
+            let DeliveryVerdict::Refused(refused) = judge(SOME) else {
                 panic!("{status}");
             };
             assert_eq!(
                 (refused.reason, refused.rest),
-                ("blocked_ingestion", Rest::Stored)
+                ("blocked_ingestion", ValidItemsOutcome::Stored)
             );
         }
     }
@@ -591,21 +604,21 @@ mod tests {
         for (body, verdict) in [
             (
                 encode(3, "no"),
-                Verdict::Partial {
+                DeliveryVerdict::Partial {
                     rejected: 3,
                     message: "no".into(),
                 },
             ),
-            (encode(0, "deprecated"), Verdict::Delivered),
-            (encode(-1, ""), Verdict::Delivered),
-            (Bytes::new(), Verdict::Delivered),
-            (Bytes::from_static(b"\xff\xff"), Verdict::Delivered),
+            (encode(0, "deprecated"), DeliveryVerdict::Delivered),
+            (encode(-1, ""), DeliveryVerdict::Delivered),
+            (Bytes::new(), DeliveryVerdict::Delivered),
+            (Bytes::from_static(b"\xff\xff"), DeliveryVerdict::Delivered),
         ] {
             assert_eq!(grpc(Signal::Traces, Ok(&body)), verdict);
             assert_eq!(on(200, "application/x-protobuf", body), verdict);
         }
         let json = r#"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"no"}}"#;
-        let verdict = Verdict::Partial {
+        let verdict = DeliveryVerdict::Partial {
             rejected: 2,
             message: "no".into(),
         };
@@ -614,7 +627,7 @@ mod tests {
 
     #[test]
     fn error_messages_are_truncated_and_escaped() {
-        let Verdict::Refused(Refused { message, .. }) = on(
+        let DeliveryVerdict::Refused(Rejection { message, .. }) = on(
             400,
             "text/plain",
             format!("a\nb\x1b[31m{}", "x".repeat(9999)),
@@ -628,13 +641,14 @@ mod tests {
         assert!(message.len() < WORDS_BYTES_MAX + 50 && !message.contains('\x1b'));
         let status = status::Status::new(3, "bad span").encode();
         // Loki's content type.
-        let Verdict::Refused(Refused { message, .. }) =
+        let DeliveryVerdict::Refused(Rejection { message, .. }) =
             on(400, "application/octet-stream", &status)
         else {
             panic!()
         };
         assert_eq!(message, "HTTP status 400 Bad Request: bad span");
-        let Verdict::Refused(Refused { message, .. }) = on(400, "application/x-protobuf", status)
+        let DeliveryVerdict::Refused(Rejection { message, .. }) =
+            on(400, "application/x-protobuf", status)
         else {
             panic!()
         };

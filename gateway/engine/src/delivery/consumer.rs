@@ -31,21 +31,21 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    dispatcher::{Dispatcher, End},
-    probe::Prober,
+    dispatcher::{DispatchEnd, RequestDispatcher},
+    probe::BackendProber,
     request_builder::{ReadError, read_pending},
     request_sender::RequestSender,
     retry::{RetryState, RetryableFailure},
 };
 use super::{
     pair::QueueSlot,
-    pauses::Pauses,
-    settings::{QueueSettings, Retry},
+    pauses::BlockedQueues,
+    settings::{QueueSettings, RetryPolicy},
 };
 use crate::{
     batch::QueueKey,
     graph::ComponentContext,
-    ledger::{self, Halted},
+    ledger::{self, PausedQueues},
 };
 
 /// The delay before a failed read of the WAL is retried.
@@ -67,8 +67,8 @@ pub(crate) struct QueueConsumer {
     pub(super) slot: QueueSlot,
     pub(super) context: RequestSender,
     pub(super) settings: QueueSettings,
-    pub(super) retry: Retry,
-    pub(super) pauses: Arc<Pauses>,
+    pub(super) retry: RetryPolicy,
+    pub(super) pauses: Arc<BlockedQueues>,
 }
 
 impl QueueConsumer {
@@ -85,25 +85,25 @@ impl QueueConsumer {
 
     async fn deliver(self: &Arc<Self>, stop: &CancellationToken) {
         let mut state = RetryState::new(self.context.limit.clone(), self.queue.handed_out());
-        let mut prober = Prober::default();
+        let mut prober = BackendProber::default();
         let mut records_at_last_failure = None;
         let health = &self.context.health;
         health.record_delay(self.slot.pair.end_at_open);
         while !stop.is_cancelled() {
-            let end = Dispatcher::run(self, &mut state, stop).await;
-            if !matches!(end, End::Aborted) {
+            let end = RequestDispatcher::run(self, &mut state, stop).await;
+            if !matches!(end, DispatchEnd::Aborted) {
                 self.queue.retract_handed_out(state.reached()).await;
             }
             match end {
-                End::Stopped | End::Aborted => break,
-                End::Paused => {
+                DispatchEnd::Stopped | DispatchEnd::Aborted => break,
+                DispatchEnd::Paused => {
                     self.ctx.services().ledger().goes_on(self.queue.name());
                     stop.run_until_cancelled(self.until_paused(false)).await;
                     state.resumed();
                 }
-                End::Failed(failure) => {
+                DispatchEnd::Failed(failure) => {
                     if state.failing().0 == 0 {
-                        prober = Prober::default();
+                        prober = BackendProber::default();
                     }
                     let backoff = self.handle_failure(&mut state, &failure).await;
                     let records = Some(self.queue.pending_records());
@@ -113,7 +113,7 @@ impl QueueConsumer {
                     stop.run_until_cancelled(wait.boxed()).await;
                     self.queue.retract_handed_out(state.reached()).await;
                 }
-                End::Unreadable(error) => {
+                DispatchEnd::Unreadable(error) => {
                     stop.run_until_cancelled(sleep(self.report_read_error(error)))
                         .await;
                 }
@@ -173,7 +173,7 @@ impl QueueConsumer {
     async fn back_off(
         &self,
         state: &mut RetryState,
-        prober: &mut Prober,
+        prober: &mut BackendProber,
         failure: &RetryableFailure,
         backoff: Duration,
         is_idle: bool,
@@ -184,7 +184,7 @@ impl QueueConsumer {
         let had_poison = self.context.health.assume_outage();
         let probes = failure.may_be_poison
             && state.has_saved()
-            && (had_poison || Prober::is_warranted(failure, state));
+            && (had_poison || BackendProber::is_warranted(failure, state));
         let probes_first = probes && prober.goes_first(state);
         if probes && !probes_first && self.try_probe(prober, state, Some(failure)).await {
             return;
@@ -207,7 +207,7 @@ impl QueueConsumer {
     /// Sends a probe if one is due, and returns whether the backend accepted it.
     async fn try_probe(
         &self,
-        prober: &mut Prober,
+        prober: &mut BackendProber,
         state: &mut RetryState,
         failure: Option<&RetryableFailure>,
     ) -> bool {
@@ -260,7 +260,7 @@ impl QueueConsumer {
     }
 
     /// Whether an operator has paused this queue's destination.
-    fn is_paused(&self, paused: &Halted) -> bool {
+    fn is_paused(&self, paused: &PausedQueues) -> bool {
         // The queue of a replaced endpoint keeps that endpoint's name.
         let owner = QueueKey::parse(self.queue.name()).map(|(owner, _)| owner);
         let names = [Some(&*self.context.component), owner];

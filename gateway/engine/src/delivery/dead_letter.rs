@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use base64::Engine;
 use bytes::Bytes;
 
-use super::record::{self, Attributes, StoredLetter};
-use crate::batch::{CodecError, Frame, Merging, Metadata, QueueKey, Tenant};
+use super::record::{self, RecordAttributes, StoredDeadLetter};
+use crate::batch::{CodecError, MergeSettings, OtlpFrame, QueueKey, RequestMetadata, Tenant};
 
 /// The length to which a backend's error message is truncated.
 pub(super) const WORDS_BYTES_MAX: usize = 512;
@@ -35,11 +35,11 @@ pub struct DeadLetter {
     /// When it was accepted from its client.
     pub accepted_at: SystemTime,
     /// The rejected items as a request body.
-    pub frame: Frame,
+    pub frame: OtlpFrame,
     /// The client headers that the destination forwards.
-    pub metadata: Metadata,
+    pub metadata: RequestMetadata,
     /// The batch settings of the original record.
-    pub merging: Option<Merging>,
+    pub merging: Option<MergeSettings>,
 }
 
 impl DeadLetter {
@@ -53,7 +53,7 @@ impl DeadLetter {
     /// # Errors
     /// Fails if the body cannot be decompressed.
     pub fn plain(&self) -> Result<Bytes, CodecError> {
-        let Frame {
+        let OtlpFrame {
             codec,
             bytes,
             plain_length,
@@ -86,8 +86,8 @@ impl DeadLetter {
 
     /// Encodes the letter as a WAL record.
     pub(super) fn encode(&self) -> wal::Record {
-        let mut attributes = Attributes::new(&self.frame, &self.metadata, self.merging);
-        attributes.letter = Some(StoredLetter {
+        let mut attributes = RecordAttributes::new(&self.frame, &self.metadata, self.merging);
+        attributes.letter = Some(StoredDeadLetter {
             signal: self.key.signal.as_str().to_owned(),
             tenant: self.key.tenant.as_str().to_owned(),
             origin: self.origin,
@@ -102,7 +102,7 @@ impl DeadLetter {
     /// The record with which the letter is replayed. It is timestamped now, so that a queue's age
     /// limit does not drop it.
     pub(super) fn revive(&self) -> wal::Record {
-        let attributes = Attributes::new(&self.frame, &self.metadata, self.merging);
+        let attributes = RecordAttributes::new(&self.frame, &self.metadata, self.merging);
         self.record(&attributes, SystemTime::now())
     }
 
@@ -134,7 +134,7 @@ impl DeadLetter {
         })
     }
 
-    fn record(&self, attributes: &Attributes, accepted_at: SystemTime) -> wal::Record {
+    fn record(&self, attributes: &RecordAttributes, accepted_at: SystemTime) -> wal::Record {
         wal::Record {
             payload: self.frame.bytes.clone(),
             attributes: prost::Message::encode_to_vec(attributes).into(),
@@ -187,13 +187,13 @@ mod tests {
             words: "trace id is too short".to_owned(),
             refused_at: UNIX_EPOCH + Duration::from_millis(1_790_000_000_123),
             accepted_at: UNIX_EPOCH + Duration::from_millis(1_790_000_000_001),
-            frame: Frame {
+            frame: OtlpFrame {
                 codec: Codec::Gzip,
                 bytes: Codec::Gzip.compress(b"body"),
                 plain_length: 4,
             },
-            metadata: Metadata::new([("x-a".to_owned(), "b".to_owned())]),
-            merging: Some(Merging {
+            metadata: RequestMetadata::new([("x-a".to_owned(), "b".to_owned())]),
+            merging: Some(MergeSettings {
                 items: 1,
                 items_max: 2,
                 wait_milliseconds: 3,

@@ -8,19 +8,19 @@ use std::{
 
 use bytes::Bytes;
 
-use super::classify::refusals::{Fault, Known, Rest};
+use super::classify::rejections::{KnownRejection, RejectionCause, ValidItemsOutcome};
 use crate::{
-    batch::{Frame, Metadata, Signal, Tenant},
+    batch::{OtlpFrame, RequestMetadata, Signal, Tenant},
     graph::ComponentContext,
 };
 
 /// An attempt in progress.
-pub type SendFuture<'a> = Pin<Box<dyn Future<Output = Verdict> + Send + 'a>>;
+pub type SendFuture<'a> = Pin<Box<dyn Future<Output = DeliveryVerdict> + Send + 'a>>;
 
 /// A backend.
 pub trait Destination: Send + Sync + 'static {
     /// Makes one attempt to deliver the request. The sender decides about retries and splitting.
-    fn send(&self, request: Request) -> SendFuture<'_>;
+    fn send(&self, request: ExportRequest) -> SendFuture<'_>;
 
     /// Checks that everything needed for sending is available. Until then, data stays queued.
     ///
@@ -30,7 +30,7 @@ pub trait Destination: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Whether it can send a body in parts, which saves a copy. See [`Request::preceding`].
+    /// Whether it can send a body in parts, which saves a copy. See [`ExportRequest::preceding`].
     fn takes_parts(&self) -> bool {
         false
     }
@@ -59,11 +59,11 @@ pub fn admit(ctx: &ComponentContext, destination: &impl Destination) -> Result<(
 
 /// A request that is ready to be sent.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct ExportRequest {
     /// The signal of its data.
     pub signal: Signal,
     /// The body, in the destination's codec.
-    pub frame: Frame,
+    pub frame: OtlpFrame,
     /// Parts of the body that precede the frame's bytes. Empty unless [`Destination::takes_parts`].
     pub preceding: Vec<Bytes>,
     /// The number of log records, data points or spans.
@@ -71,7 +71,7 @@ pub struct Request {
     /// The tenant of its data.
     pub tenant: Tenant,
     /// The client headers that the destination forwards.
-    pub metadata: Metadata,
+    pub metadata: RequestMetadata,
     /// When its first record was accepted.
     pub accepted_at: SystemTime,
     /// Whether an earlier attempt with an unknown outcome may have stored some of it.
@@ -80,22 +80,22 @@ pub struct Request {
     pub attempt: u32,
 }
 
-impl Request {
+impl ExportRequest {
     /// The OTLP signal of the request.
     ///
     /// # Errors
     /// Returns a rejection if OTLP does not support the signal.
-    pub fn otlp(&self) -> Result<protos::Signal, Verdict> {
+    pub fn otlp(&self) -> Result<protos::Signal, DeliveryVerdict> {
         self.signal.otlp().ok_or_else(|| {
             let message = format!("OTLP has no message for {}", self.signal);
-            Verdict::refused("unsupported", message)
+            DeliveryVerdict::refused("unsupported", message)
         })
     }
 }
 
 /// The meaning of a backend's response for the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DeliveryVerdict {
     /// The backend stored it.
     Delivered,
     /// The backend stored it, except for some items that it rejected permanently.
@@ -150,7 +150,7 @@ pub enum Verdict {
         message: String,
     },
     /// The backend rejected at least one item permanently.
-    Refused(Refused),
+    Refused(Rejection),
     /// The backend accepts nothing until an operator fixes the credentials or the URL.
     Pause {
         /// The error message.
@@ -165,7 +165,7 @@ pub enum Verdict {
 
 /// A permanent rejection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Refused {
+pub struct Rejection {
     /// The reason in the ledger, such as `invalid` or `unsupported`.
     pub reason: &'static str,
     /// The error message that is logged and stored.
@@ -173,17 +173,17 @@ pub struct Refused {
     /// The untruncated error message, which may name the rejected items.
     pub said: String,
     /// What happened to the valid items.
-    pub rest: Rest,
+    pub rest: ValidItemsOutcome,
     /// The cause.
-    pub fault: Fault,
+    pub fault: RejectionCause,
     /// The number of stored items, if the backend reported it.
     pub stored: Option<u64>,
 }
 
-impl Refused {
+impl Rejection {
     /// Adds what the error message reveals.
     #[must_use]
-    pub fn known(self, known: Known) -> Self {
+    pub fn known(self, known: KnownRejection) -> Self {
         Self {
             reason: known.reason.unwrap_or(self.reason),
             rest: known.rest,
@@ -193,14 +193,14 @@ impl Refused {
     }
 }
 
-impl Verdict {
+impl DeliveryVerdict {
     /// A rejection about which nothing more is known.
     pub fn refused(reason: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self::Refused(Refused {
+        Self::Refused(Rejection {
             reason,
             message,
-            ..Refused::default()
+            ..Rejection::default()
         })
     }
 
@@ -220,7 +220,7 @@ impl Verdict {
     /// sample as out of order.
     pub(super) fn reached_storage(&self) -> bool {
         match self {
-            Self::Refused(rejection) => rejection.fault == Fault::Stale,
+            Self::Refused(rejection) => rejection.fault == RejectionCause::Stale,
             verdict => matches!(verdict, Self::Delivered | Self::Partial { .. }),
         }
     }
@@ -232,7 +232,7 @@ impl Verdict {
             | Self::TooLarge { .. }
             | Self::Pause { .. }
             | Self::Unready { .. } => false,
-            Self::Refused(rejection) => rejection.rest != Rest::Refused,
+            Self::Refused(rejection) => rejection.rest != ValidItemsOutcome::Refused,
             _ => true,
         }
     }
@@ -275,7 +275,7 @@ impl Verdict {
             | Self::Unanswered { message, .. }
             | Self::Failed { message, .. }
             | Self::TooLarge { message }
-            | Self::Refused(Refused { message, .. })
+            | Self::Refused(Rejection { message, .. })
             | Self::Pause { message }
             | Self::Unready { message } => message,
         }
@@ -306,8 +306,8 @@ mod tests {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = free.local_addr().unwrap();
         drop(free);
-        let client = client::Client::new(client::Settings {
-            dial: dial::Settings::default(),
+        let client = client::PooledClient::new(client::ClientSettings {
+            dial: dial::DialSettings::default(),
             idle_per_host: 1,
             idle_timeout: None,
             ping_interval: None,
@@ -317,9 +317,12 @@ mod tests {
         let request = http::Request::post(format!("http://{address}/"));
         let request = request.body(http_body_util::Full::default()).unwrap();
         let fault = client.send(request, Duration::from_secs(5)).await;
-        let verdict = Verdict::no_answer(fault.unwrap_err().to_string());
-        assert!(matches!(verdict, Verdict::Retry { .. }), "{verdict:?}");
-        let verdict = Verdict::no_answer("the response was truncated");
-        assert!(matches!(verdict, Verdict::Unanswered { .. }));
+        let verdict = DeliveryVerdict::no_answer(fault.unwrap_err().to_string());
+        assert!(
+            matches!(verdict, DeliveryVerdict::Retry { .. }),
+            "{verdict:?}"
+        );
+        let verdict = DeliveryVerdict::no_answer("the response was truncated");
+        assert!(matches!(verdict, DeliveryVerdict::Unanswered { .. }));
     }
 }

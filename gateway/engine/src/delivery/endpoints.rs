@@ -14,12 +14,12 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::history::{History, Listed};
+use self::history::{EndpointHistory, RecordedEndpoint};
 use crate::telemetry::redact;
 
 /// An endpoint, as far as its queues are concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
+pub struct EndpointIdentity {
     /// Its name, or else its URL.
     pub key: String,
     /// Whether the key is a name from the configuration.
@@ -29,7 +29,7 @@ pub struct Endpoint {
     pub target: String,
 }
 
-impl Endpoint {
+impl EndpointIdentity {
     /// A key with the secrets of its URL redacted. Keys that differ only in those stay distinct.
     pub fn shown(key: &str) -> String {
         match redact::text(key) {
@@ -45,15 +45,15 @@ impl Endpoint {
 
 /// The endpoints of a component.
 #[derive(Debug)]
-pub struct Endpoints {
+pub struct EndpointSet {
     component: Arc<str>,
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<EndpointIdentity>,
     /// Computed at first use, when the WAL is open.
-    mapping: OnceLock<Mapping>,
+    mapping: OnceLock<QueueMapping>,
 }
 
 #[derive(Debug)]
-struct Mapping {
+struct QueueMapping {
     /// The queue name of each endpoint.
     names: Vec<Arc<str>>,
     /// The endpoint that delivers the backlog of a removed one, by that one's queue name.
@@ -66,15 +66,18 @@ pub enum QueueName {
     /// A fixed name.
     Known(Arc<str>),
     /// The name of the endpoint with this index.
-    Endpoint(Arc<Endpoints>, usize),
+    Endpoint(Arc<EndpointSet>, usize),
 }
 
-impl Endpoints {
+impl EndpointSet {
     /// The endpoints of the component with this name.
     ///
     /// # Errors
     /// Fails if two of them would share a queue.
-    pub fn new(component: &Arc<str>, endpoints: Vec<Endpoint>) -> Result<Arc<Self>, String> {
+    pub fn new(
+        component: &Arc<str>,
+        endpoints: Vec<EndpointIdentity>,
+    ) -> Result<Arc<Self>, String> {
         let keys: Vec<String> = endpoints.iter().map(|one| escape(&one.key)).collect();
         let duplicate = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
         if let Some(at) = duplicate {
@@ -90,14 +93,14 @@ impl Endpoints {
         }))
     }
 
-    fn mapping(&self, log: &wal::Wal) -> &Mapping {
+    fn mapping(&self, log: &wal::Wal) -> &QueueMapping {
         self.mapping.get_or_init(|| {
-            let mut history = History::load(log, &self.component);
+            let mut history = EndpointHistory::load(log, &self.component);
             let (names, replaced) = self.assign(&history);
             let list = names
                 .iter()
                 .zip(&self.endpoints)
-                .map(|(name, endpoint)| Listed {
+                .map(|(name, endpoint)| RecordedEndpoint {
                     name: name.to_string(),
                     fingerprint: endpoint.fingerprint(),
                 });
@@ -115,20 +118,20 @@ impl Endpoints {
                      endpoint, or use `corten queue move` or `corten queue drop`"
                 );
             }
-            Mapping { names, successors }
+            QueueMapping { names, successors }
         })
     }
 
     /// Returns the queue name of each endpoint, and the queue names of the removed endpoints, each
     /// with the index of the endpoint that replaces it.
-    fn assign(&self, history: &History) -> (Vec<Arc<str>>, Vec<(String, usize)>) {
+    fn assign(&self, history: &EndpointHistory) -> (Vec<Arc<str>>, Vec<(String, usize)>) {
         let name = |key: &str| format!("{}#{}", self.component, escape(key));
         // An existing queue keeps its name, even one that contains a secret.
-        let own_name = |endpoint: &Endpoint| match name(&endpoint.key) {
+        let own_name = |endpoint: &EndpointIdentity| match name(&endpoint.key) {
             whole if history.present.contains(&whole) => whole,
-            _ => name(&Endpoint::shown(&endpoint.key)),
+            _ => name(&EndpointIdentity::shown(&endpoint.key)),
         };
-        let may_take_default = |endpoint: &Endpoint| {
+        let may_take_default = |endpoint: &EndpointIdentity| {
             !endpoint.is_named && !history.present.contains(&own_name(endpoint))
         };
         let has_default_queue = history.present.contains(&*self.component);
@@ -178,7 +181,7 @@ impl Endpoints {
 
     /// If an existing endpoint has taken the name of another one that has a backlog, gives all
     /// endpoints the queues that their targets had, so that the backlog does not change hands.
-    fn follow_targets(&self, history: &History, names: &mut [Arc<str>]) {
+    fn follow_targets(&self, history: &EndpointHistory, names: &mut [Arc<str>]) {
         let list = history.list.as_deref().unwrap_or_default();
         let previous = |at: usize| {
             let fingerprint = self.endpoints[at].fingerprint();
@@ -200,7 +203,7 @@ impl Endpoints {
             if let Some(previous) = previous[at].as_ref().filter(is_free) {
                 names[at] = previous.clone();
             } else if previous.iter().flatten().any(|taken| *taken == names[at]) {
-                let key = escape(&Endpoint::shown(&self.endpoints[at].key));
+                let key = escape(&EndpointIdentity::shown(&self.endpoints[at].key));
                 let fingerprint = self.endpoints[at].fingerprint();
                 names[at] = format!("{}#{key}~{fingerprint:016x}", self.component).into();
             }
@@ -210,7 +213,7 @@ impl Endpoints {
     /// Pairs removed endpoints with new ones: first those with the same target, then in order if
     /// equally many are left, and otherwise those at the same position. Two endpoints whose names and
     /// targets both differ are unrelated, and are never paired.
-    fn pair(&self, history: &History, names: &[Arc<str>]) -> Vec<(String, usize)> {
+    fn pair(&self, history: &EndpointHistory, names: &[Arc<str>]) -> Vec<(String, usize)> {
         let is_removed = |name: &str| names.iter().all(|other| **other != *name);
         let mut new: Vec<usize> = (0..names.len())
             .filter(|at| history.is_new(&names[*at]))
@@ -301,13 +304,13 @@ mod tests {
     fn endpoints(list: &str) -> Vec<QueueName> {
         let endpoint = |text: &str| {
             let (key, target) = text.split_once('>').unwrap_or((text, text));
-            Endpoint {
+            EndpointIdentity {
                 key: key.to_owned(),
                 is_named: !key.contains(':'),
                 target: target.to_owned(),
             }
         };
-        let all = Endpoints::new(&"c".into(), list.split(' ').map(endpoint).collect()).unwrap();
+        let all = EndpointSet::new(&"c".into(), list.split(' ').map(endpoint).collect()).unwrap();
         let indexes = 0..all.endpoints.len();
         indexes
             .map(|at| QueueName::Endpoint(all.clone(), at))

@@ -12,11 +12,11 @@ use tracing::{Instrument, Span, debug_span};
 use super::repeat;
 use crate::{
     batch::{
-        Batch, Consumer, Dropped, Effects, Payload, QueueKey, Refusal, RefusalKind, Signal, Staged,
-        Tenant,
+        Batch, CommitEffects, Consumer, DroppedItems, Payload, QueueKey, Refusal, RefusalKind,
+        Signal, StagedWrites, Tenant,
     },
     graph::ComponentContext,
-    ledger::Outcome,
+    ledger::ItemOutcome,
     services::Services,
 };
 
@@ -32,7 +32,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The result of an accepted batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Accepted {
+pub struct AcceptedBatch {
     /// Items of the batch that were rejected permanently.
     pub rejected: u64,
     /// The reason for the rejection.
@@ -87,7 +87,7 @@ impl Intake {
         }
     }
 
-    /// Creates the intake of a component with a [`Backlog`](super::Backlog), whose queues already
+    /// Creates the intake of a component with a [`Backlog`](super::InputBacklog), whose queues already
     /// count its input. Deduplication is off, because data that leaves the backlog or returns from
     /// another node can have the same bytes as the original request.
     pub fn behind_backlog(ctx: &ComponentContext) -> Self {
@@ -133,7 +133,7 @@ impl Intake {
         &self,
         to: &dyn Consumer,
         batch: Batch,
-    ) -> impl Future<Output = Result<Accepted, Refusal>> {
+    ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
         self.submit_noting(to, batch, Vec::new())
     }
 
@@ -147,7 +147,7 @@ impl Intake {
         to: &dyn Consumer,
         batch: Batch,
         notes: Vec<(wal::PersistentCounter, u64)>,
-    ) -> impl Future<Output = Result<Accepted, Refusal>> {
+    ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
         // Not an `async fn`: each async layer stores another copy of the batch in the future.
         let span = if batch.context.own {
             Span::none()
@@ -160,15 +160,15 @@ impl Intake {
                 items = batch.items(),
             )
         };
-        self.take(to, batch, notes).instrument(span)
+        self.ingest(to, batch, notes).instrument(span)
     }
 
-    async fn take(
+    async fn ingest(
         &self,
         to: &dyn Consumer,
         batch: Batch,
         mut counts: Vec<(wal::PersistentCounter, u64)>,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<AcceptedBatch, Refusal> {
         let (signal, items) = (batch.signal(), batch.items());
         let tenant = batch.context.tenant.clone();
         // Held until the response, so that data in flight stays within the memory budget.
@@ -190,7 +190,7 @@ impl Intake {
                 let effects = std::mem::take(&mut staged.effects);
                 let accepted = items.saturating_sub(staged.rejected);
                 if self.counts_in_ledger {
-                    let (ledger, outcome) = (self.services.ledger(), Outcome::Accepted);
+                    let (ledger, outcome) = (self.services.ledger(), ItemOutcome::Accepted);
                     let tally = ledger.tally(&self.component, signal, &tenant, outcome);
                     counts.extend(tally.map(|tally| (tally, accepted)));
                 }
@@ -201,7 +201,7 @@ impl Intake {
                 });
                 match self.commit(key, staged, counts, shares).await {
                     Ok((taken, wal::Committed::Duplicate)) => {
-                        self.count(signal, &tenant, Outcome::Repeated, accepted);
+                        self.count(signal, &tenant, ItemOutcome::Repeated, accepted);
                         Ok(taken)
                     }
                     Ok((taken, wal::Committed::Appended)) => {
@@ -223,17 +223,17 @@ impl Intake {
 
     /// The ledger counts for items that processors dropped: accepted and dropped by the same
     /// component.
-    fn drops(&self, effects: &Effects) -> Vec<(wal::PersistentCounter, u64)> {
+    fn drops(&self, effects: &CommitEffects) -> Vec<(wal::PersistentCounter, u64)> {
         let ledger = self.services.ledger();
         let drops = effects.drops().iter().flat_map(|dropped| {
-            let Dropped {
+            let DroppedItems {
                 component,
                 signal,
                 tenant,
                 reason,
                 items,
             } = dropped;
-            let outcomes = [Outcome::Accepted, Outcome::Dropped(reason)];
+            let outcomes = [ItemOutcome::Accepted, ItemOutcome::Dropped(reason)];
             let tallies = outcomes.map(|outcome| ledger.tally(component, *signal, tenant, outcome));
             let tallies = tallies.into_iter().flatten();
             tallies.map(|tally| (tally, *items))
@@ -249,10 +249,10 @@ impl Intake {
         reason: &'static str,
         items: u64,
     ) {
-        self.count(signal.into(), tenant, Outcome::Refused(reason), items);
+        self.count(signal.into(), tenant, ItemOutcome::Refused(reason), items);
     }
 
-    fn count(&self, signal: Signal, tenant: &Tenant, outcome: Outcome, items: u64) {
+    fn count(&self, signal: Signal, tenant: &Tenant, outcome: ItemOutcome, items: u64) {
         if self.counts_in_ledger {
             let ledger = self.services.ledger();
             ledger.count(&self.component, signal, tenant, outcome, items);
@@ -264,11 +264,11 @@ impl Intake {
     async fn commit(
         &self,
         key: Option<wal::RequestKey>,
-        mut staged: Staged,
+        mut staged: StagedWrites,
         counts: Vec<(wal::PersistentCounter, u64)>,
         shares: bool,
-    ) -> Result<(Accepted, wal::Committed), Refusal> {
-        let accepted = Accepted {
+    ) -> Result<(AcceptedBatch, wal::Committed), Refusal> {
+        let accepted = AcceptedBatch {
             rejected: staged.rejected,
             message: staged.rejection.take(),
         };

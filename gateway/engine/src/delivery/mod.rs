@@ -30,19 +30,21 @@ mod tenant_header;
 #[cfg(test)]
 mod tests;
 
-pub use backlog::{Backlog, batch_of, body_of, record_of};
+pub use backlog::{InputBacklog, batch_of, body_of, record_of};
 pub use dead_letter::{
     DeadLetter,
-    store::{DeadLetters, Kept, Moved, Selection},
+    store::{DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
-pub use destination::{Destination, Refused, Request, SendFuture, Verdict, admit};
-pub use endpoints::{Endpoint, Endpoints, QueueName};
-pub use intake::{Accepted, Intake, in_own_buffer};
+pub use destination::{DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, admit};
+pub use endpoints::{EndpointIdentity, EndpointSet, QueueName};
+pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector, exporter_type,
 };
-pub use pauses::Pauses;
-pub use payload_format::Family;
+pub use pauses::BlockedQueues;
+pub use payload_format::PayloadFamily;
 pub use record::describe;
-pub use sender::Sender;
-pub use settings::{Budget, CatchUp, OnFull, QueueSettings, QueueSize, Retry, Settings};
+pub use sender::QueueSender;
+pub use settings::{
+    CatchUp, DeliverySettings, OnFull, QueueBudget, QueueSettings, QueueSize, RetryPolicy,
+};

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::record;
 use crate::{
-    batch::{QueueKey, QueuePlace, Signal, Tenant, component_of},
+    batch::{QueueKey, QueueLocation, Signal, Tenant, component_of},
     boxed,
     services::Services,
 };
@@ -167,7 +167,9 @@ impl QueueAdmin {
         });
         let mut list: Vec<_> = selected.collect();
         list.sort_by_cached_key(|queue| {
-            queue.key.queue_name(&queue.destination, QueuePlace::First)
+            queue
+                .key
+                .queue_name(&queue.destination, QueueLocation::First)
         });
         list.dedup_by(|second, first| {
             let is_pair = (&first.destination, &first.key) == (&second.destination, &second.key);
@@ -320,7 +322,7 @@ impl QueueAdmin {
         let from = source.destination.clone();
         if (&from, &source.key) == (&to, &key) {
             return Err(QueueOperationError::SameQueue(
-                key.queue_name(&to, QueuePlace::First),
+                key.queue_name(&to, QueueLocation::First),
             ));
         }
         let running = self.services.queues().destinations();
@@ -336,7 +338,7 @@ impl QueueAdmin {
 
     /// The one or two WAL queues behind `contents`, the one with the oldest data first.
     fn oldest_first(&self, contents: &QueueContents) -> Vec<wal::Queue> {
-        let places = [QueuePlace::First, QueuePlace::Second].into_iter();
+        let places = [QueueLocation::First, QueueLocation::Second].into_iter();
         let names = places.map(|place| contents.key.queue_name(&contents.destination, place));
         let mut queues: Vec<_> = names
             .filter_map(|name| self.services.log().find_queue(&name))
@@ -349,7 +351,7 @@ impl QueueAdmin {
     async fn open(&self, destination: &str, key: &QueueKey) -> Result<wal::Queue, wal::Error> {
         let (log, name) = (
             self.services.log().clone(),
-            key.queue_name(destination, QueuePlace::First),
+            key.queue_name(destination, QueueLocation::First),
         );
         let open = move || match log.find_queue(&name) {
             Some(queue) => Ok(queue),

@@ -16,12 +16,12 @@ use std::{
 };
 
 use super::{
-    payload_format::{Passing, PayloadFormat},
+    payload_format::{OvertakePolicy, PayloadFormat},
     sender::OpenedQueues,
     settings::{CatchUp, QueueSettings},
 };
 use crate::{
-    batch::{QueueKey, QueuePlace},
+    batch::{QueueKey, QueueLocation},
     graph::ComponentContext,
 };
 
@@ -38,7 +38,7 @@ const BACKLOG_PART: usize = 2;
 
 /// The current role of a queue in its pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
+enum QueueRole {
     /// The other queue is empty.
     Alone,
     /// Receives new data while the other queue holds the backlog.
@@ -57,7 +57,7 @@ pub(super) struct QueuePair {
     catch_up: CatchUp,
     /// Records before this position were queued before a restart or a reload.
     pub(super) end_at_open: wal::Position,
-    state: Mutex<State>,
+    state: Mutex<PairState>,
     /// Notified when the second queue is opened.
     opened: Arc<OpenedQueues>,
     /// Queues inherited from a removed endpoint. They are drained first if order matters.
@@ -65,25 +65,25 @@ pub(super) struct QueuePair {
 }
 
 #[derive(Debug)]
-struct State {
+struct PairState {
     first: wal::Queue,
     second: Option<wal::Queue>,
     /// The queue that receives new data.
-    current: QueuePlace,
+    current: QueueLocation,
 }
 
 /// The queue of a pair that one consumer reads.
 pub(super) struct QueueSlot {
     pub(super) pair: Arc<QueuePair>,
-    pub(super) place: QueuePlace,
+    pub(super) place: QueueLocation,
 }
 
 impl QueueSlot {
     /// How many of `window` concurrent requests the consumer may use.
     pub(super) fn share(&self, window: usize) -> usize {
         match self.pair.role(self.place) {
-            Role::Alone | Role::Fresh => window,
-            Role::Backlog => (window / BACKLOG_PART).max(1),
+            QueueRole::Alone | QueueRole::Fresh => window,
+            QueueRole::Backlog => (window / BACKLOG_PART).max(1),
         }
     }
 
@@ -129,17 +129,17 @@ impl QueuePair {
     ) -> Result<Self, wal::Error> {
         let limits = settings.map_or_else(wal::QueueLimits::default, QueueSettings::limits);
         let open = |place| open_queue(log, component, key, place, limits);
-        let first = open(QueuePlace::First)?;
-        let name = key.queue_name(component, QueuePlace::Second);
-        let second = log.find_queue(&name).map(|_| open(QueuePlace::Second));
+        let first = open(QueueLocation::First)?;
+        let name = key.queue_name(component, QueueLocation::Second);
+        let second = log.find_queue(&name).map(|_| open(QueueLocation::Second));
         let second = second.transpose()?;
-        let mut current = QueuePlace::First;
+        let mut current = QueueLocation::First;
         if let Some(second) = &second {
             first.share_budget(second)?;
             let (one, other) = (first.stats()?, second.stats()?);
             // If both have data, the one with the newer data was receiving fresh data.
             if other.items > 0 && (one.items == 0 || other.oldest > one.oldest) {
-                current = QueuePlace::Second;
+                current = QueueLocation::Second;
             }
         }
         Ok(Self {
@@ -149,7 +149,7 @@ impl QueuePair {
             limits,
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
             end_at_open: first.end(),
-            state: Mutex::new(State {
+            state: Mutex::new(PairState {
                 first,
                 second,
                 current,
@@ -188,26 +188,26 @@ impl QueuePair {
     }
 
     /// The open queues.
-    pub(super) fn queues(&self) -> Vec<(QueuePlace, wal::Queue)> {
+    pub(super) fn queues(&self) -> Vec<(QueueLocation, wal::Queue)> {
         let state = self.lock();
-        let first = (QueuePlace::First, state.first.clone());
+        let first = (QueueLocation::First, state.first.clone());
         let second = state.second.clone();
-        let second = second.map(|queue| (QueuePlace::Second, queue));
+        let second = second.map(|queue| (QueueLocation::Second, queue));
         std::iter::once(first).chain(second).collect()
     }
 
-    fn role(&self, place: QueuePlace) -> Role {
+    fn role(&self, place: QueueLocation) -> QueueRole {
         let state = self.lock();
         match state.queue(place.other()).map(wal::Queue::pending_records) {
-            None | Some(0) => Role::Alone,
-            Some(_) if place == state.current => Role::Fresh,
-            Some(_) => Role::Backlog,
+            None | Some(0) => QueueRole::Alone,
+            Some(_) if place == state.current => QueueRole::Fresh,
+            Some(_) => QueueRole::Backlog,
         }
     }
 
     /// Whether a queue must wait for an inherited queue, or for a backlog that would otherwise
     /// become too old for the backend.
-    fn must_wait(&self, place: QueuePlace) -> bool {
+    fn must_wait(&self, place: QueueLocation) -> bool {
         {
             let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
             elders.retain(|elder| !elder.is_empty());
@@ -215,7 +215,7 @@ impl QueuePair {
                 return true;
             }
         }
-        let Passing::Before(age_max) = self.payload_format.passing() else {
+        let OvertakePolicy::Before(age_max) = self.payload_format.passing() else {
             return false;
         };
         let state = self.lock();
@@ -224,12 +224,12 @@ impl QueuePair {
     }
 
     /// Whether a queue's backlog is old and large enough for fresh data to bypass it.
-    fn wants_split(&self, place: QueuePlace) -> bool {
+    fn wants_split(&self, place: QueueLocation) -> bool {
         let age_max = match self.payload_format.passing() {
             _ if self.catch_up == CatchUp::InOrder => return false,
-            Passing::Never => return false,
-            Passing::Before(age_max) => age_max,
-            Passing::Always => Duration::MAX,
+            OvertakePolicy::Never => return false,
+            OvertakePolicy::Before(age_max) => age_max,
+            OvertakePolicy::Always => Duration::MAX,
         };
         let state = self.lock();
         let Some(queue) = state.queue(place).filter(|_| place == state.current) else {
@@ -249,14 +249,14 @@ impl QueuePair {
     }
 
     /// Redirects new data to the other queue. Blocks if that queue must be created.
-    fn split(&self, log: &wal::Wal, place: QueuePlace) -> Result<(), wal::Error> {
+    fn split(&self, log: &wal::Wal, place: QueueLocation) -> Result<(), wal::Error> {
         let mut made = None;
-        if place.other() == QueuePlace::Second && self.lock().second.is_none() {
+        if place.other() == QueueLocation::Second && self.lock().second.is_none() {
             made = Some(open_queue(
                 log,
                 &self.component,
                 &self.key,
-                QueuePlace::Second,
+                QueueLocation::Second,
                 self.limits,
             )?);
         }
@@ -270,16 +270,16 @@ impl QueuePair {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, PairState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
-    fn queue(&self, place: QueuePlace) -> Option<&wal::Queue> {
+impl PairState {
+    fn queue(&self, place: QueueLocation) -> Option<&wal::Queue> {
         match place {
-            QueuePlace::First => Some(&self.first),
-            QueuePlace::Second => self.second.as_ref(),
+            QueueLocation::First => Some(&self.first),
+            QueueLocation::Second => self.second.as_ref(),
         }
     }
 }
@@ -289,7 +289,7 @@ fn open_queue(
     log: &wal::Wal,
     destination: &Arc<str>,
     key: &QueueKey,
-    place: QueuePlace,
+    place: QueueLocation,
     limits: wal::QueueLimits,
 ) -> Result<wal::Queue, wal::Error> {
     let queue = log.queue(&key.queue_name(destination, place), limits)?;

@@ -9,11 +9,11 @@ use crate::graph::{ComponentContext, Health};
 
 /// The queues that cannot make progress without an operator, by name, with the reason.
 #[derive(Debug, Default)]
-pub struct Pauses {
+pub struct BlockedQueues {
     lanes: Mutex<HashMap<String, String>>,
 }
 
-impl Pauses {
+impl BlockedQueues {
     /// Marks a queue as stuck, and the component as unhealthy.
     pub(super) fn begin(&self, ctx: &ComponentContext, queue: &str, reason: String) {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);

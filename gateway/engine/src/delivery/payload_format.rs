@@ -9,18 +9,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use protos::{Grain, Signal, loki, prometheus};
+use protos::{Signal, SplitGranularity, loki, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
 use super::{
-    bisect::item_order::{Run, SplitBoundary},
+    bisect::item_order::{ItemRun, SplitBoundary},
     otlp_series,
 };
 use crate::batch;
 
 /// A family of payload formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Family {
+pub enum PayloadFamily {
     /// OTLP.
     #[default]
     Otlp,
@@ -47,7 +47,7 @@ pub(crate) enum PayloadFormat {
 
 /// Whether new data may be sent ahead of a backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Passing {
+pub(super) enum OvertakePolicy {
     /// No, because backends reject data that is older than what they have.
     Never,
     /// Only while the backlog is younger than this.
@@ -65,23 +65,23 @@ const PROFILES_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 
 impl PayloadFormat {
     /// The format of a queue for this signal.
-    pub(super) fn of(family: Family, signal: batch::Signal) -> Self {
+    pub(super) fn of(family: PayloadFamily, signal: batch::Signal) -> Self {
         match (family, signal.otlp()) {
-            (Family::Otlp, Some(signal)) => Self::Otlp(signal),
-            (Family::Prometheus, _) => Self::Prometheus,
-            (Family::Loki, _) => Self::Loki,
-            (Family::Pyroscope, _) | (Family::Otlp, None) => Self::Profile,
+            (PayloadFamily::Otlp, Some(signal)) => Self::Otlp(signal),
+            (PayloadFamily::Prometheus, _) => Self::Prometheus,
+            (PayloadFamily::Loki, _) => Self::Loki,
+            (PayloadFamily::Pyroscope, _) | (PayloadFamily::Otlp, None) => Self::Profile,
         }
     }
 
     /// Whether new data may be sent ahead of a backlog. OTLP metrics become series, which Mimir by
     /// default accepts only in order.
-    pub(super) fn passing(self) -> Passing {
+    pub(super) fn passing(self) -> OvertakePolicy {
         match self {
-            Self::Otlp(Signal::Metrics) | Self::Prometheus | Self::Loki => Passing::Never,
-            Self::Otlp(Signal::Logs) => Passing::Before(LOGS_BEHIND_MAX),
-            Self::Otlp(Signal::Traces) => Passing::Always,
-            Self::Profile => Passing::Before(PROFILES_BEHIND_MAX),
+            Self::Otlp(Signal::Metrics) | Self::Prometheus | Self::Loki => OvertakePolicy::Never,
+            Self::Otlp(Signal::Logs) => OvertakePolicy::Before(LOGS_BEHIND_MAX),
+            Self::Otlp(Signal::Traces) => OvertakePolicy::Always,
+            Self::Profile => OvertakePolicy::Before(PROFILES_BEHIND_MAX),
         }
     }
 
@@ -145,7 +145,7 @@ impl PayloadFormat {
         match self {
             Self::Otlp(signal) => {
                 let mut item = 0;
-                let parts = protos::split(signal, body, Grain::Item, |_| {
+                let parts = protos::split(signal, body, SplitGranularity::Item, |_| {
                     item += 1;
                     u64::from(wanted(item - 1))
                 });
@@ -196,15 +196,15 @@ impl PayloadFormat {
     }
 
     /// The items of a request, as runs of one origin.
-    pub(super) fn runs(self, body: &Bytes) -> Vec<Run> {
-        let run = |identity: &[u8], items, boundary| Run {
+    pub(super) fn runs(self, body: &Bytes) -> Vec<ItemRun> {
+        let run = |identity: &[u8], items, boundary| ItemRun {
             identity: xxh64(identity, 0),
             items,
             boundary,
         };
         match self {
             Self::Otlp(Signal::Metrics) => otlp_series::points(body)
-                .map(|(identity, _)| Run {
+                .map(|(identity, _)| ItemRun {
                     identity,
                     items: 1,
                     boundary: SplitBoundary::Origin,
@@ -340,14 +340,22 @@ mod tests {
     #[test]
     fn only_unordered_formats_let_new_data_pass() {
         for (family, signal, expected) in [
-            (Family::Otlp, Signal::Traces, Passing::Always),
-            (Family::Otlp, Signal::Logs, Passing::Before(LOGS_BEHIND_MAX)),
-            (Family::Otlp, Signal::Metrics, Passing::Never),
-            (Family::Prometheus, Signal::Metrics, Passing::Never),
+            (PayloadFamily::Otlp, Signal::Traces, OvertakePolicy::Always),
+            (
+                PayloadFamily::Otlp,
+                Signal::Logs,
+                OvertakePolicy::Before(LOGS_BEHIND_MAX),
+            ),
+            (PayloadFamily::Otlp, Signal::Metrics, OvertakePolicy::Never),
+            (
+                PayloadFamily::Prometheus,
+                Signal::Metrics,
+                OvertakePolicy::Never,
+            ),
         ] {
             let payload_format = PayloadFormat::of(family, signal.into());
             assert_eq!(payload_format.passing(), expected, "{payload_format:?}");
-            assert!(!payload_format.is_ordered() || expected == Passing::Never);
+            assert!(!payload_format.is_ordered() || expected == OvertakePolicy::Never);
         }
     }
 

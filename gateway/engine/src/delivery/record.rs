@@ -8,22 +8,24 @@ use std::time::SystemTime;
 use base64::Engine;
 use prost::Message;
 
-use crate::batch::{Codec, CodecError, Context, Frame, Merging, Metadata, Tenant};
+use crate::batch::{
+    BatchContext, Codec, CodecError, MergeSettings, OtlpFrame, RequestMetadata, Tenant,
+};
 
 /// The attributes stored with a body. Fields may be added, but never changed or removed.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Attributes {
+pub(super) struct RecordAttributes {
     #[prost(string, tag = "1")]
     codec: String,
     #[prost(uint64, tag = "2")]
     plain_length: u64,
     #[prost(message, repeated, tag = "3")]
-    metadata: Vec<Header>,
+    metadata: Vec<StoredHeader>,
     #[prost(message, optional, tag = "4")]
     merging: Option<StoredMerging>,
     /// Set only for dead letters.
     #[prost(message, optional, tag = "5")]
-    pub(super) letter: Option<StoredLetter>,
+    pub(super) letter: Option<StoredDeadLetter>,
     /// Whether the data is the gateway's own telemetry.
     #[prost(bool, tag = "6")]
     own: bool,
@@ -31,7 +33,7 @@ pub(super) struct Attributes {
 
 /// The additional attributes of a dead letter.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct StoredLetter {
+pub(super) struct StoredDeadLetter {
     #[prost(string, tag = "1")]
     pub(super) signal: String,
     #[prost(string, tag = "2")]
@@ -49,7 +51,7 @@ pub(super) struct StoredLetter {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Header {
+struct StoredHeader {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, tag = "2")]
@@ -68,25 +70,25 @@ struct StoredMerging {
 
 /// A decoded record.
 #[derive(Clone, Debug)]
-pub(crate) struct Stored {
-    pub(super) frame: Frame,
+pub(crate) struct StoredRecord {
+    pub(super) frame: OtlpFrame,
     pub(super) items: u64,
     pub(super) accepted_at: SystemTime,
-    pub(super) metadata: Metadata,
-    pub(super) merging: Option<Merging>,
+    pub(super) metadata: RequestMetadata,
+    pub(super) merging: Option<MergeSettings>,
     pub(super) own: bool,
 }
 
 /// Encodes a request as a record, without recompressing its body.
 pub(super) fn encode(
-    frame: &Frame,
+    frame: &OtlpFrame,
     items: u64,
-    metadata: &Metadata,
-    context: &Context,
+    metadata: &RequestMetadata,
+    context: &BatchContext,
 ) -> wal::Record {
-    let attributes = Attributes {
+    let attributes = RecordAttributes {
         own: context.own,
-        ..Attributes::new(frame, metadata, context.merging)
+        ..RecordAttributes::new(frame, metadata, context.merging)
     };
     wal::Record {
         payload: frame.bytes.clone(),
@@ -96,9 +98,13 @@ pub(super) fn encode(
     }
 }
 
-impl Attributes {
-    pub(super) fn new(frame: &Frame, metadata: &Metadata, merging: Option<Merging>) -> Self {
-        let header = |(name, value): (&str, &str)| Header {
+impl RecordAttributes {
+    pub(super) fn new(
+        frame: &OtlpFrame,
+        metadata: &RequestMetadata,
+        merging: Option<MergeSettings>,
+    ) -> Self {
+        let header = |(name, value): (&str, &str)| StoredHeader {
             name: name.into(),
             value: value.into(),
         };
@@ -143,7 +149,7 @@ pub(super) fn retag(
 ///
 /// # Errors
 /// If a newer version wrote attributes that this one cannot read.
-pub(super) fn decode(record: &wal::Record) -> Result<Stored, String> {
+pub(super) fn decode(record: &wal::Record) -> Result<StoredRecord, String> {
     stored(record, attributes(record)?)
 }
 
@@ -151,8 +157,8 @@ pub(super) fn decode(record: &wal::Record) -> Result<Stored, String> {
 ///
 /// # Errors
 /// As [`decode`].
-pub(super) fn attributes(record: &wal::Record) -> Result<Attributes, String> {
-    Attributes::decode(&*record.attributes)
+pub(super) fn attributes(record: &wal::Record) -> Result<RecordAttributes, String> {
+    RecordAttributes::decode(&*record.attributes)
         .map_err(|_| "record has attributes that this version cannot read".to_owned())
 }
 
@@ -160,7 +166,10 @@ pub(super) fn attributes(record: &wal::Record) -> Result<Attributes, String> {
 ///
 /// # Errors
 /// As [`decode`].
-pub(super) fn stored(record: &wal::Record, attributes: Attributes) -> Result<Stored, String> {
+pub(super) fn stored(
+    record: &wal::Record,
+    attributes: RecordAttributes,
+) -> Result<StoredRecord, String> {
     let codec: Codec = attributes.codec.parse().map_err(|_| {
         format!(
             "record is compressed with unknown codec {:?}",
@@ -171,16 +180,16 @@ pub(super) fn stored(record: &wal::Record, attributes: Attributes) -> Result<Sto
         .metadata
         .into_iter()
         .map(|header| (header.name, header.value));
-    Ok(Stored {
-        frame: Frame {
+    Ok(StoredRecord {
+        frame: OtlpFrame {
             codec,
             bytes: record.payload.clone(),
             plain_length: attributes.plain_length,
         },
         items: record.items,
         accepted_at: record.accepted_at,
-        metadata: Metadata::new(pairs),
-        merging: attributes.merging.map(|merging| Merging {
+        metadata: RequestMetadata::new(pairs),
+        merging: attributes.merging.map(|merging| MergeSettings {
             items: merging.items,
             items_max: merging.items_max,
             wait_milliseconds: merging.wait_milliseconds,
@@ -217,7 +226,7 @@ pub fn describe(record: &wal::Record) -> serde_json::Value {
     json
 }
 
-impl Stored {
+impl StoredRecord {
     /// Whether the body is already compressed with the destination's codec. It is then sent
     /// unmerged, because decompressing it costs more than an extra request.
     pub(super) fn is_ready(&self, codec: Codec) -> bool {
@@ -241,21 +250,21 @@ mod tests {
 
     #[test]
     fn record_round_trips() {
-        let frame = Frame {
+        let frame = OtlpFrame {
             codec: Codec::Gzip,
             bytes: Bytes::from_static(b"..."),
             plain_length: 9,
         };
-        let metadata = Metadata::new([("x-scope-orgid".to_owned(), "a".to_owned())]);
-        let merging = Some(Merging {
+        let metadata = RequestMetadata::new([("x-scope-orgid".to_owned(), "a".to_owned())]);
+        let merging = Some(MergeSettings {
             items: 1,
             items_max: 2,
             wait_milliseconds: 3,
         });
-        let context = Context {
+        let context = BatchContext {
             merging,
             own: true,
-            ..Context::default()
+            ..BatchContext::default()
         };
         let stored = decode(&encode(&frame, 3, &metadata, &context)).unwrap();
         assert_eq!((stored.frame, stored.items), (frame, 3));

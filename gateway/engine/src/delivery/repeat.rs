@@ -6,7 +6,7 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::batch::{Batch, Content, Payload, Profile};
+use crate::batch::{Batch, LabeledProfile, Payload, ProfileContent};
 
 /// Hashes the receiving component, the signal, the tenant, the retained headers and the body as
 /// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
@@ -40,9 +40,9 @@ pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
             add(&frame.bytes);
         }
         Payload::Pyroscope(pyroscope) => {
-            for Profile { labels, content } in pyroscope.profiles() {
+            for LabeledProfile { labels, content } in pyroscope.profiles() {
                 add(labels.to_string().as_bytes());
-                if let Content::Ingest { query, .. } = content {
+                if let ProfileContent::Ingest { query, .. } = content {
                     add(query.as_bytes());
                 }
                 add(content.bytes());
@@ -61,15 +61,15 @@ mod tests {
     use protos::Signal;
 
     use super::*;
-    use crate::batch::{Context, Metadata, Otlp, Tenant};
+    use crate::batch::{BatchContext, OtlpPayload, RequestMetadata, Tenant};
 
     fn batch(signal: Signal, tenant: &str, header: &str, body: &'static str) -> Batch {
-        let context = Context {
+        let context = BatchContext {
             tenant: Tenant::new(tenant).unwrap(),
-            metadata: Metadata::new([("x-a".to_owned(), header.to_owned())]),
-            ..Context::default()
+            metadata: RequestMetadata::new([("x-a".to_owned(), header.to_owned())]),
+            ..BatchContext::default()
         };
-        let otlp = Otlp::plain(signal, 1, Bytes::from_static(body.as_bytes()));
+        let otlp = OtlpPayload::plain(signal, 1, Bytes::from_static(body.as_bytes()));
         let payload = Payload::Otlp(otlp);
         Batch { context, payload }
     }

@@ -2,10 +2,10 @@
 
 use std::time::SystemTime;
 
-use super::{DeadLetters, Selection, batch_of};
+use super::{DeadLetterSelection, DeadLetters, batch_of};
 use crate::{
     batch::{QueueKey, Signal},
-    trail::{TraceId, trace_id},
+    trace_tracker::{TraceId, trace_id},
 };
 
 /// The most stored bytes that one search reads, which takes about a second.
@@ -27,7 +27,7 @@ pub struct PendingSpans {
 
 /// The result of a search of the queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct QueueSearchResult {
     /// The destinations that have matching spans queued.
     pub owing: Vec<PendingSpans>,
     /// Whether the search covered all queued data.
@@ -51,8 +51,8 @@ pub struct DeadLettered {
 ///
 /// # Errors
 /// If the WAL cannot be read.
-pub fn owed(log: &wal::Wal, trace: &TraceId) -> Result<Found, String> {
-    let (mut left, mut found) = (BYTES_MAX, Found::default());
+pub fn search_queues(log: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResult, String> {
+    let (mut left, mut found) = (BYTES_MAX, QueueSearchResult::default());
     for stats in log.queues() {
         let Some((component, key)) = QueueKey::parse(&stats.name) else {
             continue;
@@ -105,9 +105,9 @@ fn add(owing: &mut Vec<PendingSpans>, component: &str, spans: usize, since: Syst
 /// # Errors
 /// If the dead letters cannot be read at the moment.
 pub async fn dead_lettered(log: &wal::Wal, trace: &TraceId) -> Result<Vec<DeadLettered>, String> {
-    let selection = Selection {
+    let selection = DeadLetterSelection {
         signal: Some(Signal::Traces),
-        ..Selection::default()
+        ..DeadLetterSelection::default()
     };
     let mut found = Vec::new();
     for kept in DeadLetters::new(log.clone()).list(&selection).await? {

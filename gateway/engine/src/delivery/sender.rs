@@ -12,11 +12,12 @@ use bytes::Bytes;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use self::supervisor::Supervisor;
+use self::supervisor::ConsumerSupervisor;
 pub(super) use self::supervisor::{CROWDED_QUEUES, OpenedQueues};
 use super::{
-    Destination, Family, QueueSettings, Refused, Request, Settings, Verdict,
-    arrivals::Arrivals,
+    DeliverySettings, DeliveryVerdict, Destination, ExportRequest, PayloadFamily, QueueSettings,
+    Rejection,
+    arrivals::DeliveryCounter,
     bisect::rate_limiter::BisectionRateLimiter,
     consumer::{
         QueueConsumer, concurrency::AdaptiveConcurrency, health::BackendHealth, link::LinkWindow,
@@ -24,15 +25,15 @@ use super::{
     },
     endpoints::QueueName,
     pair::{QueuePair, QueueSlot},
-    pauses::Pauses,
+    pauses::BlockedQueues,
     payload_format::PayloadFormat,
     permits::QueuePermits,
     record, tenant_header,
 };
 use crate::{
     batch::{
-        self, Batch, Codec, ConsumeFuture, Consumer, Frame, Merging, Metadata, Payload, QueueKey,
-        Refusal, RefusalKind, Signal, Staged, Tenant,
+        self, Batch, Codec, ConsumeFuture, Consumer, MergeSettings, OtlpFrame, Payload, QueueKey,
+        Refusal, RefusalKind, RequestMetadata, Signal, StagedWrites, Tenant,
     },
     boxed,
     graph::ComponentContext,
@@ -52,36 +53,36 @@ const READY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs
 type Owned = (Arc<str>, QueueKey);
 
 /// Queues data for one backend in the WAL, and delivers it.
-pub struct Sender {
+pub struct QueueSender {
     ctx: ComponentContext,
     name: QueueName,
-    family: Family,
-    settings: Settings,
+    family: PayloadFamily,
+    settings: DeliverySettings,
     destination: Arc<dyn Destination>,
     /// This destination's queues, and those inherited from a removed endpoint.
     queues: Mutex<HashMap<Owned, Arc<QueuePair>>>,
     /// Notified when a queue is opened.
     opened: Arc<OpenedQueues>,
-    pauses: Arc<Pauses>,
+    pauses: Arc<BlockedQueues>,
 }
 
-impl Sender {
+impl QueueSender {
     /// Creates a sender of OTLP. It does not access the WAL until it runs or receives a batch.
     pub fn new(
         ctx: ComponentContext,
-        settings: Settings,
+        settings: DeliverySettings,
         destination: Arc<dyn Destination>,
     ) -> Self {
         let name = ctx.id().clone();
-        Self::of(Family::Otlp, name, ctx, settings, destination)
+        Self::of(PayloadFamily::Otlp, name, ctx, settings, destination)
     }
 
     /// Creates a sender of any payload family, whose queues are named after `name`.
     pub fn of(
-        family: Family,
+        family: PayloadFamily,
         name: impl Into<QueueName>,
         ctx: ComponentContext,
-        settings: Settings,
+        settings: DeliverySettings,
         destination: Arc<dyn Destination>,
     ) -> Self {
         let (queues, opened, pauses) = (Mutex::default(), Arc::default(), Arc::default());
@@ -99,7 +100,7 @@ impl Sender {
 
     /// Shares the health state with the component's other destinations.
     #[must_use]
-    pub fn sharing(self, pauses: &Arc<Pauses>) -> Self {
+    pub fn sharing(self, pauses: &Arc<BlockedQueues>) -> Self {
         let pauses = pauses.clone();
         Self { pauses, ..self }
     }
@@ -120,7 +121,7 @@ impl Sender {
         let _share = self.settings.queue.as_ref().map(reserve);
         self.open_leftovers().await?;
         self.until_ready(&stop).await;
-        Supervisor::new(self, &stop).run(&rescan).await
+        ConsumerSupervisor::new(self, &stop).run(&rescan).await
     }
 
     /// Waits until the destination is ready or `stop` is cancelled.
@@ -265,7 +266,7 @@ impl Sender {
     }
 
     /// Stages an OTLP or Prometheus batch.
-    async fn stage(&self, batch: &Batch, frame: &Frame) -> Result<Staged, Refusal> {
+    async fn stage(&self, batch: &Batch, frame: &OtlpFrame) -> Result<StagedWrites, Refusal> {
         let key = QueueKey {
             signal: batch.signal(),
             tenant: batch.context.tenant.clone(),
@@ -286,8 +287,8 @@ impl Sender {
         key: QueueKey,
         body: Bytes,
         items: u64,
-    ) -> Result<Staged, Refusal> {
-        let (metadata, context) = (Metadata::default(), batch::Context::default());
+    ) -> Result<StagedWrites, Refusal> {
+        let (metadata, context) = (RequestMetadata::default(), batch::BatchContext::default());
         let record = record::encode(&plain(body), items, &metadata, &context);
         self.stage_record(key, record).await
     }
@@ -295,23 +296,27 @@ impl Sender {
     /// Stages a body of one item that has its own headers and is never merged.
     ///
     /// # Errors
-    /// As [`Sender::stage_body`].
+    /// As [`QueueSender::stage_body`].
     #[boxed]
     pub async fn stage_alone(
         &self,
         key: QueueKey,
         body: Bytes,
-        headers: &Metadata,
-    ) -> Result<Staged, Refusal> {
-        let context = batch::Context {
-            merging: Some(Merging::NONE),
-            ..batch::Context::default()
+        headers: &RequestMetadata,
+    ) -> Result<StagedWrites, Refusal> {
+        let context = batch::BatchContext {
+            merging: Some(MergeSettings::NONE),
+            ..batch::BatchContext::default()
         };
         let record = record::encode(&plain(body), 1, headers, &context);
         self.stage_record(key, record).await
     }
 
-    async fn stage_record(&self, key: QueueKey, record: wal::Record) -> Result<Staged, Refusal> {
+    async fn stage_record(
+        &self,
+        key: QueueKey,
+        record: wal::Record,
+    ) -> Result<StagedWrites, Refusal> {
         if self.is_crowded(&key) {
             let message = format!(
                 "{} has reached its limit of {QUEUES_MAX} queues (one per tenant and signal); retry when idle ones have been removed",
@@ -321,7 +326,7 @@ impl Sender {
         }
         let pair = self.pair(&key).await;
         let pair = pair.map_err(|error| Refusal::unavailable("log_unavailable", error))?;
-        let mut staged = Staged::append(pair.intake(), record);
+        let mut staged = StagedWrites::append(pair.intake(), record);
         staged.waits_for_room = self
             .settings
             .queue
@@ -331,7 +336,7 @@ impl Sender {
     }
 
     /// Sends a batch while the client waits, and returns the backend's response to it.
-    async fn send_now(&self, batch: Batch, frame: Frame) -> Result<Staged, Refusal> {
+    async fn send_now(&self, batch: Batch, frame: OtlpFrame) -> Result<StagedWrites, Refusal> {
         let unreadable =
             |error: crate::batch::CodecError| Refusal::invalid("malformed", error.to_string());
         let frame = match &batch.payload {
@@ -346,7 +351,7 @@ impl Sender {
         };
         let tenant = batch.context.tenant.clone();
         let (signal, items) = (batch.signal(), batch.items());
-        let request = Request {
+        let request = ExportRequest {
             signal,
             frame,
             preceding: Vec::new(),
@@ -367,12 +372,12 @@ impl Sender {
 
     fn answer(
         &self,
-        verdict: Verdict,
+        verdict: DeliveryVerdict,
         signal: Signal,
         items: u64,
         tenant: &Tenant,
-    ) -> Result<Staged, Refusal> {
-        let arrivals = Arrivals::new(&self.ctx);
+    ) -> Result<StagedWrites, Refusal> {
+        let arrivals = DeliveryCounter::new(&self.ctx);
         let later = |after: Option<Duration>, message: String| {
             let retry_after = after.unwrap_or(Refusal::RETRY_AFTER);
             let kind = RefusalKind::Unavailable { retry_after };
@@ -383,33 +388,35 @@ impl Sender {
             })
         };
         match verdict {
-            Verdict::Delivered => {
+            DeliveryVerdict::Delivered => {
                 arrivals.delivered(signal, tenant, items);
-                Ok(Staged::nothing())
+                Ok(StagedWrites::nothing())
             }
-            Verdict::Partial { rejected, message } => {
+            DeliveryVerdict::Partial { rejected, message } => {
                 let rejected = rejected.min(items);
                 arrivals.partly(signal, tenant, items, rejected, "partial_success");
-                Ok(Staged {
+                Ok(StagedWrites {
                     rejected,
                     rejection: Some(message),
-                    ..Staged::default()
+                    ..StagedWrites::default()
                 })
             }
-            Verdict::Dropped {
+            DeliveryVerdict::Dropped {
                 items: dropped,
                 reason,
                 ..
             } => {
                 arrivals.partly(signal, tenant, items, dropped.min(items), reason);
-                Ok(Staged::nothing())
+                Ok(StagedWrites::nothing())
             }
-            Verdict::Retry { after, message }
-            | Verdict::Throttled { after, message }
-            | Verdict::Unanswered { after, message }
-            | Verdict::Failed { after, message } => later(after, message),
-            Verdict::Pause { message } | Verdict::Unready { message } => later(None, message),
-            Verdict::TooLarge { message } => {
+            DeliveryVerdict::Retry { after, message }
+            | DeliveryVerdict::Throttled { after, message }
+            | DeliveryVerdict::Unanswered { after, message }
+            | DeliveryVerdict::Failed { after, message } => later(after, message),
+            DeliveryVerdict::Pause { message } | DeliveryVerdict::Unready { message } => {
+                later(None, message)
+            }
+            DeliveryVerdict::TooLarge { message } => {
                 let (kind, message) = (RefusalKind::TooLarge, message.into());
                 Err(Refusal {
                     kind,
@@ -417,20 +424,20 @@ impl Sender {
                     message,
                 })
             }
-            Verdict::Refused(Refused {
+            DeliveryVerdict::Refused(Rejection {
                 reason, message, ..
             }) => Err(Refusal::invalid(reason, message)),
         }
     }
 }
 
-impl Consumer for Sender {
+impl Consumer for QueueSender {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let frame = match self.family {
-                Family::Otlp => batch.payload.otlp()?.frame().clone(),
-                Family::Prometheus => batch.payload.prometheus()?.frame(),
-                Family::Loki | Family::Pyroscope => {
+                PayloadFamily::Otlp => batch.payload.otlp()?.frame().clone(),
+                PayloadFamily::Prometheus => batch.payload.prometheus()?.frame(),
+                PayloadFamily::Loki | PayloadFamily::Pyroscope => {
                     // Their exporters encode the requests and call `stage_body`.
                     let message =
                         "log streams and profiles must be staged as encoded requests".to_owned();
@@ -447,8 +454,8 @@ impl Consumer for Sender {
 }
 
 /// Wraps an uncompressed body.
-fn plain(body: Bytes) -> Frame {
-    Frame {
+fn plain(body: Bytes) -> OtlpFrame {
+    OtlpFrame {
         codec: Codec::Identity,
         plain_length: body.len() as u64,
         bytes: body,

@@ -8,11 +8,11 @@ use crate::batch::Codec;
 
 /// The delivery settings that an exporter derives from its arguments.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct DeliverySettings {
     /// The queue. Without one, each batch is sent while the client waits.
     pub queue: Option<QueueSettings>,
     /// The retry policy.
-    pub retry: Retry,
+    pub retry: RetryPolicy,
     /// The compression of request bodies.
     pub codec: Codec,
     /// The client headers that are stored with each record for the outgoing request.
@@ -25,13 +25,13 @@ pub struct QueueSettings {
     /// The size limit, in addition to the fair share of the WAL.
     pub size: QueueSize,
     /// The limits on bytes and age, and the policy at a limit.
-    pub budget: Budget,
+    pub budget: QueueBudget,
     /// The maximum number of requests in flight.
     pub consumers: usize,
     /// Whether a request blocks on a full queue instead of being refused immediately.
     pub block_on_overflow: bool,
     /// How records are batched unless an `otelcol.processor.batch` specifies it.
-    pub merging: Option<crate::batch::Merging>,
+    pub merging: Option<crate::batch::MergeSettings>,
     /// The order in which a backlog and fresh data are sent.
     pub catch_up: CatchUp,
     /// The uncompressed size above which records are not merged into a request.
@@ -48,7 +48,7 @@ impl Default for QueueSettings {
         let size = QueueSize::Unbounded;
         Self {
             size,
-            budget: Budget::default(),
+            budget: QueueBudget::default(),
             consumers: 10,
             block_on_overflow: false,
             merging: None,
@@ -85,7 +85,7 @@ impl QueueSettings {
 /// The limits of each queue. With [`OnFull::DropOldest`], bytes are limited for the whole
 /// destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Budget {
+pub struct QueueBudget {
     /// Bytes as stored.
     pub bytes: Option<u64>,
     /// The maximum time since the oldest record was accepted.
@@ -129,7 +129,7 @@ pub enum QueueSize {
 
 /// The retry policy: exponential backoff with jitter.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Retry {
+pub struct RetryPolicy {
     /// Whether failed requests are retried.
     pub enabled: bool,
     /// The initial backoff.
@@ -144,7 +144,7 @@ pub struct Retry {
     pub max_elapsed: Option<Duration>,
 }
 
-impl Retry {
+impl RetryPolicy {
     /// The backoff after this many consecutive failures.
     pub(super) fn pause(&self, failures: u32, random: f64) -> Duration {
         let exponent = i32::try_from(failures.saturating_sub(1)).unwrap_or(i32::MAX);
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn backoff_grows_to_its_maximum() {
-        let retry = Retry {
+        let retry = RetryPolicy {
             enabled: true,
             initial: Duration::from_secs(5),
             max: Duration::from_secs(30),
@@ -196,9 +196,9 @@ mod tests {
             (QueueSize::Unbounded, None, None),
         ] {
             let bytes = budget;
-            let budget = Budget {
+            let budget = QueueBudget {
                 bytes,
-                ..Budget::default()
+                ..QueueBudget::default()
             };
             let settings = QueueSettings {
                 size,

@@ -2,24 +2,32 @@
 //! only after the data was queued.
 
 use crate::{
-    batch::{Metadata, Tenant},
+    batch::{RequestMetadata, Tenant},
     net::tenant::TENANT_HEADER,
 };
 
 /// The client headers to store with a record: those that the exporter forwards now, and any custom
 /// header that names the tenant. The standard tenant header follows from the queue's name.
-pub(super) fn for_record(client: &Metadata, tenant: &Tenant, forwarded: &[String]) -> Metadata {
+pub(super) fn for_record(
+    client: &RequestMetadata,
+    tenant: &Tenant,
+    forwarded: &[String],
+) -> RequestMetadata {
     let is_kept = |(name, value): &(&str, &str)| {
         let names_tenant = !value.is_empty() && *value == tenant.as_str();
         contains(forwarded, name) || names_tenant && TENANT_HEADER != *name
     };
     let kept = client.iter().filter(is_kept);
-    Metadata::new(kept.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    RequestMetadata::new(kept.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
 /// The client headers for a request: those of the `stored` ones that the exporter forwards, plus the
 /// standard tenant header if it is forwarded and missing.
-pub(super) fn for_request(stored: &Metadata, tenant: &Tenant, forwarded: &[String]) -> Metadata {
+pub(super) fn for_request(
+    stored: &RequestMetadata,
+    tenant: &Tenant,
+    forwarded: &[String],
+) -> RequestMetadata {
     let (headers, name) = (stored.only(forwarded), TENANT_HEADER);
     let is_missing =
         contains(forwarded, name.as_str()) && headers.values(name.as_str()).next().is_none();
@@ -27,7 +35,7 @@ pub(super) fn for_request(stored: &Metadata, tenant: &Tenant, forwarded: &[Strin
         return headers;
     }
     let pairs = headers.iter().chain([(name.as_str(), tenant.as_str())]);
-    Metadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    RequestMetadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
 fn contains(names: &[String], name: &str) -> bool {
@@ -43,7 +51,8 @@ mod tests {
         let tenant = Tenant::new("shop").unwrap();
         for header in ["x-scope-orgid", "x-team"] {
             let sent = [(header, "shop"), ("authorization", "secret")];
-            let client = Metadata::new(sent.map(|(name, value)| (name.into(), value.into())));
+            let client =
+                RequestMetadata::new(sent.map(|(name, value)| (name.into(), value.into())));
             let stored = for_record(&client, &tenant, &[]);
             assert!(stored.values("authorization").next().is_none());
             assert!(for_request(&stored, &tenant, &[]).is_empty());

@@ -26,22 +26,24 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    DeadLetter, DeadLetters, Destination, Intake, Moved, QueueSettings, QueueSize, Request, Retry,
-    Selection, SendFuture, Sender, Settings, Verdict,
+    DeadLetter, DeadLetterSelection, DeadLetters, DeliverySettings, DeliveryVerdict, Destination,
+    ExportRequest, Intake, MovedTotals, QueueSender, QueueSettings, QueueSize, RetryPolicy,
+    SendFuture,
 };
 use crate::{
     batch::{
-        Batch, Codec, Context, MemoryBudget, Merging, Otlp, Payload, Refusal, RefusalKind, Tenant,
+        Batch, BatchContext, Codec, MemoryBudget, MergeSettings, OtlpPayload, Payload, Refusal,
+        RefusalKind, Tenant,
     },
     graph::ComponentContext,
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 
 /// A backend with scripted responses that records what it accepts.
 #[derive(Default)]
-struct Backend {
-    answers: Mutex<VecDeque<Verdict>>,
+struct ScriptedBackend {
+    answers: Mutex<VecDeque<DeliveryVerdict>>,
     /// Requests with more items are too large; 0 is unlimited.
     items_max: u64,
     /// Requests with more items get a retryable error; 0 is unlimited.
@@ -57,15 +59,15 @@ struct Backend {
     /// Records that cause an internal error.
     breaks: Vec<u64>,
     /// The response to a request that may be a duplicate.
-    to_repetitions: Option<Verdict>,
-    requests: Mutex<Vec<Request>>,
+    to_repetitions: Option<DeliveryVerdict>,
+    requests: Mutex<Vec<ExportRequest>>,
     taken: Mutex<Vec<u64>>,
     under_way: AtomicUsize,
     under_way_max: AtomicUsize,
 }
 
-impl Backend {
-    fn answering(answers: impl IntoIterator<Item = Verdict>) -> Arc<Self> {
+impl ScriptedBackend {
+    fn answering(answers: impl IntoIterator<Item = DeliveryVerdict>) -> Arc<Self> {
         let answers = Mutex::new(answers.into_iter().collect());
         Arc::new(Self {
             answers,
@@ -88,8 +90,8 @@ impl Backend {
     }
 }
 
-impl Destination for Backend {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+impl Destination for ScriptedBackend {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
             let now = self.under_way.fetch_add(1, Ordering::Relaxed) + 1;
             self.under_way_max.fetch_max(now, Ordering::Relaxed);
@@ -106,7 +108,7 @@ impl Destination for Backend {
             let repeated = request.again;
             self.requests.lock().unwrap().push(request);
             if breaks {
-                return Verdict::Failed {
+                return DeliveryVerdict::Failed {
                     after: None,
                     message: "panic: out of range".into(),
                 };
@@ -119,19 +121,19 @@ impl Destination for Backend {
                 std::future::pending::<()>().await;
             }
             if is_bad {
-                return Verdict::refused("invalid", "something in it\nis bad");
+                return DeliveryVerdict::refused("invalid", "something in it\nis bad");
             }
             if refused {
                 return later();
             }
             if too_large {
-                return Verdict::TooLarge {
+                return DeliveryVerdict::TooLarge {
                     message: "too large".into(),
                 };
             }
             let answer = self.answers.lock().unwrap().pop_front();
-            let answer = answer.unwrap_or(Verdict::Delivered);
-            if answer == Verdict::Delivered {
+            let answer = answer.unwrap_or(DeliveryVerdict::Delivered);
+            if answer == DeliveryVerdict::Delivered {
                 self.taken.lock().unwrap().extend(numbers);
             }
             answer
@@ -140,7 +142,7 @@ impl Destination for Backend {
 }
 
 /// The numbers of a request's records, which are stored as their timestamps.
-fn numbers(request: &Request) -> Vec<u64> {
+fn numbers(request: &ExportRequest) -> Vec<u64> {
     let plain = request
         .frame
         .codec
@@ -180,40 +182,48 @@ fn logs(numbers: impl IntoIterator<Item = u64>) -> Bytes {
         .into()
 }
 
-struct Rig {
+struct DeliveryFixture {
     folder: tempfile::TempDir,
     services: Services,
     ctx: ComponentContext,
-    sender: Arc<Sender>,
+    sender: Arc<QueueSender>,
     stop: CancellationToken,
     running: Option<JoinHandle<Result<(), String>>>,
 }
 
-impl Rig {
-    fn new(backend: &Arc<Backend>, settings: Settings) -> Self {
+impl DeliveryFixture {
+    fn new(backend: &Arc<ScriptedBackend>, settings: DeliverySettings) -> Self {
         Self::in_folder(tempfile::tempdir().unwrap(), backend, settings)
     }
 
-    fn in_folder(folder: tempfile::TempDir, backend: &Arc<Backend>, settings: Settings) -> Self {
+    fn in_folder(
+        folder: tempfile::TempDir,
+        backend: &Arc<ScriptedBackend>,
+        settings: DeliverySettings,
+    ) -> Self {
         Self::start(folder, wal::Options::new(""), backend, settings)
     }
 
     /// A rig with these WAL options and a temporary directory.
-    fn with(options: wal::Options, backend: &Arc<Backend>, settings: Settings) -> Self {
+    fn with(
+        options: wal::Options,
+        backend: &Arc<ScriptedBackend>,
+        settings: DeliverySettings,
+    ) -> Self {
         Self::start(tempfile::tempdir().unwrap(), options, backend, settings)
     }
 
     fn start(
         folder: tempfile::TempDir,
         mut options: wal::Options,
-        backend: &Arc<Backend>,
-        settings: Settings,
+        backend: &Arc<ScriptedBackend>,
+        settings: DeliverySettings,
     ) -> Self {
-        let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::start());
         options.path = folder.path().to_owned();
         services.open(wal::Wal::open(options).unwrap());
         let ctx = ComponentContext::alone("otelcol.exporter.otlp.x", services.clone());
-        let sender = Arc::new(Sender::new(ctx.clone(), settings, backend.clone()));
+        let sender = Arc::new(QueueSender::new(ctx.clone(), settings, backend.clone()));
         Self {
             folder,
             services,
@@ -230,22 +240,22 @@ impl Rig {
     }
 
     async fn submit(&self, tenant: &str, body: Bytes, items: u64) -> Result<(), Refusal> {
-        self.submit_with(Context::default(), tenant, body, items)
+        self.submit_with(BatchContext::default(), tenant, body, items)
             .await
     }
 
     async fn submit_with(
         &self,
-        context: Context,
+        context: BatchContext,
         tenant: &str,
         body: Bytes,
         items: u64,
     ) -> Result<(), Refusal> {
-        let context = Context {
+        let context = BatchContext {
             tenant: Tenant::new(tenant).unwrap(),
             ..context
         };
-        let payload = Payload::Otlp(Otlp::plain(Signal::Logs, items, body));
+        let payload = Payload::Otlp(OtlpPayload::plain(Signal::Logs, items, body));
         let batch = Batch { context, payload };
         Intake::new(&self.ctx)
             .submit(&*self.sender, batch)
@@ -289,13 +299,13 @@ impl Rig {
     }
 }
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> DeliverySettings {
+    DeliverySettings {
         queue: Some(QueueSettings {
             consumers: 4,
             ..QueueSettings::default()
         }),
-        retry: Retry {
+        retry: RetryPolicy {
             enabled: true,
             initial: Duration::from_secs(5),
             max: Duration::from_secs(30),
@@ -308,8 +318,8 @@ fn settings() -> Settings {
     }
 }
 
-fn later() -> Verdict {
-    Verdict::Retry {
+fn later() -> DeliveryVerdict {
+    DeliveryVerdict::Retry {
         after: None,
         message: "unavailable".into(),
     }
@@ -317,8 +327,8 @@ fn later() -> Verdict {
 
 #[tokio::test(start_paused = true)]
 async fn queued_records_are_merged_in_order() {
-    let backend = Backend::answering([]);
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering([]);
+    let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..10 {
         rig.submit("a", logs([2 * number, 2 * number + 1]), 2)
             .await
@@ -342,17 +352,17 @@ async fn queued_records_are_merged_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn retry_keeps_request_bounds_and_starts_with_one_request() {
-    let backend = Backend::answering([later(), later(), later(), later(), later()]);
-    let merging = Some(Merging {
+    let backend = ScriptedBackend::answering([later(), later(), later(), later(), later()]);
+    let merging = Some(MergeSettings {
         items: 2,
         items_max: 2,
         wait_milliseconds: 0,
     });
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..8 {
-        let context = Context {
+        let context = BatchContext {
             merging,
-            ..Context::default()
+            ..BatchContext::default()
         };
         rig.submit_with(context, "a", logs([number]), 1)
             .await
@@ -382,12 +392,12 @@ async fn retry_keeps_request_bounds_and_starts_with_one_request() {
 #[tokio::test(start_paused = true)]
 async fn retry_after_is_honoured() {
     let wait = Duration::from_secs(300);
-    let busy = Verdict::Retry {
+    let busy = DeliveryVerdict::Retry {
         after: Some(wait),
         message: "busy".into(),
     };
-    let backend = Backend::answering([busy]);
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering([busy]);
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("", logs([1]), 1).await.unwrap();
     let started = tokio::time::Instant::now();
     rig.run();
@@ -399,11 +409,11 @@ async fn retry_after_is_honoured() {
 
 #[tokio::test(start_paused = true)]
 async fn oversized_request_is_split_until_it_fits() {
-    let backend = Arc::new(Backend {
+    let backend = Arc::new(ScriptedBackend {
         items_max: 3,
-        ..Backend::default()
+        ..ScriptedBackend::default()
     });
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("", logs(0..10), 10).await.unwrap();
     rig.run();
     let stats = rig.drained("").await;
@@ -419,11 +429,11 @@ async fn oversized_request_is_split_until_it_fits() {
 
 #[tokio::test(start_paused = true)]
 async fn delivered_parts_are_not_resent() {
-    let large = Verdict::TooLarge {
+    let large = DeliveryVerdict::TooLarge {
         message: String::new(),
     };
-    let backend = Backend::answering([large, Verdict::Delivered, later()]);
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering([large, DeliveryVerdict::Delivered, later()]);
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("", logs(0..100), 100).await.unwrap();
     rig.run();
     assert_eq!(rig.drained("").await.delivered, 100);
@@ -441,18 +451,18 @@ async fn delivered_parts_are_not_resent() {
 
 #[tokio::test(start_paused = true)]
 async fn rejections_are_counted_by_reason() {
-    let invalid = || Verdict::refused("invalid", "bad");
-    let backend = Backend::answering([
+    let invalid = || DeliveryVerdict::refused("invalid", "bad");
+    let backend = ScriptedBackend::answering([
         invalid(),
-        Verdict::Partial {
+        DeliveryVerdict::Partial {
             rejected: 1,
             message: "one is bad".into(),
         },
-        Verdict::TooLarge {
+        DeliveryVerdict::TooLarge {
             message: "too large".into(),
         },
     ]);
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.run();
     for items in [1, 3, 1] {
         rig.submit("", logs(0..items), items).await.unwrap();
@@ -476,11 +486,11 @@ async fn rejections_are_counted_by_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_data_of_one_client_does_not_affect_others() {
-    let backend = Arc::new(Backend {
+    let backend = Arc::new(ScriptedBackend {
         bad: vec![11],
-        ..Backend::default()
+        ..ScriptedBackend::default()
     });
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..4 {
         let records = [10 * number, 10 * number + 1, 10 * number + 2];
         rig.submit("", logs(records), 3).await.unwrap();
@@ -513,13 +523,13 @@ async fn invalid_data_of_one_client_does_not_affect_others() {
 #[tokio::test(start_paused = true)]
 async fn only_invalid_items_become_dead_letters_and_replay_once() {
     let bad = vec![5, 77, 78];
-    let backend = Arc::new(Backend {
+    let backend = Arc::new(ScriptedBackend {
         bad: bad.clone(),
-        ..Backend::default()
+        ..ScriptedBackend::default()
     });
     let mut gzip = settings();
     gzip.codec = Codec::Gzip;
-    let mut rig = Rig::new(&backend, gzip.clone());
+    let mut rig = DeliveryFixture::new(&backend, gzip.clone());
     rig.submit("a", logs(0..50), 50).await.unwrap();
     rig.submit("a", logs(50..100), 50).await.unwrap();
     rig.submit("b", logs(0..5), 5).await.unwrap();
@@ -535,7 +545,7 @@ async fn only_invalid_items_become_dead_letters_and_replay_once() {
     );
 
     let letters = DeadLetters::new(rig.services.log().clone());
-    let all = Selection::default();
+    let all = DeadLetterSelection::default();
     let kept = letters.list(&all).await.unwrap();
     assert_eq!(
         (kept.len(), &*kept[0].component),
@@ -553,19 +563,22 @@ async fn only_invalid_items_become_dead_letters_and_replay_once() {
 
     // The letters survive a restart and are replayed once to a backend that now accepts them.
     let folder = rig.end().await;
-    let backend = Backend::answering([]);
-    let mut rig = Rig::in_folder(folder, &backend, gzip);
+    let backend = ScriptedBackend::answering([]);
+    let mut rig = DeliveryFixture::in_folder(folder, &backend, gzip);
     rig.run();
     let letters = DeadLetters::new(rig.services.log().clone());
-    let other = Selection {
+    let other = DeadLetterSelection {
         tenant: Some("b".to_owned()),
-        ..Selection::default()
+        ..DeadLetterSelection::default()
     };
-    assert_eq!(letters.replay(&other).await.unwrap(), Moved::default());
+    assert_eq!(
+        letters.replay(&other).await.unwrap(),
+        MovedTotals::default()
+    );
     let one = letters.list(&all).await.unwrap()[0].letters[1].id();
-    let one = Selection {
+    let one = DeadLetterSelection {
         ids: [one].into(),
-        ..Selection::default()
+        ..DeadLetterSelection::default()
     };
     let (first, again) = (letters.replay(&one).await, letters.replay(&one).await);
     assert!(first.unwrap().letters == 1 && again.unwrap().letters == 0);
@@ -585,33 +598,33 @@ async fn only_invalid_items_become_dead_letters_and_replay_once() {
 
 #[tokio::test(start_paused = true)]
 async fn removed_dead_letters_stay_removed() {
-    let backend = Arc::new(Backend {
+    let backend = Arc::new(ScriptedBackend {
         bad: (0..6).collect(),
-        ..Backend::default()
+        ..ScriptedBackend::default()
     });
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..6 {
         rig.submit("a", logs([number]), 1).await.unwrap();
     }
     rig.run();
     rig.drained("a").await;
     let letters = DeadLetters::new(rig.services.log().clone());
-    let kept = letters.list(&Selection::default()).await.unwrap();
+    let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
     let ids: Vec<_> = kept[0].letters.iter().map(DeadLetter::id).collect();
     assert_eq!(ids.len(), 6);
-    let some = Selection {
+    let some = DeadLetterSelection {
         ids: [ids[1].clone(), ids[4].clone()].into(),
-        ..Selection::default()
+        ..DeadLetterSelection::default()
     };
-    let moved = Moved {
+    let moved = MovedTotals {
         letters: 2,
         items: 2,
     };
     assert_eq!(letters.remove(&some).await.unwrap(), moved);
     let folder = rig.end().await;
-    let rig = Rig::in_folder(folder, &backend, settings());
+    let rig = DeliveryFixture::in_folder(folder, &backend, settings());
     let letters = DeadLetters::new(rig.services.log().clone());
-    let kept = letters.list(&Selection::default()).await.unwrap();
+    let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
     let mut left: Vec<_> = kept[0].letters.iter().map(DeadLetter::id).collect();
     let mut expected = [&ids[0], &ids[2], &ids[3], &ids[5]].map(String::clone);
     left.sort();
@@ -622,11 +635,16 @@ async fn removed_dead_letters_stay_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn bisection_resumes_after_a_retryable_failure() {
-    let invalid = || Verdict::refused("invalid", "bad");
+    let invalid = || DeliveryVerdict::refused("invalid", "bad");
     // The request is rejected. Its first half is accepted; the second is retried and then rejected.
-    let backend =
-        Backend::answering([invalid(), Verdict::Delivered, later(), invalid(), invalid()]);
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering([
+        invalid(),
+        DeliveryVerdict::Delivered,
+        later(),
+        invalid(),
+        invalid(),
+    ]);
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("", logs(0..4), 4).await.unwrap();
     rig.run();
     let stats = rig.drained("").await;
@@ -641,13 +659,13 @@ async fn bisection_resumes_after_a_retryable_failure() {
 #[tokio::test(start_paused = true)]
 async fn throttled_stream_does_not_delay_others() {
     let _clock = backends::steady(5);
-    let throttled = || Verdict::Throttled {
+    let throttled = || DeliveryVerdict::Throttled {
         after: Some(Duration::from_secs(10)),
         message: "one stream gets too much".into(),
     };
     // Once on the main path and once off it.
-    let backend = Backend::answering([throttled(), throttled()]);
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering([throttled(), throttled()]);
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.run();
     rig.submit("", logs([1, 2]), 2).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -661,13 +679,13 @@ async fn throttled_stream_does_not_delay_others() {
 
 #[tokio::test(start_paused = true)]
 async fn wrong_credentials_never_drop_data() {
-    let refused = || Verdict::Pause {
+    let refused = || DeliveryVerdict::Pause {
         message: "who are you?".into(),
     };
-    let backend = Backend::answering(std::iter::repeat_with(refused).take(10));
+    let backend = ScriptedBackend::answering(std::iter::repeat_with(refused).take(10));
     let mut bounded = settings();
     bounded.retry.max_elapsed = Some(Duration::from_secs(60));
-    let mut rig = Rig::new(&backend, bounded);
+    let mut rig = DeliveryFixture::new(&backend, bounded);
     rig.submit("", logs([1]), 1).await.unwrap();
     rig.run();
     let stats = rig.drained("").await;
@@ -678,17 +696,17 @@ async fn wrong_credentials_never_drop_data() {
 
 #[tokio::test(start_paused = true)]
 async fn existing_queue_is_delivered_when_queueing_is_disabled() {
-    let mut rig = Rig::new(&Backend::answering([]), settings());
+    let mut rig = DeliveryFixture::new(&ScriptedBackend::answering([]), settings());
     rig.submit("a", logs([1]), 1).await.unwrap();
     let folder = {
         rig.run();
         rig.stop.cancel();
         rig.end().await
     };
-    let backend = Backend::answering([]);
+    let backend = ScriptedBackend::answering([]);
     let mut direct = settings();
     direct.queue = None;
-    let mut rig = Rig::in_folder(folder, &backend, direct);
+    let mut rig = DeliveryFixture::in_folder(folder, &backend, direct);
     rig.run();
     rig.drained("a").await;
     rig.end().await;
@@ -696,13 +714,13 @@ async fn existing_queue_is_delivered_when_queueing_is_disabled() {
 
 #[tokio::test(start_paused = true)]
 async fn data_is_dropped_only_if_retry_settings_allow() {
-    let endless = || Backend::answering(std::iter::repeat_with(later).take(10_000));
+    let endless = || ScriptedBackend::answering(std::iter::repeat_with(later).take(10_000));
     let mut bounded = settings();
     bounded.retry.max_elapsed = Some(Duration::from_secs(60));
     let mut once = settings();
     once.retry.enabled = false;
     for (settings, reason) in [(bounded, "max_elapsed_time"), (once, "retry_disabled")] {
-        let mut rig = Rig::new(&endless(), settings);
+        let mut rig = DeliveryFixture::new(&endless(), settings);
         rig.submit("", logs([1]), 1).await.unwrap();
         rig.run();
         let stats = rig.drained("").await;
@@ -713,11 +731,11 @@ async fn data_is_dropped_only_if_retry_settings_allow() {
 
 #[tokio::test(start_paused = true)]
 async fn failing_tenant_does_not_block_others() {
-    let backend = Arc::new(Backend {
+    let backend = Arc::new(ScriptedBackend {
         refuses: "noisy",
-        ..Backend::default()
+        ..ScriptedBackend::default()
     });
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.run();
     rig.submit("noisy", logs([1]), 1).await.unwrap();
     while backend.attempts().is_empty() {
@@ -733,16 +751,16 @@ async fn failing_tenant_does_not_block_others() {
 
 #[tokio::test(start_paused = true)]
 async fn queued_data_survives_a_restart() {
-    let backend = Backend::answering(std::iter::repeat_with(later).take(1000));
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering(std::iter::repeat_with(later).take(1000));
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.run();
     rig.submit("a", logs([7, 8]), 2).await.unwrap();
     while backend.attempts().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let folder = rig.end().await;
-    let backend = Backend::answering([]);
-    let mut rig = Rig::in_folder(folder, &backend, settings());
+    let backend = ScriptedBackend::answering([]);
+    let mut rig = DeliveryFixture::in_folder(folder, &backend, settings());
     assert_eq!(rig.stats("a").items, 2);
     rig.run();
     rig.drained("a").await;
@@ -754,7 +772,7 @@ async fn queued_data_survives_a_restart() {
 async fn full_queue_applies_backpressure() {
     let mut bounded = settings();
     bounded.queue.as_mut().unwrap().size = QueueSize::Requests(2);
-    let mut rig = Rig::new(&Backend::answering([]), bounded);
+    let mut rig = DeliveryFixture::new(&ScriptedBackend::answering([]), bounded);
     for number in 0..2 {
         rig.submit("", logs([number]), 1).await.unwrap();
     }
@@ -771,18 +789,18 @@ async fn full_queue_applies_backpressure() {
 #[tokio::test(start_paused = true)]
 async fn without_a_queue_the_client_gets_the_backend_response() {
     let wait = Duration::from_secs(9);
-    let backend = Backend::answering([
-        Verdict::Delivered,
-        Verdict::Retry {
+    let backend = ScriptedBackend::answering([
+        DeliveryVerdict::Delivered,
+        DeliveryVerdict::Retry {
             after: Some(wait),
             message: "busy".into(),
         },
-        Verdict::refused("invalid", "bad"),
+        DeliveryVerdict::refused("invalid", "bad"),
     ]);
     let mut direct = settings();
     direct.queue = None;
     direct.codec = Codec::Gzip;
-    let rig = Rig::new(&backend, direct);
+    let rig = DeliveryFixture::new(&backend, direct);
     rig.submit("", logs([1]), 1).await.unwrap();
     let busy = rig.submit("", logs([2]), 1).await.unwrap_err();
     assert_eq!(busy.kind, RefusalKind::Unavailable { retry_after: wait });
@@ -801,18 +819,18 @@ async fn without_a_queue_the_client_gets_the_backend_response() {
 async fn frame_in_the_destination_codec_is_not_recompressed() {
     let mut gzip = settings();
     gzip.codec = Codec::Gzip;
-    let backend = Backend::answering([]);
-    let mut rig = Rig::new(&backend, gzip);
+    let backend = ScriptedBackend::answering([]);
+    let mut rig = DeliveryFixture::new(&backend, gzip);
     let plain = logs(0..5);
     let bytes = Codec::Gzip.compress_at(&plain, 9);
-    let frame = crate::batch::Frame {
+    let frame = crate::batch::OtlpFrame {
         codec: Codec::Gzip,
         bytes,
         plain_length: plain.len() as u64,
     };
-    let payload = Payload::Otlp(Otlp::new(Signal::Logs, 5, frame.clone(), None));
+    let payload = Payload::Otlp(OtlpPayload::new(Signal::Logs, 5, frame.clone(), None));
     let batch = Batch {
-        context: Context::default(),
+        context: BatchContext::default(),
         payload,
     };
     Intake::new(&rig.ctx)
@@ -829,20 +847,20 @@ async fn frame_in_the_destination_codec_is_not_recompressed() {
 async fn waiting_for_a_permit_loses_no_record() {
     // Three consumers share two permits and merge nothing, so building a request is often cancelled
     // while it holds a record.
-    let backend = Backend::answering([]);
+    let backend = ScriptedBackend::answering([]);
     let mut narrow = settings();
     narrow.queue.as_mut().unwrap().consumers = 2;
-    let mut rig = Rig::new(&backend, narrow);
+    let mut rig = DeliveryFixture::new(&backend, narrow);
     let tenants = ["a", "b", "c"];
     for number in 0..300 {
-        let merging = Some(Merging {
+        let merging = Some(MergeSettings {
             items: 9,
             items_max: 1,
             wait_milliseconds: 0,
         });
-        let context = Context {
+        let context = BatchContext {
             merging,
-            ..Context::default()
+            ..BatchContext::default()
         };
         let tenant = tenants[number as usize % 3];
         rig.submit_with(context, tenant, logs([number]), 1)
@@ -859,7 +877,7 @@ async fn waiting_for_a_permit_loses_no_record() {
 
 #[tokio::test]
 async fn tenant_limit_refuses_only_new_tenants() {
-    let rig = Rig::new(&Backend::answering([]), settings());
+    let rig = DeliveryFixture::new(&ScriptedBackend::answering([]), settings());
     rig.submit("real", logs([1]), 1).await.unwrap();
     rig.sender.fill(&Tenant::new("invented").unwrap());
     let refusal = rig.submit("new", logs([2]), 1).await.unwrap_err();

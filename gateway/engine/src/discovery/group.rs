@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn invalid_input_is_rejected() {
-        let rubbish = [
+        let garbage = [
             "",
             "{}",
             "[1]",
@@ -273,7 +273,7 @@ mod tests {
             "[{\"labels\": {\"a\": 1}}]",
             "<html>",
         ];
-        for text in rubbish {
+        for text in garbage {
             let error = parse_json(text.as_bytes(), SOURCE).unwrap_err().to_string();
             assert!(error.contains("invalid list of target groups"), "{error}");
         }

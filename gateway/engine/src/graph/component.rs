@@ -5,7 +5,9 @@ use std::{future::Future, sync::Arc};
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
-use super::{ComponentError, Health, HealthReport, HealthState, Port, export::ExportPublisher};
+use super::{
+    ComponentError, ComponentPort, Health, HealthReport, HealthState, export::ExportPublisher,
+};
 use crate::{batch::Consumer, services::Services};
 
 /// A type of component.
@@ -89,7 +91,7 @@ pub trait FetchExports: Component {
 pub struct ComponentContext {
     pub(super) id: Arc<str>,
     pub(super) services: Services,
-    pub(super) port: Arc<Port>,
+    pub(super) port: Arc<ComponentPort>,
     pub(super) publisher: ExportPublisher,
     pub(super) health: HealthReport,
 }
@@ -98,7 +100,7 @@ impl ComponentContext {
     /// Creates a context outside any graph, for tests.
     pub fn alone(id: &str, services: Services) -> Self {
         let id: Arc<str> = id.into();
-        let port = Arc::new(Port::new(id.clone(), &services));
+        let port = Arc::new(ComponentPort::new(id.clone(), &services));
         let (publisher, _) = ExportPublisher::new(Arc::default());
         Self {
             id,
@@ -121,7 +123,7 @@ impl ComponentContext {
 
     /// The component's input, for its exports. It survives rebuilds, so upstream components are
     /// unaffected.
-    pub fn input(&self) -> Arc<Port> {
+    pub fn input(&self) -> Arc<ComponentPort> {
         self.port.clone()
     }
 

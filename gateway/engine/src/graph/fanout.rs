@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use super::{ComponentContext, Port};
-use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged};
+use super::{ComponentContext, ComponentPort};
+use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites};
 
 /// The consumers of an output.
 #[derive(Clone, Debug, Default)]
 pub struct Fanout {
-    ports: Arc<[Arc<Port>]>,
+    ports: Arc<[Arc<ComponentPort>]>,
     /// The port on which live debugging sees the forwarded data.
-    origin: Option<Arc<Port>>,
+    origin: Option<Arc<ComponentPort>>,
 }
 
 impl Fanout {
     /// Creates an output to these ports.
-    pub fn new(ports: impl IntoIterator<Item = Arc<Port>>) -> Self {
+    pub fn new(ports: impl IntoIterator<Item = Arc<ComponentPort>>) -> Self {
         Self {
             ports: ports.into_iter().collect(),
             origin: None,
@@ -46,7 +46,7 @@ impl Consumer for Fanout {
         }
         match &*self.ports {
             [] => {
-                let mut staged = Staged::nothing();
+                let mut staged = StagedWrites::nothing();
                 // A source has already accounted for these items.
                 if let Some(origin) = self.origin.as_ref().filter(|origin| origin.takes()) {
                     let (tenant, items) = (&batch.context.tenant, batch.items());
@@ -62,7 +62,7 @@ impl Consumer for Fanout {
                 join_all(branches)
                     .await
                     .into_iter()
-                    .fold(Ok(Staged::nothing()), combine)
+                    .fold(Ok(StagedWrites::nothing()), combine)
             }),
         }
     }
@@ -71,9 +71,9 @@ impl Consumer for Fanout {
 /// Merges the results of two branches. A refusal overrides success, and a retryable refusal
 /// overrides a permanent one, so that no data is dropped prematurely.
 fn combine(
-    one: Result<Staged, Refusal>,
-    other: Result<Staged, Refusal>,
-) -> Result<Staged, Refusal> {
+    one: Result<StagedWrites, Refusal>,
+    other: Result<StagedWrites, Refusal>,
+) -> Result<StagedWrites, Refusal> {
     match (one, other) {
         (Ok(mut staged), Ok(more)) => {
             staged.merge(more);

@@ -18,7 +18,7 @@ use prometheus_client::{
 use tokio::time::Instant;
 
 use super::{HealthReport, HealthState};
-use crate::telemetry::Metrics;
+use crate::telemetry::MetricsRegistry;
 
 /// Alloy's histogram buckets for evaluation time, in seconds.
 const BOUNDS: [f64; 12] = [
@@ -55,7 +55,7 @@ struct EngineMetricsState {
 
 impl EngineMetrics {
     /// Registers the metrics. `waiting` counts the unprocessed export updates.
-    pub(super) fn new(metrics: &Metrics, waiting: Arc<AtomicU64>) -> Self {
+    pub(super) fn new(metrics: &MetricsRegistry, waiting: Arc<AtomicU64>) -> Self {
         let shared = Arc::new(EngineMetricsState {
             healths: Mutex::default(),
             evaluating: AtomicU64::new(0),

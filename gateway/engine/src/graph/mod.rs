@@ -33,14 +33,14 @@ pub use builder::structural;
 pub use component::{Component, ComponentContext, FetchExports, TargetsDown};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use engine::{
-    BlockSource, Engine, NodeDetail, NodeKind, NodeValues, NodeView, Reloaded, checking_library,
-    standard_library,
+    BlockSource, Engine, NodeDetail, NodeKind, NodeValues, NodeView, ReloadSummary,
+    checking_library, standard_library,
 };
 pub use error::{ComponentError, ErrorContext};
 pub use fanout::Fanout;
 pub use health::{Health, HealthReport, HealthState};
 pub use import::{ModuleContent, ModuleSource};
-pub use port::{ConsumerHandle, Port, Tap};
+pub use port::{ComponentPort, ConsumerHandle, Tap};
 pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
 pub use test_mode::{TestMode, TestRole};

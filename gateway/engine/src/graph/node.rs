@@ -9,7 +9,7 @@ use syntax::{
 use tokio::sync::watch;
 
 use super::{
-    ComponentContext, Definition, Health, HealthReport, Port,
+    ComponentContext, ComponentPort, Definition, Health, HealthReport,
     definition::{Arguments, ComponentInstance},
     export::ExportPublisher,
     plan::{BlockKind, PlannedNode},
@@ -36,14 +36,14 @@ pub(super) struct NodeRuntime {
     pub(super) instance: Arc<dyn ComponentInstance>,
     /// The instance number. Exports from other instances are ignored.
     pub(super) number: u64,
-    pub(super) port: Arc<Port>,
+    pub(super) port: Arc<ComponentPort>,
     pub(super) task: Option<ComponentTask>,
 }
 
 /// The parts of a component that outlive its instances.
 #[derive(Clone)]
 pub(super) struct ComponentSlot {
-    pub(super) port: Arc<Port>,
+    pub(super) port: Arc<ComponentPort>,
     pub(super) health: HealthReport,
 }
 
@@ -52,7 +52,7 @@ impl ComponentSlot {
     pub(super) fn new(node: &PlannedNode, services: &Services) -> Self {
         let services = services_of(node, services);
         Self {
-            port: Arc::new(Port::new(node.id.clone(), &services)),
+            port: Arc::new(ComponentPort::new(node.id.clone(), &services)),
             health: HealthReport::new(),
         }
     }

@@ -22,10 +22,10 @@ use tokio::sync::broadcast;
 use tracing::{Instrument, Span, debug_span, field::Empty};
 
 use crate::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, StagedWrites},
     services::Services,
-    telemetry::Metrics,
-    trail::TraceTracker,
+    telemetry::MetricsRegistry,
+    trace_tracker::TraceTracker,
 };
 
 /// How many batches a live debugging subscriber may lag before it misses some. They are outside the
@@ -36,7 +36,7 @@ const TAP_CAPACITY: usize = 16;
 pub type Tap = broadcast::Receiver<Batch>;
 
 /// A component's input, and the tap on its output.
-pub struct Port {
+pub struct ComponentPort {
     id: Arc<str>,
     target: ArcSwapOption<PortTarget>,
     flow: FlowCounters,
@@ -53,7 +53,7 @@ pub struct Port {
 /// Sized, so that it can be swapped atomically.
 struct PortTarget(Arc<dyn Consumer>);
 
-impl Port {
+impl ComponentPort {
     /// Creates a port without a consumer.
     pub(super) fn new(id: Arc<str>, services: &Services) -> Self {
         let flow = FlowCounters::new(&id, services.metrics());
@@ -146,7 +146,7 @@ impl Port {
 }
 
 /// Records a refusal in the current span.
-fn record_refusal(result: &Result<Staged, Refusal>) {
+fn record_refusal(result: &Result<StagedWrites, Refusal>) {
     if let Err(refusal) = result {
         let span = Span::current();
         span.record("otel.status_code", "ERROR");
@@ -163,7 +163,7 @@ fn publish(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
     }
 }
 
-impl Consumer for Port {
+impl Consumer for ComponentPort {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         let span = if batch.context.own {
             Span::none()
@@ -201,9 +201,9 @@ impl Consumer for Port {
     }
 }
 
-impl fmt::Debug for Port {
+impl fmt::Debug for ComponentPort {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Port({})", self.id)
+        write!(formatter, "ComponentPort({})", self.id)
     }
 }
 
@@ -211,7 +211,7 @@ impl fmt::Debug for Port {
 struct FlowCounters {
     counters: [[Counter; 2]; Signal::ALL.len()],
     /// Keeps the component's metrics registered for as long as its ID exists.
-    _metrics: Metrics,
+    _metrics: MetricsRegistry,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -222,7 +222,7 @@ struct FlowLabels {
 }
 
 impl FlowCounters {
-    fn new(id: &str, metrics: &Metrics) -> Self {
+    fn new(id: &str, metrics: &MetricsRegistry) -> Self {
         let family: Family<FlowLabels, Counter> = metrics.family(
             "corten_component_items",
             "Number of items sent to a component, by outcome",
@@ -250,7 +250,7 @@ impl FlowCounters {
 
 /// A port as a configuration value, such as `otelcol.exporter.otlp.default.input`.
 #[derive(Clone, Debug)]
-pub struct ConsumerHandle(pub Arc<Port>);
+pub struct ConsumerHandle(pub Arc<ComponentPort>);
 
 impl PartialEq for ConsumerHandle {
     fn eq(&self, other: &Self) -> bool {

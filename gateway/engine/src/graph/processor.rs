@@ -4,8 +4,8 @@ use std::{future::Future, sync::Arc};
 
 use tokio_util::sync::CancellationToken;
 
-use super::{Component, ComponentContext, ComponentError, Port};
-use crate::batch::{Batch, ConsumeFuture, Consumer, Effects, Refusal, Staged};
+use super::{Component, ComponentContext, ComponentError, ComponentPort};
+use crate::batch::{Batch, CommitEffects, ConsumeFuture, Consumer, Refusal, StagedWrites};
 
 /// Transforms one batch into another of the same family.
 ///
@@ -32,7 +32,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
     fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError>;
 
     /// The exports, which include the input.
-    fn exports(&self, input: Arc<Port>) -> Self::Exports;
+    fn exports(&self, input: Arc<ComponentPort>) -> Self::Exports;
 
     /// Modifies a batch. Entries added to `effects` apply once the batch is durable.
     ///
@@ -43,7 +43,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        effects: &mut Effects,
+        effects: &mut CommitEffects,
     ) -> impl Future<Output = Result<(), Refusal>> + Send;
 
     /// Background work, like [`Component::run`].
@@ -98,7 +98,7 @@ impl<P: Processor> Component for ProcessorComponent<P> {
 impl<P: Processor> Consumer for ProcessorComponent<P> {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let (came, mut effects) = (batch.items(), Effects::default());
+            let (came, mut effects) = (batch.items(), CommitEffects::default());
             let processed = self.processor.process(&mut batch, &self.ctx, &mut effects);
             processed.await?;
             let named: u64 = effects.drops().iter().map(|dropped| dropped.items).sum();
@@ -106,7 +106,7 @@ impl<P: Processor> Consumer for ProcessorComponent<P> {
             let (signal, tenant) = (batch.signal(), &batch.context.tenant);
             effects.dropped(self.ctx.id(), signal, tenant, P::DROP_REASON, others);
             let mut staged = if batch.payload.is_empty() {
-                Staged::nothing()
+                StagedWrites::nothing()
             } else {
                 self.outputs.consume(batch).await?
             };

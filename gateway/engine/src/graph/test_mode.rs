@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::{Object, Value, stdlib::Library};
 
-use super::{ModuleContent, Port};
+use super::{ComponentPort, ModuleContent};
 
 /// A component's behaviour in test mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct TestMode {
     pub part: fn(&str) -> TestRole,
     /// Wraps a port in the capsule type with this name. Returns `None` if that is not a receiver
     /// type.
-    pub handle: fn(&str, &Arc<Port>) -> Option<Value>,
+    pub handle: fn(&str, &Arc<ComponentPort>) -> Option<Value>,
     /// Exports that replace discovered or fetched ones, by component ID.
     pub exports: HashMap<String, Object>,
     /// Modules that replace fetched ones, by import ID.

@@ -11,7 +11,7 @@ use super::{
     DeliveryRate, Ledger, LedgerLabels, ManualPause, QueueLabels, RetryableFailure, forecast,
     rates::DeliveredTotals,
 };
-use crate::batch::{QueueKey, QueuePlace, Signal, Tenant};
+use crate::batch::{QueueKey, QueueLocation, Signal, Tenant};
 
 /// The outcomes of the items that a component received.
 #[derive(Clone, Debug, PartialEq)]
@@ -183,7 +183,7 @@ impl Ledger {
             signal: labels.signal.parse().ok()?,
             tenant: Tenant::new(&labels.tenant).ok()?,
         };
-        [QueuePlace::First, QueuePlace::Second]
+        [QueueLocation::First, QueueLocation::Second]
             .into_iter()
             .find_map(|place| {
                 let queue = key.queue_name(&labels.component, place);
@@ -197,7 +197,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::ledger::Outcome;
+    use crate::ledger::ItemOutcome;
 
     #[tokio::test]
     async fn account_includes_queue_state() {
@@ -222,7 +222,10 @@ mod tests {
         };
         log.commit(vec![append]).await.unwrap();
         let (source, tenant) = (Arc::from("a.b.source"), Tenant::new("t").unwrap());
-        for (outcome, items) in [(Outcome::Accepted, 10), (Outcome::Refused("memory"), 3)] {
+        for (outcome, items) in [
+            (ItemOutcome::Accepted, 10),
+            (ItemOutcome::Refused("memory"), 3),
+        ] {
             ledger.count(&source, Signal::Logs, &tenant, outcome, items);
         }
         let setback = RetryableFailure {

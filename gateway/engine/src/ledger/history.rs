@@ -47,7 +47,7 @@ pub(super) struct LedgerHistory(Mutex<VecDeque<HistorySample>>);
 impl Ledger {
     /// Takes a sample; call it every [`INTERVAL`]. A component for which `hands_on` is true
     /// forwards its data, so it is not a destination even if it has a queue.
-    pub fn note(&self, hands_on: impl Fn(&str) -> bool) {
+    pub fn record(&self, hands_on: impl Fn(&str) -> bool) {
         let accounts = self.accounts();
         self.clock(&accounts);
         let row = HistorySample {
@@ -96,7 +96,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{batch::Tenant, ledger::Outcome};
+    use crate::{batch::Tenant, ledger::ItemOutcome};
 
     #[test]
     fn totals_count_sources_as_received_and_destinations_as_delivered() {
@@ -105,21 +105,21 @@ mod tests {
         let ledger = Ledger::default();
         ledger.follow(log.clone());
         for (component, outcome, items) in [
-            ("source", Outcome::Accepted, 100),
-            ("source", Outcome::Refused("memory"), 7),
-            ("filter", Outcome::Accepted, 20),
-            ("filter", Outcome::Dropped("filtered"), 20),
-            ("sampler", Outcome::Accepted, 80),
-            ("sampler", Outcome::Delivered, 80),
-            ("backend", Outcome::Accepted, 80),
-            ("backend", Outcome::Delivered, 75),
-            ("backend", Outcome::Dropped("too_old"), 5),
+            ("source", ItemOutcome::Accepted, 100),
+            ("source", ItemOutcome::Refused("memory"), 7),
+            ("filter", ItemOutcome::Accepted, 20),
+            ("filter", ItemOutcome::Dropped("filtered"), 20),
+            ("sampler", ItemOutcome::Accepted, 80),
+            ("sampler", ItemOutcome::Delivered, 80),
+            ("backend", ItemOutcome::Accepted, 80),
+            ("backend", ItemOutcome::Delivered, 75),
+            ("backend", ItemOutcome::Dropped("too_old"), 5),
         ] {
             let (component, tenant) = (Arc::from(component), Tenant::default());
             ledger.count(&component, Signal::Traces, &tenant, outcome, items);
         }
         for _ in 0..ROWS_MAX + 5 {
-            ledger.note(|component| component == "sampler");
+            ledger.record(|component| component == "sampler");
         }
         let history = ledger.history();
         assert_eq!(history.len(), ROWS_MAX);

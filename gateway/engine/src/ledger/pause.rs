@@ -22,7 +22,7 @@ const FILE: &str = "paused.json";
 /// The paused names, with the time of each pause. A component ID covers all present and future
 /// endpoints, and `ID#NAME` covers one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Halted(BTreeMap<String, SystemTime>);
+pub struct PausedQueues(BTreeMap<String, SystemTime>);
 
 /// An operator's pause of a destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct ManualPause {
     pub since: SystemTime,
 }
 
-impl Halted {
+impl PausedQueues {
     /// The pause that applies to a destination, if any.
     pub fn halt(&self, destination: &str) -> Option<ManualPause> {
         let component = destination.split('#').next();
@@ -69,7 +69,7 @@ pub enum PauseError {
 /// The current pauses and their file.
 #[derive(Debug, Default)]
 pub(super) struct PauseStore {
-    halted: watch::Sender<Halted>,
+    halted: watch::Sender<PausedQueues>,
     /// Unset when the configuration is only validated.
     file: OnceLock<PathBuf>,
     /// Serialises changes.
@@ -81,7 +81,7 @@ impl PauseStore {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self, halted: &Halted) -> Result<(), PauseError> {
+    fn write(&self, halted: &PausedQueues) -> Result<(), PauseError> {
         let Some(file) = self.file.get() else {
             return Ok(());
         };
@@ -151,19 +151,19 @@ impl Ledger {
     }
 
     /// The current pauses.
-    pub fn halted(&self) -> Halted {
+    pub fn halted(&self) -> PausedQueues {
         self.shared.halts.halted.borrow().clone()
     }
 
     /// Watches the pauses for changes.
-    pub fn watch_halted(&self) -> watch::Receiver<Halted> {
+    pub fn watch_halted(&self) -> watch::Receiver<PausedQueues> {
         self.shared.halts.halted.subscribe()
     }
 }
 
-fn read(file: &Path) -> io::Result<Halted> {
+fn read(file: &Path) -> io::Result<PausedQueues> {
     let text = match fs::read_to_string(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Halted::default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(PausedQueues::default()),
         text => text?,
     };
     let written: BTreeMap<String, String> = serde_json::from_str(&text)?;
@@ -171,12 +171,12 @@ fn read(file: &Path) -> io::Result<Halted> {
         let since = humantime::parse_rfc3339(&since).map_err(io::Error::other)?;
         Ok((destination, since))
     });
-    halted.collect::<io::Result<_>>().map(Halted)
+    halted.collect::<io::Result<_>>().map(PausedQueues)
 }
 
 /// Replaces the file atomically. With no pauses the file is removed, which also works on a full
 /// disk.
-fn write(file: &Path, halted: &Halted) -> io::Result<()> {
+fn write(file: &Path, halted: &PausedQueues) -> io::Result<()> {
     if halted.0.is_empty() {
         return match fs::remove_file(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -242,11 +242,11 @@ mod tests {
         ledger.keep_halts_in(&folder.path().join("gone"));
         let error = ledger.halt("a").unwrap_err().to_string();
         assert!(error.contains(FILE), "{error}");
-        assert_eq!(ledger.halted(), Halted::default());
+        assert_eq!(ledger.halted(), PausedQueues::default());
 
         fs::write(folder.path().join(FILE), "{").unwrap();
         let ledger = Ledger::default();
         ledger.keep_halts_in(folder.path());
-        assert_eq!(ledger.halted(), Halted::default());
+        assert_eq!(ledger.halted(), PausedQueues::default());
     }
 }

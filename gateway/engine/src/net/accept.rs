@@ -192,12 +192,12 @@ mod tests {
     use tokio::time::advance;
 
     use super::{
-        super::{Address, connection_metrics::ConnectionFamilies},
+        super::{ListenAddress, connection_metrics::ConnectionFamilies},
         *,
     };
 
     fn limited(limit: usize) -> Arc<ConnectionTracker> {
-        let address = Address::Tcp(":0".to_owned());
+        let address = ListenAddress::Tcp(":0".to_owned());
         ConnectionTracker::new(limit, ConnectionFamilies::default().of(&address))
     }
 

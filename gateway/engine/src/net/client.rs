@@ -31,9 +31,9 @@ pub(super) const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// Connection settings of a client.
 #[derive(Debug)]
-pub struct Settings {
+pub struct ClientSettings {
     /// How connections are opened.
-    pub dial: dial::Settings,
+    pub dial: dial::DialSettings,
     /// Idle connections kept for each host; 0 closes a connection after each request.
     pub idle_per_host: usize,
     /// How long an idle connection is kept.
@@ -48,7 +48,7 @@ pub struct Settings {
 
 /// A client for a small number of hosts. Cheap to clone.
 #[derive(Clone)]
-pub struct Client {
+pub struct PooledClient {
     pool: ConnectionPool,
     dialer: Dialer,
     jar: Option<Arc<CookieJar>>,
@@ -65,9 +65,9 @@ pub struct BackendResponse {
     pub body: Bytes,
 }
 
-impl Client {
+impl PooledClient {
     /// Creates a client. Connections are opened on demand.
-    pub fn new(mut settings: Settings) -> Self {
+    pub fn new(mut settings: ClientSettings) -> Self {
         let dialer = Dialer::new(std::mem::take(&mut settings.dial));
         Self {
             pool: ConnectionPool::new(dialer.clone(), &settings),

@@ -5,8 +5,8 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
 };
 
-use super::Address;
-use crate::telemetry::Metrics;
+use super::ListenAddress;
+use crate::telemetry::MetricsRegistry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ListenerLabels {
@@ -32,7 +32,7 @@ pub(super) struct ConnectionMetrics {
 }
 
 impl ConnectionFamilies {
-    pub(super) fn new(metrics: &Metrics) -> Self {
+    pub(super) fn new(metrics: &MetricsRegistry) -> Self {
         Self {
             open: metrics.family("corten_listener_connections", "Number of open connections"),
             limit: metrics.family(
@@ -50,7 +50,7 @@ impl ConnectionFamilies {
         }
     }
 
-    pub(super) fn of(&self, address: &Address) -> ConnectionMetrics {
+    pub(super) fn of(&self, address: &ListenAddress) -> ConnectionMetrics {
         let labels = ListenerLabels {
             listener: address.to_string(),
         };

@@ -53,7 +53,7 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Settings for opening connections.
 #[derive(Debug, Default)]
-pub struct Settings {
+pub struct DialSettings {
     /// TLS settings. Without them, `https` destinations fail.
     pub tls: Option<Arc<ClientTls>>,
     /// The proxy configuration.
@@ -75,7 +75,7 @@ pub struct Settings {
 /// Opens connections. Cheap to clone.
 #[derive(Clone)]
 pub struct Dialer {
-    settings: Arc<Settings>,
+    settings: Arc<DialSettings>,
     connector: HttpConnector,
     permits: Option<Arc<std::sync::Mutex<Permits>>>,
 }
@@ -142,7 +142,7 @@ impl ConnectError {
 
 impl Dialer {
     /// Creates a dialer.
-    pub fn new(settings: Settings) -> Self {
+    pub fn new(settings: DialSettings) -> Self {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
@@ -197,9 +197,7 @@ impl Dialer {
         let permits = self.permits.as_ref()?;
         let host = destination.authority()?.as_str().to_owned();
         let semaphore = {
-            let mut permits = permits
-                .lock()
-                .expect("the permit lock is never poisoned");
+            let mut permits = permits.lock().expect("the permit lock is never poisoned");
             let bound = self
                 .settings
                 .connections_per_host
@@ -329,7 +327,7 @@ impl Dialer {
     }
 
     fn buffer(&self, io: Io) -> Io {
-        let Settings {
+        let DialSettings {
             read_buffer_bytes,
             write_buffer_bytes,
             ..

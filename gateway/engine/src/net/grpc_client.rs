@@ -312,7 +312,7 @@ mod tests {
     async fn unresponsive_connection_is_replaced() {
         let settings = peers::PeerSettings {
             destination: listen().await,
-            dial: dial::Settings::default(),
+            dial: dial::DialSettings::default(),
             balancing: peers::BalancingPolicy::PickFirst,
             pings: None,
             send_buffer_bytes: 1024,

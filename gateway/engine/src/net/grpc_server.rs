@@ -28,7 +28,8 @@ use super::{
     keepalive::KeepalivePinger,
     large_frames::FRAME_MAX,
     server::{
-        CONNECTION_WINDOW, ConnectionIo, HEADER_LIST_SIZE, Limits, PENDING_RESETS, STREAM_WINDOW,
+        CONNECTION_WINDOW, ConnectionIo, HEADER_LIST_SIZE, PENDING_RESETS, STREAM_WINDOW,
+        ServerLimits,
     },
     subtasks::RequestExecutor,
 };
@@ -133,7 +134,7 @@ fn send(
 
 /// A future that serves a connection until it closes.
 pub(super) struct GrpcConnection<'a> {
-    limits: &'a Limits,
+    limits: &'a ServerLimits,
     service: Arc<dyn AnyService>,
     executor: RequestExecutor,
     activity: Arc<ConnectionActivity>,
@@ -152,7 +153,7 @@ enum HandshakeState {
 impl<'a> GrpcConnection<'a> {
     pub(super) fn new(
         wire: Box<dyn ConnectionIo>,
-        limits: &'a Limits,
+        limits: &'a ServerLimits,
         service: Arc<dyn AnyService>,
         executor: RequestExecutor,
         activity: Arc<ConnectionActivity>,

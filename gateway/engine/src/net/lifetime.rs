@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{activity::ConnectionActivity, server::Limits};
+use super::{activity::ConnectionActivity, server::ServerLimits};
 
 /// Time for requests in flight when the server stops.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ pub(super) enum LifetimeAction {
 
 /// Tracks the deadlines of one connection.
 pub(super) struct ConnectionLifetime<'a> {
-    limits: &'a Limits,
+    limits: &'a ServerLimits,
     activity: &'a ConnectionActivity,
     /// When the connection reaches its maximum age.
     old: Option<Instant>,
@@ -44,7 +44,7 @@ pub(super) struct ConnectionLifetime<'a> {
 }
 
 impl<'a> ConnectionLifetime<'a> {
-    pub(super) fn new(limits: &'a Limits, activity: &'a ConnectionActivity) -> Self {
+    pub(super) fn new(limits: &'a ServerLimits, activity: &'a ConnectionActivity) -> Self {
         // Jitter keeps clients that connected together from reconnecting together.
         let spread = rand::random_range(0.9..1.1);
         let old = limits.age.map(|age| activity.opened + age.mul_f64(spread));
@@ -166,12 +166,12 @@ mod tests {
 
     #[test]
     fn connections_end_at_their_deadlines() {
-        let limits = Limits {
+        let limits = ServerLimits {
             header_timeout: 10 * SECOND,
             idle_timeout: Some(60 * SECOND),
             age: Some(600 * SECOND),
             age_grace: Some(5 * SECOND),
-            ..Limits::default()
+            ..ServerLimits::default()
         };
         for (age, requests, verdict) in [
             (9, 0, LifetimeAction::Stay),
@@ -192,18 +192,18 @@ mod tests {
             assert_eq!(watch.verdict(), verdict, "{age} s after HTTP/2 began");
             assert!(watch.next() <= Instant::now() + 61 * SECOND);
         }
-        let for_ever = Limits {
+        let for_ever = ServerLimits {
             idle_timeout: None,
-            ..Limits::default()
+            ..ServerLimits::default()
         };
         let activity = connection(3600 * SECOND, 1);
         assert_eq!(
             ConnectionLifetime::new(&for_ever, &activity).verdict(),
             LifetimeAction::Stay
         );
-        let once = Limits {
+        let once = ServerLimits {
             keep_alive: false,
-            ..Limits::default()
+            ..ServerLimits::default()
         };
         let activity = connection(SECOND, 1);
         assert_eq!(
@@ -214,9 +214,9 @@ mod tests {
 
     #[test]
     fn requests_in_flight_are_not_interrupted() {
-        let limits = Limits {
+        let limits = ServerLimits {
             age: Some(600 * SECOND),
-            ..Limits::default()
+            ..ServerLimits::default()
         };
         let activity = connection(500 * SECOND, 1);
         let _request = activity.begin();
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn stop_is_graceful_and_waits_for_new_connections() {
-        let limits = Limits::default();
+        let limits = ServerLimits::default();
         for (requests, verdict) in [(0, LifetimeAction::Stay), (1, LifetimeAction::Leave)] {
             let activity = connection(SECOND, requests);
             let mut watch = ConnectionLifetime::new(&limits, &activity);

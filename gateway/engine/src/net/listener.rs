@@ -30,7 +30,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connection_metrics::{ConnectionFamilies, ConnectionMetrics};
-use crate::{boxed, telemetry::Metrics};
+use crate::{boxed, telemetry::MetricsRegistry};
 
 /// The listen backlog, sized for a burst of clients that reconnect after a restart.
 const BACKLOG: u32 = 1024;
@@ -52,7 +52,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Address {
+pub enum ListenAddress {
     /// A TCP `host:port`. An empty host or a wildcard address means all interfaces, over IPv4 and
     /// IPv6.
     Tcp(String),
@@ -88,13 +88,16 @@ pub enum ListenError {
         "cannot listen on {0}: another component already listens there; change the endpoint of \
          one of them"
     )]
-    Taken(Address),
+    Taken(ListenAddress),
     /// The operating system refused.
     #[error("cannot listen on {address}: {}", explain(source))]
-    Bind { address: Address, source: io::Error },
+    Bind {
+        address: ListenAddress,
+        source: io::Error,
+    },
 }
 
-impl Address {
+impl ListenAddress {
     /// Parses Alloy's `transport` and `endpoint` arguments.
     ///
     /// # Errors
@@ -129,7 +132,7 @@ pub fn has_port(endpoint: &str) -> bool {
     port.is_some_and(|port| u16::from_str(port).is_ok())
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for ListenAddress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(endpoint) | Self::Tcp4(endpoint) | Self::Udp(endpoint) => {
@@ -142,8 +145,8 @@ impl fmt::Display for Address {
 
 /// The process's listening sockets. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Listeners {
-    slots: Arc<Mutex<HashMap<Address, ListenerSlot>>>,
+pub struct ListenerRegistry {
+    slots: Arc<Mutex<HashMap<ListenAddress, ListenerSlot>>>,
     keep_open: Duration,
     handover: Duration,
     /// Whether the process is shutting down.
@@ -151,7 +154,7 @@ pub struct Listeners {
     metrics: ConnectionFamilies,
 }
 
-impl Default for Listeners {
+impl Default for ListenerRegistry {
     fn default() -> Self {
         Self {
             slots: Arc::default(),
@@ -171,9 +174,9 @@ enum ListenerSlot {
     Idle(BoundSocket, AbortOnDropHandle<()>),
 }
 
-impl Listeners {
+impl ListenerRegistry {
     /// Creates a registry that reports connection counts to `metrics`.
-    pub fn new(metrics: &Metrics) -> Self {
+    pub fn new(metrics: &MetricsRegistry) -> Self {
         Self {
             metrics: ConnectionFamilies::new(metrics),
             ..Self::default()
@@ -186,7 +189,7 @@ impl Listeners {
     /// # Errors
     /// A message that names the address and the fix.
     #[boxed]
-    pub async fn open(&self, address: &Address) -> Result<Listener, ListenError> {
+    pub async fn open(&self, address: &ListenAddress) -> Result<Listener, ListenError> {
         let patience = Instant::now() + self.handover;
         let kept = loop {
             match self.claim(address) {
@@ -221,7 +224,7 @@ impl Listeners {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    fn claim(&self, address: &Address) -> Result<Option<BoundSocket>, ListenError> {
+    fn claim(&self, address: &ListenAddress) -> Result<Option<BoundSocket>, ListenError> {
         match self.lock().insert(address.clone(), ListenerSlot::Taken) {
             None => Ok(None),
             Some(ListenerSlot::Idle(socket, _)) => Ok(Some(socket)),
@@ -231,7 +234,7 @@ impl Listeners {
 
     /// Closes idle sockets with the same port and another host, as after a reload from `127.0.0.1`
     /// to `0.0.0.0`. Returns whether binding is worth retrying.
-    fn make_room(&self, wanted: &Address, patience: Instant) -> bool {
+    fn make_room(&self, wanted: &ListenAddress, patience: Instant) -> bool {
         let mut may_work = false;
         self.lock().retain(|address, slot| {
             let is_rival = address != wanted && address.shares_port(wanted);
@@ -242,7 +245,7 @@ impl Listeners {
         may_work
     }
 
-    fn give_back(&self, address: Address, socket: BoundSocket) {
+    fn give_back(&self, address: ListenAddress, socket: BoundSocket) {
         // Without a runtime the process is exiting, so the socket is closed.
         let runtime = tokio::runtime::Handle::try_current().ok();
         let Some(runtime) = runtime.filter(|_| !self.is_closing.load(Ordering::Relaxed)) else {
@@ -264,11 +267,11 @@ impl Listeners {
         );
     }
 
-    fn forget(&self, address: &Address) {
+    fn forget(&self, address: &ListenAddress) {
         self.lock().remove(address);
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Address, ListenerSlot>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<ListenAddress, ListenerSlot>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -277,8 +280,8 @@ impl Listeners {
 #[derive(Debug)]
 pub struct Listener {
     socket: Option<BoundSocket>,
-    address: Address,
-    registry: Listeners,
+    address: ListenAddress,
+    registry: ListenerRegistry,
 }
 
 impl Listener {
@@ -311,7 +314,7 @@ impl Listener {
     }
 
     /// The configured address.
-    pub fn address(&self) -> &Address {
+    pub fn address(&self) -> &ListenAddress {
         &self.address
     }
 
@@ -365,23 +368,23 @@ impl Drop for UnlinkGuard {
 }
 
 impl BoundSocket {
-    async fn bind(address: &Address) -> Result<Self, ListenError> {
+    async fn bind(address: &ListenAddress) -> Result<Self, ListenError> {
         let failed = |source| ListenError::Bind {
             address: address.clone(),
             source,
         };
         match address {
-            Address::Tcp(endpoint) | Address::Tcp4(endpoint) => {
-                bind(endpoint, matches!(address, Address::Tcp4(_)), listen)
+            ListenAddress::Tcp(endpoint) | ListenAddress::Tcp4(endpoint) => {
+                bind(endpoint, matches!(address, ListenAddress::Tcp4(_)), listen)
                     .await
                     .map(Self::Tcp)
                     .map_err(failed)
             }
-            Address::Udp(endpoint) => bind(endpoint, false, receive)
+            ListenAddress::Udp(endpoint) => bind(endpoint, false, receive)
                 .await
                 .map(Self::Udp)
                 .map_err(failed),
-            Address::Unix(path) => {
+            ListenAddress::Unix(path) => {
                 remove_stale(path).await.map_err(failed)?;
                 let listener = UnixListener::bind(path).map_err(failed)?;
                 Ok(Self::Unix {
@@ -413,7 +416,10 @@ async fn bind<S>(
         candidates = hosts.map(|host| (host, only.port()).into()).into();
     }
     candidates.retain(|candidate| !ipv4_only || candidate.is_ipv4());
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no addresses");
+    let mut last = io::Error::new(
+        io::ErrorKind::NotFound,
+        "the host name resolves to no addresses",
+    );
     for candidate in candidates {
         match on(candidate) {
             Ok(socket) => return Ok(socket),
@@ -577,15 +583,15 @@ impl AsyncWrite for AcceptedStream {
 mod tests {
     use super::*;
 
-    fn loopback() -> Address {
-        Address::new("tcp", "127.0.0.1:0").unwrap()
+    fn loopback() -> ListenAddress {
+        ListenAddress::new("tcp", "127.0.0.1:0").unwrap()
     }
 
     #[tokio::test]
     async fn socket_is_handed_over_without_closing() {
-        let listeners = Listeners {
+        let listeners = ListenerRegistry {
             handover: RETRY_INTERVAL * 5,
-            ..Listeners::default()
+            ..ListenerRegistry::default()
         };
         let first = listeners.open(&loopback()).await.unwrap();
         let address = first.local_address().unwrap();
@@ -609,9 +615,9 @@ mod tests {
 
     #[tokio::test]
     async fn unused_socket_is_closed() {
-        let listeners = Listeners {
+        let listeners = ListenerRegistry {
             keep_open: Duration::from_millis(5),
-            ..Listeners::default()
+            ..ListenerRegistry::default()
         };
         let first = listeners.open(&loopback()).await.unwrap();
         let address = first.local_address().unwrap();
@@ -629,8 +635,8 @@ mod tests {
     async fn errors_name_the_address_and_the_fix() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = taken.local_addr().unwrap().to_string();
-        let address = Address::new("tcp", &endpoint).unwrap();
-        let listeners = Listeners::default();
+        let address = ListenAddress::new("tcp", &endpoint).unwrap();
+        let listeners = ListenerRegistry::default();
         let error = listeners.open(&address).await.unwrap_err().to_string();
         assert!(
             error.contains(&endpoint) && error.contains("another process is using the address"),
@@ -639,7 +645,7 @@ mod tests {
         // A failed attempt does not keep the address reserved.
         drop(taken);
         assert!(listeners.open(&address).await.is_ok());
-        let elsewhere = Address::new("tcp", "192.0.2.1:4317").unwrap();
+        let elsewhere = ListenAddress::new("tcp", "192.0.2.1:4317").unwrap();
         let error = listeners.open(&elsewhere).await.unwrap_err().to_string();
         assert!(error.contains("no interface of this host"), "{error}");
     }
@@ -651,8 +657,8 @@ mod tests {
             hosts.push(Ipv6Addr::LOCALHOST.into());
         }
         for endpoint in [":0", "0.0.0.0:0", "[::]:0"] {
-            let address = Address::new("tcp", endpoint).unwrap();
-            let listener = Listeners::default().open(&address).await.unwrap();
+            let address = ListenAddress::new("tcp", endpoint).unwrap();
+            let listener = ListenerRegistry::default().open(&address).await.unwrap();
             let port = listener.local_address().unwrap().port();
             for host in &hosts {
                 let _client = TcpStream::connect((*host, port)).await.unwrap();
@@ -663,8 +669,8 @@ mod tests {
 
     #[tokio::test]
     async fn tcp4_listens_on_ipv4_only() {
-        let address = Address::new("tcp4", ":0").unwrap();
-        let listener = Listeners::default().open(&address).await.unwrap();
+        let address = ListenAddress::new("tcp4", ":0").unwrap();
+        let listener = ListenerRegistry::default().open(&address).await.unwrap();
         assert!(listener.local_address().unwrap().is_ipv4());
     }
 
@@ -672,15 +678,15 @@ mod tests {
     async fn stale_unix_socket_is_replaced_and_live_one_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("otlp.sock");
-        let address = Address::new("unix", path.to_str().unwrap()).unwrap();
+        let address = ListenAddress::new("unix", path.to_str().unwrap()).unwrap();
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-        let listener = Listeners::default().open(&address).await.unwrap();
+        let listener = ListenerRegistry::default().open(&address).await.unwrap();
         let _client = UnixStream::connect(&path).await.unwrap();
         assert!(matches!(
             listener.accept().await,
             Ok(AcceptedStream::Unix(_))
         ));
-        let error = Listeners::default()
+        let error = ListenerRegistry::default()
             .open(&address)
             .await
             .unwrap_err()
@@ -699,18 +705,20 @@ mod tests {
             ("tcp", "host:otlp", "\"host:otlp\" is not host:port"),
             ("unix", "", "expected a path"),
         ] {
-            let error = Address::new(transport, endpoint).unwrap_err().to_string();
+            let error = ListenAddress::new(transport, endpoint)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(expected), "{error}");
         }
     }
 
     #[tokio::test]
     async fn port_can_move_to_another_host_immediately() {
-        let listeners = Listeners::default();
+        let listeners = ListenerRegistry::default();
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);
-        for kind in [Address::Tcp, Address::Udp] {
+        for kind in [ListenAddress::Tcp, ListenAddress::Udp] {
             for host in ["127.0.0.1", "localhost", "127.0.0.1"] {
                 let listener = listeners.open(&kind(format!("{host}:{port}"))).await;
                 assert_eq!(listener.unwrap().local_address().unwrap().port(), port);

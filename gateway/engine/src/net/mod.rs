@@ -47,6 +47,6 @@ pub mod url;
 mod x509;
 
 pub use admin_auth::AdminAuth;
-pub use listener::{Address, Listener, Listeners};
+pub use listener::{ListenAddress, Listener, ListenerRegistry};
 pub use resolver::{DnsResolver, names_of, resolver, services};
-pub use server::Server;
+pub use server::ServerConfig;

@@ -86,7 +86,7 @@ pub struct PeerSettings {
     /// Scheme, host and port.
     pub destination: Uri,
     /// How connections are opened.
-    pub dial: dial::Settings,
+    pub dial: dial::DialSettings,
     /// The load-balancing policy.
     pub balancing: BalancingPolicy,
     /// Keepalive settings; `None` disables pings.
@@ -145,9 +145,7 @@ pub(super) struct CallLease {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .expect("the peer lock is never poisoned")
+    mutex.lock().expect("the peer lock is never poisoned")
 }
 
 impl BackendAddresses {
@@ -427,7 +425,7 @@ mod tests {
     fn peers(balancing: BalancingPolicy, addresses: &[SocketAddr]) -> BackendAddresses {
         let peers = BackendAddresses::new(PeerSettings {
             destination: Uri::from_static("http://backend:1"),
-            dial: dial::Settings::default(),
+            dial: dial::DialSettings::default(),
             balancing,
             pings: None,
             send_buffer_bytes: 1024,

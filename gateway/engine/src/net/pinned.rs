@@ -30,7 +30,7 @@ pub struct CertificateFingerprint(pub [u8; 32]);
 
 /// This process's certificate and private key. They are generated at startup, and the key is never
 /// stored or sent.
-pub struct Identity {
+pub struct NodeIdentity {
     certificate: CertificateDer<'static>,
     key: PrivatePkcs8KeyDer<'static>,
 }
@@ -38,7 +38,7 @@ pub struct Identity {
 /// Decides whether a fingerprint is currently trusted.
 pub type TrustedFingerprints = Arc<dyn Fn(CertificateFingerprint) -> bool + Send + Sync>;
 
-impl Identity {
+impl NodeIdentity {
     /// Generates a self-signed certificate.
     ///
     /// # Errors
@@ -95,9 +95,9 @@ impl Identity {
     }
 }
 
-impl fmt::Debug for Identity {
+impl fmt::Debug for NodeIdentity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Identity({})", self.fingerprint())
+        write!(formatter, "NodeIdentity({})", self.fingerprint())
     }
 }
 

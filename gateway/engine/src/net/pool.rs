@@ -39,7 +39,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    client::{HEADER_BYTES_MAX, NoResponseError, Settings},
+    client::{ClientSettings, HEADER_BYTES_MAX, NoResponseError},
     dial::{Dialer, sentence},
     failures::{FailureCounter, is_server_specific},
     url::{bare, without_usual_port},
@@ -186,7 +186,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl ConnectionPool {
-    pub(super) fn new(dialer: Dialer, settings: &Settings) -> Self {
+    pub(super) fn new(dialer: Dialer, settings: &ClientSettings) -> Self {
         let mut http1 = http1::Builder::new();
         // Go's client accepts these responses, so targets that Prometheus scrapes can send them.
         http1

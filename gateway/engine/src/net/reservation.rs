@@ -8,7 +8,7 @@ use protos::{Budget, FormatError};
 
 use super::body::{self, PacedBodyReader};
 use crate::batch::{
-    BudgetExhausted, CodecError, MemoryBudget, Refusal, RefusalKind, Reservation, Tenant,
+    BudgetExhausted, CodecError, MemoryBudget, MemoryReservation, Refusal, RefusalKind, Tenant,
 };
 
 /// The smallest amount of memory that a translator is given.
@@ -23,7 +23,7 @@ const TRANSLATION_GENEROUS_MAX: u64 = 16 << 20;
 #[derive(Debug)]
 pub struct RequestReservation {
     memory: MemoryBudget,
-    reservation: Reservation,
+    reservation: MemoryReservation,
 }
 
 impl RequestReservation {
@@ -132,12 +132,12 @@ impl RequestReservation {
     }
 
     /// Converts this into the reservation that travels with a batch.
-    pub fn keep(self) -> Option<Arc<Reservation>> {
+    pub fn keep(self) -> Option<Arc<MemoryReservation>> {
         (self.bytes() > 0).then(|| Arc::new(self.reservation))
     }
 
     /// Like [`RequestReservation::keep`], but first releases all but `bytes`.
-    pub fn settle(mut self, bytes: u64) -> Option<Arc<Reservation>> {
+    pub fn settle(mut self, bytes: u64) -> Option<Arc<MemoryReservation>> {
         self.shrink_to(bytes);
         self.keep()
     }

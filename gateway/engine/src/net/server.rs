@@ -84,14 +84,14 @@ const HTTP1_BUFFER: usize = 64 << 10;
 
 /// The HTTP versions that a server supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Versions {
+pub enum HttpVersions {
     /// HTTP/1.1 and HTTP/2.
     All,
     /// Only HTTP/2, for gRPC.
     Http2,
 }
 
-impl Versions {
+impl HttpVersions {
     /// The ALPN protocol names, in order of preference.
     pub fn alpn(self) -> &'static [&'static str] {
         match self {
@@ -103,7 +103,7 @@ impl Versions {
 
 /// The configurable limits of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct ServerLimits {
     /// Maximum number of open connections.
     pub connections: usize,
     /// Timeout for a connection's first request. A gRPC server only waits for the HTTP/2 preface,
@@ -134,7 +134,7 @@ pub struct Limits {
     pub write_buffer: Option<usize>,
 }
 
-impl Default for Limits {
+impl Default for ServerLimits {
     fn default() -> Self {
         Self {
             connections: CONNECTIONS,
@@ -156,16 +156,16 @@ impl Default for Limits {
 
 /// The settings of a server.
 #[derive(Debug)]
-pub struct Server {
+pub struct ServerConfig {
     /// Limits for its connections.
-    pub limits: Limits,
+    pub limits: ServerLimits,
     /// The supported HTTP versions.
-    pub versions: Versions,
+    pub versions: HttpVersions,
     /// The TLS settings, if any.
     pub tls: ServerTlsHandle,
 }
 
-impl Server {
+impl ServerConfig {
     /// Serves until `stop` is cancelled. Then it stops accepting, lets requests in flight finish,
     /// and returns when the last connection has closed.
     pub fn serve<S, B>(
@@ -188,7 +188,7 @@ impl Server {
         )
     }
 
-    /// Like [`Server::serve`], for unary gRPC calls.
+    /// Like [`ServerConfig::serve`], for unary gRPC calls.
     pub fn serve_grpc(
         self,
         listener: Listener,
@@ -276,7 +276,7 @@ impl Server {
     ) -> Option<Box<dyn ConnectionIo>> {
         let (stream, is_grpc) = (
             LingeringStream::new(stream),
-            self.versions == Versions::Http2,
+            self.versions == HttpVersions::Http2,
         );
         // The buffer is below TLS, which by itself reads only 4 KiB at a time.
         let read_buffer = self
@@ -327,7 +327,7 @@ impl Server {
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_frame_size(limits.frame_size)
-            .auto_date_header(self.versions == Versions::All)
+            .auto_date_header(self.versions == HttpVersions::All)
             .max_header_list_size(HEADER_LIST_SIZE)
             .max_concurrent_streams(limits.concurrent_streams)
             .max_pending_accept_reset_streams(PENDING_RESETS)
@@ -337,8 +337,8 @@ impl Server {
             http2.max_send_buf_size(bytes);
         }
         match self.versions {
-            Versions::All => builder,
-            Versions::Http2 => builder.http2_only(),
+            HttpVersions::All => builder,
+            HttpVersions::Http2 => builder.http2_only(),
         }
     }
 }

@@ -13,12 +13,12 @@ const FLUSH_DELAY: Duration = Duration::from_millis(100);
 
 /// The drain state of the process.
 #[derive(Debug, Default)]
-pub struct Shutdown {
+pub struct ShutdownState {
     draining: CancellationToken,
     timeouts: Mutex<HashMap<Arc<str>, Duration>>,
 }
 
-impl Shutdown {
+impl ShutdownState {
     /// Starts the drain: exporters cancel their backoff and batch waits, and stateful components
     /// flush.
     pub fn begin_drain(&self) {

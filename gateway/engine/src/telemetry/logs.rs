@@ -112,17 +112,17 @@ type Layers = Vec<Box<dyn Layer<Registry> + Send + Sync>>;
 
 /// A handle to the process's logs.
 #[derive(Clone, Debug)]
-pub struct Logs {
+pub struct LogHandle {
     filter: reload::Handle<EnvFilter, Registry>,
     is_json: Arc<AtomicBool>,
     lines: InternalLogBuffer,
     spans: TracingHandle,
 }
 
-impl Logs {
+impl LogHandle {
     /// Starts logging. Later calls return the same handle, so that tests can share a process.
     pub fn start() -> Self {
-        static STARTED: OnceLock<Logs> = OnceLock::new();
+        static STARTED: OnceLock<LogHandle> = OnceLock::new();
         let start = || {
             let (logs, layers) = Self::made();
             let _ = tracing_subscriber::registry().with(layers).try_init();

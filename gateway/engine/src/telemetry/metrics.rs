@@ -20,12 +20,12 @@ use prometheus_client::{
 
 use super::renamed::with_old_names;
 
-/// The content type of the output of [`Metrics::encode`].
+/// The content type of the output of [`MetricsRegistry::encode`].
 pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Metrics of the process, or of one of its components. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Metrics {
+pub struct MetricsRegistry {
     shared: Arc<Mutex<RegistryState>>,
 }
 
@@ -38,7 +38,7 @@ struct RegistryState {
     components: BTreeMap<Arc<str>, Weak<Mutex<Self>>>,
 }
 
-impl Metrics {
+impl MetricsRegistry {
     /// Returns a component's registry. Its instances share it, and its series are exposed until the
     /// last handle is dropped.
     #[must_use]
@@ -70,7 +70,7 @@ impl Metrics {
         self.register(name, help, Family::default)
     }
 
-    /// Like [`Metrics::family`], for histograms created by `make`.
+    /// Like [`MetricsRegistry::family`], for histograms created by `make`.
     ///
     /// # Panics
     ///
@@ -184,7 +184,7 @@ fn grouped(text: &str) -> String {
     families.into_values().flatten().collect()
 }
 
-impl fmt::Debug for Metrics {
+impl fmt::Debug for MetricsRegistry {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Metrics")
     }
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn component_series_are_merged_and_removed_with_the_component() {
-        let process = Metrics::default();
+        let process = MetricsRegistry::default();
         let count = |id: &str| {
             let metrics = process.of(&id.into());
             let family: Family<[(&str, String); 1], prometheus_client::metrics::counter::Counter> =

@@ -13,8 +13,8 @@ mod spans;
 pub use classic::{CLASSIC, classic, wants_open_metrics};
 pub use lines::{InternalLogBuffer, InternalLogLine, LogSubscription, quietly};
 pub use live::LiveDebugging;
-pub use logs::{LogFormat, LogLevel, LogSettings, Logs, SHOWN};
-pub use metrics::{Metrics, OPEN_METRICS};
+pub use logs::{LogFormat, LogHandle, LogLevel, LogSettings, SHOWN};
+pub use metrics::{MetricsRegistry, OPEN_METRICS};
 pub use metrics_endpoints::{
     EndpointGuard, IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints, MetricsFuture,
     ScrapeQuery, TIMEOUT_HEADER,

@@ -5,7 +5,9 @@ use std::time::SystemTime;
 use protos::{Attribute, DataPoint, LogRecord, Metric, Resource, pprof, prometheus, resources};
 use ui::{BatchContent, CallNode, LogLine, ProfileView, SampleView, SpanView};
 
-use crate::batch::{Batch, Codec, Loki, Otlp, Payload, Prometheus, PyroscopePayload};
+use crate::batch::{
+    Batch, Codec, LokiPayload, OtlpPayload, Payload, PrometheusPayload, PyroscopePayload,
+};
 
 /// Maximum number of items shown per batch.
 const SHOWN: usize = 100;
@@ -41,7 +43,7 @@ pub(super) fn decode(batch: &Batch, at: SystemTime) -> ui::BatchView {
     }
 }
 
-fn open(otlp: &Otlp) -> BatchContent {
+fn open(otlp: &OtlpPayload) -> BatchContent {
     if otlp.frame().plain_length > BYTES_MAX {
         return BatchContent::Hidden("too large to be shown".to_owned());
     }
@@ -134,7 +136,7 @@ fn sum(point: &DataPoint<'_>) -> String {
     format!("count {count}, sum {sum}")
 }
 
-fn samples(series: &Prometheus) -> Vec<SampleView> {
+fn samples(series: &PrometheusPayload) -> Vec<SampleView> {
     let body = series.body();
     let all = prometheus::series(body).flat_map(|series| {
         let sample = move |milliseconds: i64, value: String| {
@@ -168,12 +170,12 @@ fn samples(series: &Prometheus) -> Vec<SampleView> {
     all.take(SHOWN).collect()
 }
 
-fn lines(loki: &Loki) -> Vec<LogLine> {
+fn lines(loki: &LokiPayload) -> Vec<LogLine> {
     let entries = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
         entries.map(move |entry| (&stream.labels, entry))
     });
-    let line = |(labels, entry): (&crate::batch::Labels, &crate::batch::Entry)| {
+    let line = |(labels, entry): (&crate::batch::Labels, &crate::batch::LokiEntry)| {
         let metadata = entry.metadata.iter();
         let metadata = metadata.map(|(name, value)| (name.as_str(), value.as_str()));
         let labels = labels.iter().chain(metadata);
@@ -190,7 +192,7 @@ fn lines(loki: &Loki) -> Vec<LogLine> {
 }
 
 fn profiles(profiles: &PyroscopePayload) -> Vec<ProfileView> {
-    let profile = |profile: &crate::batch::Profile| {
+    let profile = |profile: &crate::batch::LabeledProfile| {
         let bytes = profile.content.bytes();
         let codec = if bytes.starts_with(GZIP) {
             Codec::Gzip
@@ -257,15 +259,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::batch::Context;
+    use crate::batch::BatchContext;
 
     fn shown(signal: protos::Signal, request: &serde_json::Value) -> BatchContent {
         let text = request.to_string();
         let budget = protos::Budget::for_bodies(text.len() as u64);
         let body = protos::json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
         let batch = Batch {
-            context: Context::default(),
-            payload: Payload::Otlp(Otlp::plain(signal, 1, body.into())),
+            context: BatchContext::default(),
+            payload: Payload::Otlp(OtlpPayload::plain(signal, 1, body.into())),
         };
         decode(&batch, SystemTime::UNIX_EPOCH).content
     }

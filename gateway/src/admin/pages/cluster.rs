@@ -8,8 +8,8 @@ use super::PageRequest;
 use crate::{
     admin::peer_queries::{self, PeerQuery, PeerResponses, TenantCounts, trace_id},
     app::App,
-    cluster::{ClusterStatus, Peer, RingKey},
-    trail::TraceId,
+    cluster::{ClusterStatus, PeerStatus, RingKey},
+    trace_tracker::TraceId,
 };
 
 #[derive(Deserialize)]
@@ -117,7 +117,7 @@ fn remarks(standing: &ClusterStatus) -> Vec<String> {
     }
 }
 
-fn member(peer: Peer) -> MemberRow {
+fn member(peer: PeerStatus) -> MemberRow {
     MemberRow {
         name: peer.name,
         address: peer.addr,

@@ -43,7 +43,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{peer_queries, redact};
 use crate::{
     app::{App, REMOTE},
-    cluster::Open,
+    cluster::HandlerGuard,
     graph::{HealthState, NodeView},
     ledger::{LedgerAccount, ManualPause},
 };
@@ -73,7 +73,7 @@ struct UiState {
     prefix: Arc<str>,
     node: Arc<str>,
     /// Keeps the handler for queries from other members registered.
-    _peer_queries: Arc<Open>,
+    _peer_queries: Arc<HandlerGuard>,
 }
 
 /// Returns the routes of the pages under `prefix`, which is empty or starts with a slash.

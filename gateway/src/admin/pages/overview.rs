@@ -59,7 +59,7 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
         targets_down: targets_down(app).await,
         components: views.len(),
         members: standing.map(|standing| {
-            let works = |peer: &&crate::cluster::Peer| peer.state == "participant";
+            let works = |peer: &&crate::cluster::PeerStatus| peer.state == "participant";
             let active = standing.peers.iter().filter(works).count();
             (active, standing.peers.len() + standing.missing.len())
         }),

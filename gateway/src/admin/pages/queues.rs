@@ -18,7 +18,7 @@ use crate::{
         pause::{self, PauseAction, PauseError},
         redact,
     },
-    delivery::{DeadLetters, Kept, Selection},
+    delivery::{DeadLetterSelection, DeadLetterStats, DeadLetters},
     ledger::{self, QueueBacklog},
 };
 
@@ -74,7 +74,7 @@ pub(super) async fn page(
         Some(_) => (Vec::new(), Vec::new()),
         // Dead letters cannot be listed during a replay or removal. Their count is still shown.
         None => {
-            let listed = letters.list(&Selection::default()).await;
+            let listed = letters.list(&DeadLetterSelection::default()).await;
             (listed.unwrap_or_default(), letters.items())
         }
     };
@@ -133,8 +133,8 @@ fn queue(account: ledger::LedgerAccount) -> Option<QueueRow> {
 }
 
 /// Returns the newest dead letters of a destination.
-fn newest(kept: Kept) -> impl Iterator<Item = DeadLetterRow> {
-    let Kept { component, letters } = kept;
+fn newest(kept: DeadLetterStats) -> impl Iterator<Item = DeadLetterRow> {
+    let DeadLetterStats { component, letters } = kept;
     letters
         .into_iter()
         .rev()

@@ -11,13 +11,13 @@ use crate::{
         peer_queries::{self, PeerQuery, PeerResponses},
     },
     app::App,
-    trail::TraceId,
+    trace_tracker::TraceId,
 };
 
 pub(super) async fn find(app: &App, id: &TraceId) -> TraceReport {
     let text = format!("{:032x}", u128::from_be_bytes(*id));
     let PeerResponses { given, silent } =
-        peer_queries::query_all::<Vec<findings::Finding>>(app, &PeerQuery::Trace(text)).await;
+        peer_queries::query_all::<Vec<findings::TraceFinding>>(app, &PeerQuery::Trace(text)).await;
     let me = app.services().tier().member().unwrap_or_default();
     let findings = given.into_iter().flat_map(|(node, findings)| {
         let node = if node == me { String::new() } else { node };
@@ -32,7 +32,7 @@ pub(super) async fn find(app: &App, id: &TraceId) -> TraceReport {
     }
 }
 
-fn shown(finding: findings::Finding, node: String) -> TraceFinding {
+fn shown(finding: findings::TraceFinding, node: String) -> TraceFinding {
     TraceFinding {
         node,
         component: finding.component,

@@ -17,10 +17,10 @@ use crate::{
     cli::ReplayOptions,
     commands::CommandError,
     delivery::{
-        Refused, Verdict,
+        DeliveryVerdict, Rejection,
         classify::{
-            refusals::Rest,
-            remote_write::{Answer, Judgement},
+            rejections::ValidItemsOutcome,
+            remote_write::{ResponseClass, WriteResponse},
         },
     },
 };
@@ -83,7 +83,7 @@ pub(super) struct RemoteWriteEndpoint {
 enum SendOutcome {
     Taken,
     TooLarge(String),
-    Refused(Refused),
+    Refused(Rejection),
 }
 
 impl RemoteWriteEndpoint {
@@ -132,7 +132,9 @@ impl RemoteWriteEndpoint {
                     return Ok(account);
                 }
                 SendOutcome::TooLarge(words) => ("too_large", words, false),
-                SendOutcome::Refused(it) => (it.reason, it.message, it.rest == Rest::Stored),
+                SendOutcome::Refused(it) => {
+                    (it.reason, it.message, it.rest == ValidItemsOutcome::Stored)
+                }
             };
             if !is_kept && series.len() > 1 {
                 // The halves can be sent concurrently, because order only matters within a series.
@@ -192,7 +194,7 @@ impl RemoteWriteEndpoint {
                             self.rejection_error("404 Not Found; check the remote write path")
                         );
                     }
-                    let answer = Answer {
+                    let answer = WriteResponse {
                         sent: Version::V1,
                         items,
                         status: head.status,
@@ -201,24 +203,27 @@ impl RemoteWriteEndpoint {
                         retries_429: true,
                     };
                     match answer.judge() {
-                        Judgement::UnknownMessage { message } => {
+                        ResponseClass::UnknownMessage { message } => {
                             return Err(self.rejection_error(&message));
                         }
-                        Judgement::Known(verdict) => match verdict {
-                            Verdict::Delivered
-                            | Verdict::Partial { .. }
-                            | Verdict::Dropped { .. } => return Ok(SendOutcome::Taken),
-                            Verdict::TooLarge { message } => {
+                        ResponseClass::Known(verdict) => match verdict {
+                            DeliveryVerdict::Delivered
+                            | DeliveryVerdict::Partial { .. }
+                            | DeliveryVerdict::Dropped { .. } => return Ok(SendOutcome::Taken),
+                            DeliveryVerdict::TooLarge { message } => {
                                 return Ok(SendOutcome::TooLarge(message));
                             }
-                            Verdict::Refused(refused) => return Ok(SendOutcome::Refused(refused)),
-                            Verdict::Pause { message } | Verdict::Unready { message } => {
+                            DeliveryVerdict::Refused(refused) => {
+                                return Ok(SendOutcome::Refused(refused));
+                            }
+                            DeliveryVerdict::Pause { message }
+                            | DeliveryVerdict::Unready { message } => {
                                 return Err(self.rejection_error(&message));
                             }
-                            Verdict::Retry { after, message }
-                            | Verdict::Throttled { after, message }
-                            | Verdict::Unanswered { after, message }
-                            | Verdict::Failed { after, message } => (after, message),
+                            DeliveryVerdict::Retry { after, message }
+                            | DeliveryVerdict::Throttled { after, message }
+                            | DeliveryVerdict::Unanswered { after, message }
+                            | DeliveryVerdict::Failed { after, message } => (after, message),
                         },
                     }
                 }

@@ -21,13 +21,14 @@ use tokio::{sync::broadcast::error::RecvError, task::spawn_blocking, time::sleep
 use crate::{
     alloy,
     batch::{
-        Batch, Context, MemoryBudget, Payload, Prometheus, QueueKey, RefusalKind, Signal, Tenant,
+        Batch, BatchContext, MemoryBudget, Payload, PrometheusPayload, QueueKey, RefusalKind,
+        Signal, Tenant,
     },
     delivery::{Intake, body_of},
     graph::{ComponentContext, Engine, Stability, Tap, TestMode, TestRole},
     registry,
     services::Services,
-    telemetry::{LogLevel, LogSettings, Logs},
+    telemetry::{LogHandle, LogLevel, LogSettings},
     test_mode::{self, MockComponent, TelemetryFamily, text},
 };
 
@@ -96,18 +97,18 @@ impl TestHarness {
         log: wal::Wal,
         paused_clock: PausedClock,
     ) -> Result<Self, String> {
-        let logs = Logs::start();
+        let logs = LogHandle::start();
         logs.apply(LogSettings {
             level: LogLevel::Warn,
             ..LogSettings::default()
         });
         let services = Services::new(MemoryBudget::new(MEMORY_BYTES), logs);
         services.open(log);
-        let engine = Engine::new(*registry::VOCABULARY, stability, services.clone());
+        let engine = Engine::new(*registry::REGISTRY, stability, services.clone());
         let given = test_mode.exports.clone();
         let engine = engine.with_test_mode(test_mode);
         engine.load(files).await.map_err(|found| {
-            let mut found = alloy::note(files, found);
+            let mut found = alloy::annotate(files, found);
             found.sort();
             found.render()
         })?;
@@ -145,7 +146,7 @@ impl TestHarness {
 
     /// Checks that the component has all of these exports.
     fn check_exports(&self, id: &str, exports: &Object) -> Result<(), String> {
-        let definition = registry::VOCABULARY.definition(self.part(id)?.0);
+        let definition = registry::REGISTRY.definition(self.part(id)?.0);
         let schema = definition.map(|definition| (definition.exports)());
         let has = |name: &&str| schema.is_some_and(|schema| schema.field(name).is_some());
         match exports.keys().find(|name| !has(name)) {
@@ -181,7 +182,7 @@ impl TestHarness {
         texts: &[String],
         tenant: &str,
     ) -> Result<(), String> {
-        let definition = registry::VOCABULARY.definition(self.part(id)?.0);
+        let definition = registry::REGISTRY.definition(self.part(id)?.0);
         let family = definition.and_then(TelemetryFamily::of);
         let port = self.engine.port(id).await;
         let (Some(family), Some(port)) = (family, port) else {
@@ -192,9 +193,9 @@ impl TestHarness {
         let payloads = text::payloads(family, texts).map_err(|why| format!("{id}: {why}"))?;
         let tenant = Tenant::new(tenant).map_err(|error| format!("{id}: {error}"))?;
         for payload in payloads {
-            let context = Context {
+            let context = BatchContext {
                 tenant: tenant.clone(),
-                ..Context::default()
+                ..BatchContext::default()
             };
             let batch = Batch { context, payload };
             let ctx = ComponentContext::alone("test", self.services.clone());
@@ -316,7 +317,7 @@ impl TestHarness {
                 let (context, body) = body_of(&key, &entry.record)?;
                 let payload = match key.signal {
                     Signal::Logs => Payload::Loki(text::streams(&body)),
-                    _ => Payload::Prometheus(Prometheus::new(body, Written::default())),
+                    _ => Payload::Prometheus(PrometheusPayload::new(body, Written::default())),
                 };
                 batches.push(Batch { context, payload });
                 *read += 1;
@@ -328,7 +329,7 @@ impl TestHarness {
     /// Whether this data should be compared as targets.
     pub(super) fn has_targets(&self, id: &str, data: &[Value]) -> bool {
         let kind = self.part(id).ok().map(|(kind, _)| kind);
-        let definition = kind.and_then(|it| registry::VOCABULARY.definition(it));
+        let definition = kind.and_then(|it| registry::REGISTRY.definition(it));
         are_targets(data) || definition.is_some_and(|it| TelemetryFamily::of(it).is_none())
     }
 

@@ -20,7 +20,7 @@ use syntax::{
 use tokio::runtime;
 
 use super::{
-    super::sources::Sources,
+    super::sources::ConfigSources,
     check,
     file::{ExpectedOutput, TestCase, TestFile, TestInput},
     folder,
@@ -161,7 +161,7 @@ fn configuration(
     let mut files = Vec::new();
     if let Some(path) = test.config.as_ref().or(file.config.as_ref()) {
         let path = folder(file.source.name()).join(path);
-        files = Sources::new(Some(path)).with_format(options).read()?;
+        files = ConfigSources::new(Some(path)).with_format(options).read()?;
     }
     files.extend(file.components.clone());
     if files.is_empty() {

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Error, bail, ensure};
 use loadtest::{
     fetch,
-    process::{Command, Process, Ready},
+    process::{ChildProcess, ProcessCommand, ReadinessCheck},
 };
 
 use crate::{TIMEOUT, free_address, program, wait_until};
@@ -18,7 +18,7 @@ pub struct Gateway {
     /// The address of the admin server.
     pub admin: String,
     /// Its process.
-    pub process: Process,
+    pub process: ChildProcess,
     folder: PathBuf,
 }
 
@@ -51,7 +51,7 @@ impl Gateway {
             format!("--server.http.listen-addr={admin}").into(),
             format!("--storage.path={}", data.display()).into(),
         ];
-        let process = Process::start(Command {
+        let process = ChildProcess::start(ProcessCommand {
             program: program().into(),
             arguments: own
                 .into_iter()
@@ -72,7 +72,7 @@ impl Gateway {
     /// Waits until the gateway is ready.
     pub async fn ready(&mut self) -> Result<(), Error> {
         let (address, path) = (self.admin.clone(), "/-/ready".to_owned());
-        let ready = Ready::Http { address, path };
+        let ready = ReadinessCheck::Http { address, path };
         Ok(self.process.wait_ready(&ready, TIMEOUT).await?)
     }
 

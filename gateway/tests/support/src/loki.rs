@@ -55,7 +55,7 @@ impl Loki {
         let plain = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
         protos::loki::check(&plain).unwrap();
         let mut inner = loki.lock();
-        let (status, words) = inner.take(&header("x-scope-orgid"), &plain);
+        let (status, words) = inner.ingest(&header("x-scope-orgid"), &plain);
         inner.answers.push((status.as_u16(), plain.len()));
         match status {
             StatusCode::TOO_MANY_REQUESTS => {
@@ -67,7 +67,7 @@ impl Loki {
 }
 
 impl StoreState<Arrived> {
-    fn take(&mut self, tenant: &str, request: &[u8]) -> (StatusCode, &'static str) {
+    fn ingest(&mut self, tenant: &str, request: &[u8]) -> (StatusCode, &'static str) {
         match self.mood {
             ResponseMode::Down => return (StatusCode::SERVICE_UNAVAILABLE, "empty ring"),
             ResponseMode::Busy => {

@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use credential::given;
 use engine::net::{
-    client::{Client, Settings},
+    client::{ClientSettings, PooledClient},
     dial,
     proxy::{ProxyConfig, ProxyUrlError},
     tls::ClientTls,
@@ -142,8 +142,8 @@ impl HttpClientArguments {
     ///
     /// # Errors
     /// See [`HttpClient::new`].
-    pub fn plain_client(&self) -> Result<Client, HttpClientError> {
-        settings(self.proxy(), self.tls_config.as_ref(), false).map(Client::new)
+    pub fn plain_client(&self) -> Result<PooledClient, HttpClientError> {
+        settings(self.proxy(), self.tls_config.as_ref(), false).map(PooledClient::new)
     }
 
     /// Whether any authentication method is configured.
@@ -248,20 +248,20 @@ fn settings(
     proxy: ProxyArguments<'_>,
     tls: Option<&TlsConfig>,
     http2: bool,
-) -> Result<Settings, HttpClientError> {
+) -> Result<ClientSettings, HttpClientError> {
     let protocols: &[&str] = if http2 {
         &["h2", "http/1.1"]
     } else {
         &["http/1.1"]
     };
     let proxy_headers = headers("proxy_connect_header", proxy.headers);
-    Ok(Settings {
-        dial: dial::Settings {
+    Ok(ClientSettings {
+        dial: dial::DialSettings {
             tls: client_tls(tls, protocols)?,
             proxy: Some(proxy.proxy()?),
             proxy_headers: proxy_headers?,
             server_name: tls.and_then(TlsConfig::server_name),
-            ..dial::Settings::default()
+            ..dial::DialSettings::default()
         },
         idle_per_host: IDLE_PER_HOST,
         idle_timeout: Some(IDLE_TIMEOUT),

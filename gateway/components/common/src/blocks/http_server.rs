@@ -13,9 +13,9 @@ use bytes::Bytes;
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::{
-        Address, Server,
+        ListenAddress, ServerConfig,
         listener::AddressError,
-        server::{Limits, Versions},
+        server::{HttpVersions, ServerLimits},
     },
 };
 use http::{HeaderName, Request, Response, request::Parts};
@@ -76,10 +76,10 @@ impl HttpServer {
     ///
     /// # Errors
     /// Fails if the address is invalid.
-    pub fn address(&self) -> Result<Address, AddressError> {
+    pub fn address(&self) -> Result<ListenAddress, AddressError> {
         let (host, port) = (self.listen_address.as_str(), self.listen_port);
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
-        Address::new(
+        ListenAddress::new(
             "tcp",
             &if is_bare_ipv6 {
                 format!("[{host}]:{port}")
@@ -93,12 +93,12 @@ impl HttpServer {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn server(&self) -> Result<Server, String> {
+    pub fn server(&self) -> Result<ServerConfig, String> {
         self.identification(None)?;
-        let mut limits = Limits {
+        let mut limits = ServerLimits {
             idle_timeout: positive(self.server_idle_timeout),
             age: positive(self.max_connection_age),
-            ..Limits::default()
+            ..ServerLimits::default()
         };
         if let Some(timeout) = positive(self.server_read_timeout) {
             limits.header_timeout = timeout;
@@ -108,9 +108,9 @@ impl HttpServer {
         }
         let tls = self.tls.as_ref().map(HttpServerTls::server).transpose();
         let tls = tls.map_err(|error| format!("http: tls: {error}"))?;
-        Ok(Server {
+        Ok(ServerConfig {
             limits,
-            versions: Versions::All,
+            versions: HttpVersions::All,
             tls: tls.into(),
         })
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use engine::{
     batch::Tenant,
     boxed,
-    delivery::{Endpoint, Endpoints, Retry, Verdict},
+    delivery::{DeliveryVerdict, EndpointIdentity, EndpointSet, RetryPolicy},
     graph::ComponentError,
     net::tenant::TENANT_HEADER,
 };
@@ -166,8 +166,8 @@ impl PushEndpoint {
     }
 
     /// Returns the retry policy.
-    pub fn retry(&self) -> Retry {
-        Retry {
+    pub fn retry(&self) -> RetryPolicy {
+        RetryPolicy {
             enabled: true,
             initial: self.min_backoff_period,
             max: self.max_backoff_period.max(self.min_backoff_period),
@@ -236,7 +236,7 @@ impl PushClient {
         (content, attempt): (HeaderMap, u32),
         tenant: &Tenant,
         body: Bytes,
-    ) -> Result<Response<Bytes>, Verdict> {
+    ) -> Result<Response<Bytes>, DeliveryVerdict> {
         let mut private = self.headers.clone();
         // Tenant IDs contain only characters that are valid in a header.
         if !tenant.as_str().is_empty()
@@ -260,10 +260,10 @@ impl PushClient {
 
 /// Classifies a request that got no response. If credentials are unavailable, it was never sent.
 #[boxed]
-pub async fn no_answer(client: &HttpClient, error: RequestError) -> Verdict {
+pub async fn no_answer(client: &HttpClient, error: RequestError) -> DeliveryVerdict {
     match client.check_credentials().await {
-        Ok(()) => Verdict::no_answer(error.to_string()),
-        Err(error) => Verdict::Unready {
+        Ok(()) => DeliveryVerdict::no_answer(error.to_string()),
+        Err(error) => DeliveryVerdict::Unready {
             message: error.to_string(),
         },
     }
@@ -286,7 +286,7 @@ const RETRY_ATTEMPT: HeaderName = HeaderName::from_static("retry-attempt");
 pub fn endpoints<'e>(
     component: &Arc<str>,
     endpoints: impl Iterator<Item = (&'e PushEndpoint, &'e str)>,
-) -> Result<Arc<Endpoints>, String> {
+) -> Result<Arc<EndpointSet>, String> {
     let endpoints: Vec<_> = endpoints.collect();
     let identities = endpoints
         .iter()
@@ -307,7 +307,7 @@ pub fn endpoints<'e>(
         ));
     }
     let known = keys.into_iter().zip(&endpoints);
-    let known = known.map(|(key, (endpoint, tenant))| Endpoint {
+    let known = known.map(|(key, (endpoint, tenant))| EndpointIdentity {
         key,
         is_named: !endpoint.name.is_empty(),
         target: {
@@ -318,7 +318,7 @@ pub fn endpoints<'e>(
             )
         },
     });
-    Endpoints::new(component, known.collect())
+    EndpointSet::new(component, known.collect())
 }
 
 /// Computes a queue key for each endpoint. Endpoints that share a URL, such as tenants of one

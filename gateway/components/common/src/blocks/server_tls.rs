@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use engine::net::{
     client_certificates::ClientCertificates,
-    server::Versions,
+    server::HttpVersions,
     tls::{PemSource, ServerTls, TlsError, TlsSettings, left_out},
 };
 use syntax::Secret;
@@ -218,7 +218,7 @@ impl AdminTlsBlock {
         Ok(ServerTls::new(
             settings,
             self.clients(),
-            Versions::All.alpn(),
+            HttpVersions::All.alpn(),
         )?)
     }
 

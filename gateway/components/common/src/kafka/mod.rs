@@ -115,10 +115,10 @@ impl KafkaConnectionConfig {
     pub fn cluster(self) -> ClusterClient {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let (tls, server_name) = self.tls.unzip();
-        let dialer = Arc::new(dial::Dialer::new(dial::Settings {
+        let dialer = Arc::new(dial::Dialer::new(dial::DialSettings {
             tls,
             server_name: server_name.flatten(),
-            ..dial::Settings::default()
+            ..dial::DialSettings::default()
         }));
         ClusterClient::new(ClusterSettings {
             brokers: self.brokers,

@@ -6,12 +6,12 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use engine::graph::{Fanout, Port};
+use engine::graph::{ComponentPort, Fanout};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
 /// A component's input for log entries, as a configuration value.
 #[derive(Clone, Debug)]
-pub struct LogsReceiver(pub Arc<Port>);
+pub struct LogsReceiver(pub Arc<ComponentPort>);
 
 /// Returns a fanout to `receivers`.
 pub fn fanout(receivers: &[LogsReceiver]) -> Fanout {

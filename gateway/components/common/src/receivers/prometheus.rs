@@ -2,12 +2,12 @@
 
 use std::{any::Any, sync::Arc};
 
-use engine::graph::{Fanout, Port};
+use engine::graph::{ComponentPort, Fanout};
 use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError, value::from_capsule};
 
 /// A component's input for Prometheus metrics, as a configuration value.
 #[derive(Clone, Debug)]
-pub struct MetricsReceiver(pub Arc<Port>);
+pub struct MetricsReceiver(pub Arc<ComponentPort>);
 
 /// Returns a fanout to `receivers`.
 pub fn fanout(receivers: &[MetricsReceiver]) -> Fanout {

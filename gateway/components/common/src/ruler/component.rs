@@ -22,14 +22,14 @@ use super::{
 };
 use crate::{
     blocks::http_client::HttpClient,
+    component_metrics::counter,
     kubernetes::{
         ApiServerConfig, ApiServerConnection, RejectedResource, RejectionReporter,
         watch::{
             Objects, WatchEventCounters, WatchFactory, WatchSelector, WatchStatus, WatchedObjects,
         },
     },
-    meters::counter,
-    sharding::Shard,
+    sharding::LocalShard,
 };
 
 /// Debounce delay, since resources often change together.
@@ -131,7 +131,7 @@ impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
         let access = ApiServerConfig::usual();
         // Two writers would revert each other's changes.
         let elsewhere = "another cluster node is syncing the rules";
-        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        LocalShard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
@@ -243,7 +243,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
             failed = failed.or(made.err());
         }
         if !set.is_empty() {
-            written.note(set, &self.client.list().await?);
+            written.record(set, &self.client.list().await?);
         }
         failed.map_or(Ok(is_contested), Err)
     }

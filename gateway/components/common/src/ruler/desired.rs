@@ -56,7 +56,7 @@ pub(super) struct WrittenGroups {
 
 impl WrittenGroups {
     /// Records how the ruler returns the groups that were just written.
-    pub(super) fn note(&mut self, groups: Vec<(String, RuleGroup)>, known: &Groups) {
+    pub(super) fn record(&mut self, groups: Vec<(String, RuleGroup)>, known: &Groups) {
         for (namespace, group) in groups {
             let mut found = known.get(&namespace).into_iter().flatten();
             let found = found.find(|found| found.name == group.name).cloned();
@@ -325,7 +325,7 @@ mod tests {
             Groups::from([(one.to_owned(), vec![group])])
         };
         let found = in_its_form("up{team=`a`}");
-        written.note(vec![(one.to_owned(), group.clone())], &found);
+        written.record(vec![(one.to_owned(), group.clone())], &found);
         assert_eq!(both.changes(&found, &written, NAMING), []);
         assert_eq!(both.changes(&in_its_form("down"), &written, NAMING), set);
         known.insert(one.to_owned(), vec![group.clone()]);
@@ -383,7 +383,7 @@ mod tests {
             });
             let set = set.collect();
             let is_contested = written.is_contested(&changes, known);
-            written.note(set, &all.groups);
+            written.record(set, &all.groups);
             is_contested
         };
         // The first sync starts from nothing, and a single loss is tolerated.

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, Context, MemoryBudget, Refusal},
+    batch::{Batch, BatchContext, MemoryBudget, Refusal},
     delivery::Intake,
     graph::{ComponentContext, Fanout},
 };
@@ -65,7 +65,7 @@ impl ScrapeOutput {
             .reserve(bytes)
             .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
         let batch = Batch {
-            context: Context {
+            context: BatchContext {
                 reservation: Some(Arc::new(reservation)),
                 ..batch.context.clone()
             },

@@ -20,12 +20,12 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
 
 use super::{
-    status::{LastScrape, Statuses},
-    target::Resolved,
+    status::{LastScrape, TargetStatuses},
+    target::ResolvedTarget,
 };
 use crate::{
     clock,
-    sharding::{Clustering, HandoffOutcome, Shard},
+    sharding::{ClusteringBlock, HandoffOutcome, LocalShard},
 };
 
 /// A scrape within this distance of its scheduled time uses that time as its timestamp, because
@@ -48,7 +48,7 @@ pub trait Scraper: Send + Sync + 'static {
     /// be reused.
     fn begin(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         left: Option<Self::Memory>,
     ) -> (Self::Memory, Option<Self::Memory>);
 
@@ -56,7 +56,7 @@ pub trait Scraper: Send + Sync + 'static {
     /// stops.
     fn scrape(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         memory: &mut Self::Memory,
         time: i64,
     ) -> impl Future<Output = Result<(), ComponentError>> + Send;
@@ -64,7 +64,7 @@ pub trait Scraper: Send + Sync + 'static {
     /// Forwards the scrape result and returns its size in bytes.
     fn forward(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         memory: &mut Self::Memory,
         stop: &CancellationToken,
     ) -> impl Future<Output = u64> + Send;
@@ -96,13 +96,13 @@ pub trait Scraper: Send + Sync + 'static {
 
 /// Target state that is kept across reloads, by target hash.
 #[derive(Debug)]
-pub struct Pool<M> {
+pub struct ScrapePool<M> {
     memories: Mutex<HashMap<u64, M>>,
     /// When the component started scraping, in Unix milliseconds.
     pub since: i64,
 }
 
-impl<M> Default for Pool<M> {
+impl<M> Default for ScrapePool<M> {
     fn default() -> Self {
         Self {
             memories: Mutex::default(),
@@ -111,7 +111,7 @@ impl<M> Default for Pool<M> {
     }
 }
 
-impl<M> Pool<M> {
+impl<M> ScrapePool<M> {
     fn with<T>(&self, action: impl FnOnce(&mut HashMap<u64, M>) -> T) -> T {
         let mut memories = self.memories.lock().unwrap_or_else(PoisonError::into_inner);
         action(&mut memories)
@@ -129,15 +129,15 @@ pub fn report(ctx: &ComponentContext, faults: &[String]) {
 }
 
 /// Targets, each with its scraper.
-pub type Plan<W> = Vec<(Resolved, Arc<W>)>;
+pub type Plan<W> = Vec<(ResolvedTarget, Arc<W>)>;
 
 /// Scrapes a fixed set of targets until `stop` is cancelled.
 pub async fn run<W: Scraper>(
     work: Arc<W>,
     ctx: &ComponentContext,
-    statuses: Arc<Statuses>,
-    pool: Arc<Pool<W::Memory>>,
-    clustering: Option<&Clustering>,
+    statuses: Arc<TargetStatuses>,
+    pool: Arc<ScrapePool<W::Memory>>,
+    clustering: Option<&ClusteringBlock>,
     stop: CancellationToken,
 ) {
     let targets = statuses.targets();
@@ -152,12 +152,12 @@ pub async fn follow<W: Scraper>(
     common: Arc<W>,
     mut plans: watch::Receiver<Plan<W>>,
     ctx: &ComponentContext,
-    statuses: Arc<Statuses>,
-    pool: Arc<Pool<W::Memory>>,
-    clustering: Option<&Clustering>,
+    statuses: Arc<TargetStatuses>,
+    pool: Arc<ScrapePool<W::Memory>>,
+    clustering: Option<&ClusteringBlock>,
     stop: CancellationToken,
 ) {
-    let share = Shard::new(ctx, clustering);
+    let share = LocalShard::new(ctx, clustering);
     let mut loops = ScrapeLoops {
         ctx: ctx.clone(),
         seed: xxh64(&share.seed(), 0),
@@ -174,7 +174,7 @@ pub async fn follow<W: Scraper>(
         leaving: JoinSet::new(),
     };
     let plan = plans.borrow_and_update().clone();
-    let mut gone = loops.take(plan).await;
+    let mut gone = loops.apply_plan(plan).await;
     gone.extend(loops.left_over());
     loops.common.end(gone, &stop).await;
     loop {
@@ -184,7 +184,7 @@ pub async fn follow<W: Scraper>(
             () = loops.share.changed() => loops.reconcile().await,
             Ok(()) = plans.changed() => {
                 let plan = plans.borrow_and_update().clone();
-                loops.take(plan).await
+                loops.apply_plan(plan).await
             }
             Some(ended) = loops.tasks.join_next() => loops.restart(ended),
             Some(_) = loops.leaving.join_next() => continue,
@@ -205,38 +205,38 @@ struct ScrapeLoops<W: Scraper> {
     ctx: ComponentContext,
     common: Arc<W>,
     workload: Workload,
-    share: Shard,
+    share: LocalShard,
     /// The lease on the ownership by which the loops were started.
     lease: Lease,
-    statuses: Arc<Statuses>,
-    pool: Arc<Pool<W::Memory>>,
+    statuses: Arc<TargetStatuses>,
+    pool: Arc<ScrapePool<W::Memory>>,
     stop: CancellationToken,
     seed: u64,
     /// All configured targets, by hash.
     wanted: HashMap<u64, PlannedTarget<W>>,
-    running: HashMap<u64, Running<W>>,
+    running: HashMap<u64, RunningTarget<W>>,
     tasks: JoinSet<(u64, W::Memory)>,
     /// Handovers in progress.
     leaving: JoinSet<()>,
 }
 
 struct PlannedTarget<W> {
-    target: Resolved,
+    target: ResolvedTarget,
     work: Arc<W>,
     key: RingKey,
     /// Whether this node owns the target.
     is_owned: bool,
 }
 
-struct Running<W> {
-    target: Resolved,
+struct RunningTarget<W> {
+    target: ResolvedTarget,
     work: Arc<W>,
     released: CancellationToken,
     /// Set on release. It makes the next owner wait until the last scrape is in the WAL.
     lease: Option<Lease>,
 }
 
-impl<W> Running<W> {
+impl<W> RunningTarget<W> {
     /// Whether the running loop matches the desired target.
     fn is(&self, wanted: &PlannedTarget<W>) -> bool {
         wanted.is_owned && Arc::ptr_eq(&self.work, &wanted.work) && self.target == wanted.target
@@ -245,7 +245,7 @@ impl<W> Running<W> {
 
 impl<W: Scraper> ScrapeLoops<W> {
     /// Applies a new plan. Returns the state that is no longer needed.
-    async fn take(&mut self, plan: Plan<W>) -> Vec<W::Memory> {
+    async fn apply_plan(&mut self, plan: Plan<W>) -> Vec<W::Memory> {
         let targets = plan.iter().map(|(target, _)| target.clone());
         self.statuses.set(targets.collect());
         let wanted = plan.into_iter().map(|(target, work)| {
@@ -320,7 +320,7 @@ impl<W: Scraper> ScrapeLoops<W> {
             place: hash ^ self.seed,
         };
         let (stop, released) = (self.stop.clone(), CancellationToken::new());
-        let running = Running {
+        let running = RunningTarget {
             target: target.clone(),
             work: work.clone(),
             released: released.clone(),
@@ -386,8 +386,8 @@ struct ScrapeLoop<W> {
     work: Arc<W>,
     /// Measures the target's load.
     load_meter: LoadMeter,
-    statuses: Arc<Statuses>,
-    target: Resolved,
+    statuses: Arc<TargetStatuses>,
+    target: ResolvedTarget,
     hash: u64,
     /// The hash that determines the offset in the interval.
     place: u64,
@@ -453,7 +453,7 @@ impl<W: Scraper> ScrapeLoop<W> {
                 result.err().map(|error| error.to_string()),
             );
             self.statuses
-                .note(self.hash, LastScrape { at, took, error });
+                .record(self.hash, LastScrape { at, took, error });
             if interval >= SLICE * SLICES_MIN {
                 tokio::select! {
                     () = stop.cancelled() => {}

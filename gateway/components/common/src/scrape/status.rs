@@ -9,18 +9,18 @@ use std::{
 use engine::graph::TargetsDown;
 use syntax::{Object, Value, format_duration};
 
-use super::target::Resolved;
+use super::target::ResolvedTarget;
 
 /// Go's zero time, which Alloy shows for a target that was never scraped.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// A component's targets, in order, with their status.
 #[derive(Debug, Default)]
-pub struct Statuses(Mutex<StatusTable>);
+pub struct TargetStatuses(Mutex<StatusTable>);
 
 #[derive(Debug, Default)]
 struct StatusTable {
-    targets: Arc<[Resolved]>,
+    targets: Arc<[ResolvedTarget]>,
     last: HashMap<u64, LastScrape>,
     /// The owning node of each target that this node does not scrape.
     elsewhere: HashMap<u64, String>,
@@ -35,9 +35,9 @@ pub(super) struct LastScrape {
     pub(super) error: Option<String>,
 }
 
-impl Statuses {
+impl TargetStatuses {
     /// Creates statuses for targets that have not been scraped yet.
-    pub fn new(targets: Vec<Resolved>) -> Self {
+    pub fn new(targets: Vec<ResolvedTarget>) -> Self {
         let targets = targets.into();
         Self(Mutex::new(StatusTable {
             targets,
@@ -46,13 +46,13 @@ impl Statuses {
     }
 
     /// The targets.
-    pub fn targets(&self) -> Arc<[Resolved]> {
+    pub fn targets(&self) -> Arc<[ResolvedTarget]> {
         self.lock().targets.clone()
     }
 
     /// Replaces the targets.
-    pub(super) fn set(&self, targets: Arc<[Resolved]>) {
-        let hashes: HashSet<u64> = targets.iter().map(Resolved::hash).collect();
+    pub(super) fn set(&self, targets: Arc<[ResolvedTarget]>) {
+        let hashes: HashSet<u64> = targets.iter().map(ResolvedTarget::hash).collect();
         let mut known = self.lock();
         known.targets = targets;
         known.last.retain(|hash, _| hashes.contains(hash));
@@ -64,14 +64,14 @@ impl Statuses {
     }
 
     /// Records a scrape result.
-    pub(super) fn note(&self, hash: u64, last: LastScrape) {
+    pub(super) fn record(&self, hash: u64, last: LastScrape) {
         self.lock().last.insert(hash, last);
     }
 
     /// Summarizes this node's targets whose last scrape failed, if any.
     pub fn down(&self) -> Option<TargetsDown> {
         let known = self.lock();
-        let is_here = |target: &&Resolved| !known.elsewhere.contains_key(&target.hash());
+        let is_here = |target: &&ResolvedTarget| !known.elsewhere.contains_key(&target.hash());
         let here = known.targets.iter().filter(is_here);
         let mut down = here.clone().filter_map(|target| {
             let error = known.last.get(&target.hash())?.error.as_ref()?;
@@ -115,7 +115,7 @@ pub fn moment(at: Option<SystemTime>) -> String {
     at.unwrap_or_else(|| NEVER.to_owned())
 }
 
-fn describe(target: &Resolved, job: &str, last: Option<&LastScrape>) -> Object {
+fn describe(target: &ResolvedTarget, job: &str, last: Option<&LastScrape>) -> Object {
     let labels = target.labels.iter();
     let labels = labels.map(|(name, value)| (name.clone(), Value::from(&**value)));
     let health = match last {

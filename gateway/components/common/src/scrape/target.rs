@@ -39,7 +39,7 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC
 
 /// A target that is ready to scrape.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resolved {
+pub struct ResolvedTarget {
     /// The scrape job, if the component has several. Two jobs may scrape the same URL for different
     /// series.
     pub job: Option<Arc<str>>,
@@ -52,7 +52,7 @@ pub struct Resolved {
     pub discovered: Arc<[(String, String)]>,
 }
 
-impl Resolved {
+impl ResolvedTarget {
     /// Whether the target is a component in this process, which needs no connection.
     pub fn is_in_process(&self) -> bool {
         let authority = self.url.authority();
@@ -85,8 +85,8 @@ impl Resolved {
 
 /// Splits results into deduplicated targets and errors.
 pub fn sort(
-    resolved: impl Iterator<Item = Result<Resolved, ComponentError>>,
-) -> (Vec<Resolved>, Vec<String>) {
+    resolved: impl Iterator<Item = Result<ResolvedTarget, ComponentError>>,
+) -> (Vec<ResolvedTarget>, Vec<String>) {
     let (mut targets, mut faults) = (Vec::new(), Vec::new());
     let mut seen = HashSet::new();
     for target in resolved {

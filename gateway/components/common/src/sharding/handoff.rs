@@ -9,7 +9,7 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::{
-    batch::{Metadata, Refusal, Reservation, Tenant},
+    batch::{MemoryReservation, Refusal, RequestMetadata, Tenant},
     cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest},
 };
 use protos::Signal;
@@ -23,7 +23,7 @@ use tokio::{
 const RETENTION: Duration = Duration::from_secs(300);
 
 /// Builds a handoff request for the component with the same ID on another node.
-pub fn parcel(component: &str, signal: Signal, item: u64, text: &[u8]) -> PeerRequest {
+pub fn peer_request(component: &str, signal: Signal, item: u64, text: &[u8]) -> PeerRequest {
     let mut body = BytesMut::with_capacity(size_of::<u64>() + text.len());
     body.put_u64(item);
     body.put_slice(text);
@@ -31,7 +31,7 @@ pub fn parcel(component: &str, signal: Signal, item: u64, text: &[u8]) -> PeerRe
         component: component.to_owned(),
         signal,
         tenant: Tenant::default(),
-        metadata: Metadata::default(),
+        metadata: RequestMetadata::default(),
         client: None,
         ring: None,
         body: body.freeze(),
@@ -51,7 +51,7 @@ pub struct Handoff {
     pub text: Bytes,
     since: Instant,
     /// Counts the state against the memory budget.
-    _reservation: Option<Arc<Reservation>>,
+    _reservation: Option<Arc<MemoryReservation>>,
 }
 
 impl Handoffs {
@@ -72,7 +72,11 @@ impl Handoffs {
         }
     }
 
-    fn keep(&self, mut body: Bytes, reservation: Option<Arc<Reservation>>) -> Result<(), Refusal> {
+    fn keep(
+        &self,
+        mut body: Bytes,
+        reservation: Option<Arc<MemoryReservation>>,
+    ) -> Result<(), Refusal> {
         let item = body.try_get_u64();
         let item =
             item.map_err(|_| Refusal::unavailable("peer", "handoff request has no item ID"))?;
@@ -100,8 +104,12 @@ impl Handoffs {
 pub struct HandoffInbox(pub Arc<Handoffs>);
 
 impl PeerHandler for HandoffInbox {
-    fn take(&self, parcel: PeerRequest, reservation: Option<Arc<Reservation>>) -> PeerFuture<'_> {
-        let kept = self.0.keep(parcel.body, reservation);
+    fn handle(
+        &self,
+        peer_request: PeerRequest,
+        reservation: Option<Arc<MemoryReservation>>,
+    ) -> PeerFuture<'_> {
+        let kept = self.0.keep(peer_request.body, reservation);
         Box::pin(async move { kept.map(|()| PeerAck::default()) })
     }
 }
@@ -115,8 +123,8 @@ mod tests {
         let handoffs = Arc::new(Handoffs::default());
         let inbox = HandoffInbox(handoffs.clone());
         let send = async |item| {
-            let parcel = parcel("a.b", Signal::Logs, item, b"text");
-            inbox.take(parcel, None).await.unwrap();
+            let peer_request = peer_request("a.b", Signal::Logs, item, b"text");
+            inbox.handle(peer_request, None).await.unwrap();
         };
         send(7).await;
         send(8).await;
@@ -138,8 +146,8 @@ mod tests {
         let deadline = Instant::now() + Duration::from_secs(1);
         let send = async {
             for item in [8, 7] {
-                let parcel = parcel("a.b", Signal::Logs, item, b"");
-                handoffs.keep(parcel.body, None).unwrap();
+                let peer_request = peer_request("a.b", Signal::Logs, item, b"");
+                handoffs.keep(peer_request.body, None).unwrap();
                 tokio::task::yield_now().await;
             }
         };

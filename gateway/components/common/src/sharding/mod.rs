@@ -6,10 +6,10 @@ mod router;
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    cluster::{Claim, ClusterNode, Lease, Owners, PeerRequest, RingKey, Workload},
+    cluster::{ClusterNode, KeyChecksum, Lease, OwnershipSnapshot, PeerRequest, RingKey, Workload},
     graph::{ComponentContext, ComponentError, Health},
 };
-pub use handoff::{Handoff, HandoffInbox, Handoffs, parcel};
+pub use handoff::{Handoff, HandoffInbox, Handoffs, peer_request};
 pub use router::{ShardFormat, ShardRouter};
 use tokio::{
     sync::watch,
@@ -27,7 +27,7 @@ const HANDOFF_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Distributes the component's work across the nodes of the cluster. Has no effect without
 /// `--cluster.enabled`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct Clustering {
+pub struct ClusteringBlock {
     /// Whether to distribute the work across the cluster.
     #[attr]
     pub enabled: bool,
@@ -35,9 +35,9 @@ pub struct Clustering {
 
 /// This node's shard of a component's work. Without clustering it covers everything and never
 /// changes.
-pub struct Shard {
+pub struct LocalShard {
     component: Arc<str>,
-    clustered: Option<(ClusterNode, watch::Receiver<Arc<Owners>>)>,
+    clustered: Option<(ClusterNode, watch::Receiver<Arc<OwnershipSnapshot>>)>,
 }
 
 /// The outcome of a handoff.
@@ -51,8 +51,8 @@ pub enum HandoffOutcome {
     Lost,
 }
 
-impl Shard {
-    pub fn new(ctx: &ComponentContext, clustering: Option<&Clustering>) -> Self {
+impl LocalShard {
+    pub fn new(ctx: &ComponentContext, clustering: Option<&ClusteringBlock>) -> Self {
         let (tier, component) = (ctx.services().tier(), ctx.id().clone());
         let is_clustered = clustering.is_some_and(|clustering| clustering.enabled);
         Self {
@@ -78,11 +78,11 @@ impl Shard {
             let Some((tier, successor)) = successor else {
                 return HandoffOutcome::Nothing;
             };
-            let Some(parcel) = state.await else {
+            let Some(peer_request) = state.await else {
                 return HandoffOutcome::Nothing;
             };
             let offer = async {
-                while tier.send(&successor, parcel.clone()).await.is_err() {
+                while tier.send(&successor, peer_request.clone()).await.is_err() {
                     sleep(HANDOFF_RETRY_INTERVAL).await;
                 }
             };
@@ -129,12 +129,12 @@ impl Shard {
     }
 
     /// Returns for each key whether this node owns it, and publishes the claim to the cluster.
-    pub async fn take(&mut self, keys: &[RingKey]) -> Vec<bool> {
+    pub async fn acquire(&mut self, keys: &[RingKey]) -> Vec<bool> {
         self.take_with_lease(keys).await.0
     }
 
-    /// Like [`Shard::take`]. Keys that move to another node are not worked on there until the lease
-    /// is dropped, if that node waits for [`Shard::agreed`].
+    /// Like [`LocalShard::take`]. Keys that move to another node are not worked on there until the lease
+    /// is dropped, if that node waits for [`LocalShard::agreed`].
     pub async fn take_with_lease(&mut self, keys: &[RingKey]) -> (Vec<bool>, Lease) {
         let Some((tier, owners)) = &mut self.clustered else {
             return (vec![true; keys.len()], Lease::default());
@@ -145,8 +145,8 @@ impl Shard {
         };
         let owned: Vec<bool> = keys.iter().map(|key| owners.has(*key)).collect();
         let mine = keys.iter().zip(&owned).filter(|(_, is_mine)| **is_mine);
-        let mine = Claim::of(mine.map(|(key, _)| *key));
-        let all = Claim::of(keys.iter().copied());
+        let mine = KeyChecksum::of(mine.map(|(key, _)| *key));
+        let all = KeyChecksum::of(keys.iter().copied());
         tier.claim(&self.component, mine, all).await;
         (owned, lease)
     }
@@ -187,10 +187,10 @@ impl Shard {
     where
         W: Future<Output = Result<(), ComponentError>>,
     {
-        let mut share = Self::new(ctx, Some(&Clustering { enabled: true }));
+        let mut share = Self::new(ctx, Some(&ClusteringBlock { enabled: true }));
         let key = RingKey::of(ctx.id().as_bytes());
         let result = loop {
-            if !share.take(&[key]).await.contains(&true) {
+            if !share.acquire(&[key]).await.contains(&true) {
                 ctx.report(Health::healthy(elsewhere));
                 tokio::select! {
                     () = stop.cancelled() => break Ok(()),

@@ -7,12 +7,12 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    batch::{self, Batch, Consumer, Context, Payload, Refusal, Reservation},
+    batch::{self, Batch, BatchContext, Consumer, MemoryReservation, Payload, Refusal},
     cluster::{
-        ClusterNode, Lease, Open, Owners, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest,
-        Ring, Workload,
+        ClusterNode, HandlerGuard, Lease, OwnershipSnapshot, PeerAck, PeerError, PeerFuture,
+        PeerHandler, PeerRequest, Ring, Workload,
     },
-    delivery::{Accepted, Intake},
+    delivery::{AcceptedBatch, Intake},
     graph::ComponentContext,
 };
 use futures::future::join_all;
@@ -20,7 +20,7 @@ use prometheus_client::metrics::counter::Counter;
 use protos::Signal;
 use tokio::{sync::watch, time::timeout};
 
-use crate::meters::counter;
+use crate::component_metrics::counter;
 
 /// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
 const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
@@ -107,13 +107,13 @@ impl ShardRouter {
     }
 
     /// Accepts shards from peers until the returned guard is dropped.
-    pub fn register(&self) -> Open {
+    pub fn register(&self) -> HandlerGuard {
         let handler = Arc::new(self.clone());
         self.cluster.register_handler(&self.component, handler)
     }
 
     /// Subscribes to changes of ownership.
-    pub fn owners(&self) -> watch::Receiver<Arc<Owners>> {
+    pub fn owners(&self) -> watch::Receiver<Arc<OwnershipSnapshot>> {
         self.cluster.owners()
     }
 
@@ -134,7 +134,7 @@ impl ShardRouter {
     ///
     /// # Errors
     /// If any shard is refused. Other shards may have been stored.
-    pub async fn submit(&self, batch: Batch) -> Result<Accepted, Refusal> {
+    pub async fn submit(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
         let (owners, lease) = self.owners_for(&batch).await;
         let Some((me, ring)) = owners.shared() else {
             return self.store(batch).await;
@@ -159,7 +159,7 @@ impl ShardRouter {
 
     /// The owners by which to route a batch. Metrics wait until all members use the same ring, so
     /// that the samples of a series do not alternate between two nodes.
-    async fn owners_for(&self, batch: &Batch) -> (Arc<Owners>, Lease) {
+    async fn owners_for(&self, batch: &Batch) -> (Arc<OwnershipSnapshot>, Lease) {
         if batch.signal() == batch::Signal::Metrics {
             self.cluster.agreed_owners().await
         } else {
@@ -184,7 +184,7 @@ impl ShardRouter {
         Ok(shards.collect())
     }
 
-    async fn store(&self, batch: Batch) -> Result<Accepted, Refusal> {
+    async fn store(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
         self.cluster
             .workload()
             .add(self.format.size(&batch.payload));
@@ -198,7 +198,7 @@ impl ShardRouter {
         shard: Batch,
         fingerprint: u64,
         lease: Lease,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<AcceptedBatch, Refusal> {
         let mut owners = self.cluster.owners();
         owners.mark_unchanged();
         let failure = match self.send(owner, &shard, Some(fingerprint)).await {
@@ -243,7 +243,7 @@ impl ShardRouter {
         owner: &str,
         shard: Batch,
         failure: PeerError,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<AcceptedBatch, Refusal> {
         let has_responded = matches!(failure, PeerError::Refused(_));
         let refusal = match failure {
             PeerError::Refused(refusal) => refusal,
@@ -272,7 +272,7 @@ impl ShardRouter {
         member: &str,
         batch: &Batch,
         ring: Option<u64>,
-    ) -> Result<Accepted, PeerError> {
+    ) -> Result<AcceptedBatch, PeerError> {
         let (signal, body) = self
             .format
             .encode(&batch.payload)
@@ -288,14 +288,14 @@ impl ShardRouter {
         };
         let PeerAck { rejected, message } = self.cluster.send(member, request).await?;
         self.forwarded.inc_by(batch.items());
-        Ok(Accepted { rejected, message })
+        Ok(AcceptedBatch { rejected, message })
     }
 
     /// Stores a shard from a peer. It is never forwarded again, even if this node's ring differs.
     async fn receive(
         &self,
         request: PeerRequest,
-        reservation: Option<Arc<Reservation>>,
+        reservation: Option<Arc<MemoryReservation>>,
     ) -> Result<PeerAck, Refusal> {
         let signal = request.signal;
         if !self.signals.contains(&signal) {
@@ -308,20 +308,24 @@ impl ShardRouter {
         // The peer has validated the request, so a failure here is not the client's fault.
         let payload = self.format.decode(signal, request.body);
         let payload = payload.map_err(|error| Refusal::unavailable("peer", error))?;
-        let context = Context {
+        let context = BatchContext {
             tenant: request.tenant,
             metadata: request.metadata,
             client: request.client,
             reservation,
-            ..Context::default()
+            ..BatchContext::default()
         };
-        let Accepted { rejected, message } = self.store(Batch { context, payload }).await?;
+        let AcceptedBatch { rejected, message } = self.store(Batch { context, payload }).await?;
         Ok(PeerAck { rejected, message })
     }
 }
 
 impl PeerHandler for ShardRouter {
-    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> PeerFuture<'_> {
+    fn handle(
+        &self,
+        request: PeerRequest,
+        reservation: Option<Arc<MemoryReservation>>,
+    ) -> PeerFuture<'_> {
         Box::pin(self.receive(request, reservation))
     }
 }
@@ -334,8 +338,8 @@ impl fmt::Debug for ShardRouter {
 
 /// Merges the results of a request's shards. A retryable refusal takes precedence over a permanent
 /// one, because the client would otherwise drop a shard that can still be stored.
-fn combine(results: Vec<Result<Accepted, Refusal>>) -> Result<Accepted, Refusal> {
-    let mut total = Accepted::default();
+fn combine(results: Vec<Result<AcceptedBatch, Refusal>>) -> Result<AcceptedBatch, Refusal> {
+    let mut total = AcceptedBatch::default();
     let mut permanent = None;
     for result in results {
         match result {
@@ -358,7 +362,7 @@ mod tests {
     fn retryable_refusal_takes_precedence() {
         let partial = |rejected| {
             let message = Some("invalid".to_owned());
-            Ok(Accepted { rejected, message })
+            Ok(AcceptedBatch { rejected, message })
         };
         let permanent = || Err(Refusal::invalid("permanent", ""));
         let retryable = || Err(Refusal::unavailable("retryable", ""));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use engine::net::client::{BackendResponse, Client};
+use engine::net::client::{BackendResponse, PooledClient};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -112,9 +112,9 @@ pub(super) struct CredentialFetcher {
     /// The STS endpoint.
     roles: String,
     region: String,
-    client: Result<Client, String>,
+    client: Result<PooledClient, String>,
     /// The client for local credential endpoints, which bypasses proxies.
-    local: Result<Client, String>,
+    local: Result<PooledClient, String>,
     /// The instance metadata endpoint, unless it is disabled.
     machine: Result<Option<Uri>, String>,
 }
@@ -324,7 +324,7 @@ fn keys_in(url: &Uri, answer: &BackendResponse) -> Result<AwsCredentials, String
 }
 
 async fn send(
-    client: &Result<Client, String>,
+    client: &Result<PooledClient, String>,
     (method, url, headers, body): (Method, &Uri, HeaderMap, Bytes),
     limit: Duration,
 ) -> Result<BackendResponse, String> {

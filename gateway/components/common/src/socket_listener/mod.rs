@@ -10,7 +10,7 @@ mod datagrams;
 use std::{future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
 use engine::{
-    batch::{MemoryBudget, Payload, Reservation},
+    batch::{MemoryBudget, MemoryReservation, Payload},
     net::{Listener, tls::ServerTlsHandle},
 };
 use tokio::time::sleep;
@@ -121,7 +121,7 @@ async fn forward<S: LineProtocol>(
     service: &S,
     outlet: &SourceOutput,
     (payload, drops): (Payload, Drops),
-    reservation: Option<Reservation>,
+    reservation: Option<MemoryReservation>,
     stop: &CancellationToken,
 ) -> bool {
     let lines = payload.items();

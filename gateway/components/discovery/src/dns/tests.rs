@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 use hickory_resolver::{
     config::{ConnectionConfig, NameServerConfig, ResolverConfig, ResolverOpts},
     proto::{
@@ -82,7 +82,7 @@ async fn failed_lookup_keeps_previous_targets() {
         refresh_interval: Duration::from_secs(30),
         kind: "a".to_owned(),
     };
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("discovery.dns.x", services);
     let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
     let meters = &component.search.meters;

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, rc::Rc, sync::Arc};
 
-use engine::batch::{Entry, Labels, Stream};
+use engine::batch::{Labels, LokiEntry, LokiStream};
 use indexmap::IndexMap;
 
 use super::sets::LabelSets;
@@ -13,7 +13,7 @@ pub(super) struct PipelineLine {
     /// Shared between lines with the same labels.
     pub(super) labels: Arc<Labels>,
     sets: Rc<LabelSets>,
-    pub(super) entry: Entry,
+    pub(super) entry: LokiEntry,
     pub(super) extracted: ExtractedValues,
     /// Sequence number of the line, or of the first line if it was joined.
     pub(super) origin: usize,
@@ -55,7 +55,7 @@ impl PipelineLine {
     /// Converts a stream's entries to lines numbered from `origin`. The stream's labels are the
     /// initial extracted values.
     pub(super) fn of<'s>(
-        stream: &'s Stream,
+        stream: &'s LokiStream,
         sets: &Rc<LabelSets>,
         origin: usize,
     ) -> impl Iterator<Item = Self> + 's {
@@ -144,7 +144,7 @@ impl LineHeader {
         joined: Vec<usize>,
         sets: &Rc<LabelSets>,
     ) -> PipelineLine {
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: self.timestamp_nanoseconds,
             line: text,
             metadata: self.metadata.clone(),

@@ -6,9 +6,9 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use common::meters::counter;
+use common::component_metrics::counter;
 use engine::{
-    batch::Effects,
+    batch::CommitEffects,
     graph::{ComponentContext, ComponentError, ErrorContext},
 };
 use prometheus_client::{
@@ -57,7 +57,7 @@ pub(super) struct PipelinePass<'u> {
     /// Number of dropped lines by reason.
     pub(super) drops: BTreeMap<&'static str, u64>,
     /// Counter updates to apply once the output is durable.
-    pub(super) effects: Effects,
+    pub(super) effects: CommitEffects,
 }
 
 impl<'u> PipelinePass<'u> {
@@ -66,7 +66,7 @@ impl<'u> PipelinePass<'u> {
             pending_blocks,
             sets,
             drops: BTreeMap::new(),
-            effects: Effects::default(),
+            effects: CommitEffects::default(),
         }
     }
 

@@ -2,7 +2,7 @@
 //! sent to Loki.
 
 use bytes::Bytes;
-use engine::batch::{Entry, Loki, Stream};
+use engine::batch::{LokiEntry, LokiPayload, LokiStream};
 use prost::Message;
 
 /// A record in the queue is corrupt.
@@ -57,7 +57,7 @@ impl StoredPair {
 }
 
 /// Encodes lines as a record body.
-pub(super) fn write(loki: &Loki, known_as: u64) -> Bytes {
+pub(super) fn write(loki: &LokiPayload, known_as: u64) -> Bytes {
     let streams = loki.streams().iter().map(|stream| StoredStream {
         labels: stream.labels.iter().map(StoredPair::of).collect(),
         entries: stream.entries.iter().map(stored).collect(),
@@ -66,7 +66,7 @@ pub(super) fn write(loki: &Loki, known_as: u64) -> Bytes {
     StoredLines { streams, known_as }.encode_to_vec().into()
 }
 
-fn stored(entry: &Entry) -> StoredEntry {
+fn stored(entry: &LokiEntry) -> StoredEntry {
     let pairs = entry.metadata.iter();
     StoredEntry {
         timestamp_nanoseconds: entry.timestamp_nanoseconds,
@@ -86,8 +86,8 @@ impl StoredLines {
         Self::decode(body).map_err(DecodeError)
     }
 
-    pub(super) fn loki(self) -> Loki {
-        let streams = self.streams.into_iter().map(|stream| Stream {
+    pub(super) fn loki(self) -> LokiPayload {
+        let streams = self.streams.into_iter().map(|stream| LokiStream {
             labels: stream
                 .labels
                 .into_iter()
@@ -95,14 +95,14 @@ impl StoredLines {
                 .collect(),
             entries: stream.entries.into_iter().map(StoredEntry::entry).collect(),
         });
-        Loki::new(streams.collect())
+        LokiPayload::new(streams.collect())
     }
 }
 
 impl StoredEntry {
-    fn entry(self) -> Entry {
+    fn entry(self) -> LokiEntry {
         let pairs = self.metadata.into_iter();
-        Entry {
+        LokiEntry {
             timestamp_nanoseconds: self.timestamp_nanoseconds,
             line: self.line,
             metadata: pairs.map(|pair| (pair.name, pair.value)).collect(),
@@ -116,16 +116,16 @@ mod tests {
 
     #[test]
     fn lines_round_trip() {
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: -5,
             line: "a \"line\"\n".to_owned(),
             metadata: vec![("trace.id".to_owned(), "ä".to_owned())],
         };
-        let stream = Stream {
+        let stream = LokiStream {
             labels: [("__tenant_id__", "a"), ("app", "x")].into_iter().collect(),
             entries: vec![entry.clone(), entry],
         };
-        let loki = Loki::new(vec![stream]);
+        let loki = LokiPayload::new(vec![stream]);
         let lines = StoredLines::read(&write(&loki, 7)).unwrap();
         assert_eq!((lines.known_as, lines.loki()), (7, loki));
     }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use common::testing::decode;
 use engine::{
-    batch::{Entry, MemoryBudget, Stream},
+    batch::{LokiEntry, LokiStream, MemoryBudget},
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use tokio::time::Instant;
 
@@ -14,14 +14,14 @@ use super::*;
 
 fn pipeline(stages: &str) -> Result<StagePipeline, String> {
     let arguments: Arguments = decode(&format!("forward_to = []\n{stages}"))?;
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("loki.process.test", services);
     StagePipeline::new(&arguments.stages, &mut StageBuilder::new(&ctx))
         .map_err(|error| error.to_string())
 }
 
 /// Processes a batch and flushes all pending blocks.
-fn process(pipeline: &StagePipeline, loki: &Loki) -> Loki {
+fn process(pipeline: &StagePipeline, loki: &LokiPayload) -> LokiPayload {
     let (sets, mut pending_blocks) = (Rc::default(), PendingBlocks::default());
     let mut lines = Vec::new();
     for stream in loki.streams() {
@@ -33,13 +33,13 @@ fn process(pipeline: &StagePipeline, loki: &Loki) -> Loki {
     out
 }
 
-fn loki(lines: &[&str]) -> Loki {
-    let entry = |(number, line): (i64, &&str)| Entry {
+fn loki(lines: &[&str]) -> LokiPayload {
+    let entry = |(number, line): (i64, &&str)| LokiEntry {
         timestamp_nanoseconds: number,
         line: (*line).to_owned(),
         metadata: Vec::new(),
     };
-    Loki::new(vec![Stream {
+    LokiPayload::new(vec![LokiStream {
         labels: [("app", "shop"), ("pod", "p1")].into_iter().collect(),
         entries: (0..).zip(lines).map(entry).collect(),
     }])
@@ -62,7 +62,7 @@ fn one(stages: &str, line: &str) -> (String, String) {
     (labels, lines.pop().unwrap())
 }
 
-fn entry(stages: &str, line: &str) -> Entry {
+fn entry(stages: &str, line: &str) -> LokiEntry {
     let out = process(&pipeline(stages).unwrap(), &loki(&[line]));
     out.streams()[0].entries[0].clone()
 }
@@ -612,7 +612,7 @@ fn windows_event_messages_are_parsed() {
 
 #[test]
 fn metrics_stage_exposes_metrics() {
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("loki.process.metrics", services.clone());
     let mut builder = StageBuilder::new(&ctx);
     let stages = r#"forward_to = []
@@ -717,7 +717,7 @@ fn errors_name_the_invalid_argument() {
 
 #[test]
 fn forgetting_a_label_value_keeps_other_components_counters() {
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let [one, other] = ["one", "other"].map(|name| {
         let ctx = ComponentContext::alone(&format!("loki.process.{name}"), services.clone());
         stage::DropCounters::new(&ctx).by_label("app")

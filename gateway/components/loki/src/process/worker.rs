@@ -15,7 +15,8 @@ use std::{collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
-        Batch, Context, Effects, Loki, Payload, QueueKey, RefusalKind, Signal, Stream, WithEffects,
+        Batch, BatchContext, CommitEffects, LokiPayload, LokiStream, Payload, QueueKey,
+        RefusalKind, Signal, WithEffects,
     },
     delivery::{Intake, body_of, record_of},
 };
@@ -62,8 +63,8 @@ pub(super) struct TenantWorker {
 
 /// Consecutive records with the same context.
 struct RecordBatch {
-    context: Context,
-    records: Vec<(wal::Position, Loki)>,
+    context: BatchContext,
+    records: Vec<(wal::Position, LokiPayload)>,
     /// Arrival time of the last record.
     arrived: Instant,
 }
@@ -71,10 +72,10 @@ struct RecordBatch {
 /// The result of a round.
 #[derive(Default)]
 struct BatchOutput {
-    loki: Option<Loki>,
+    loki: Option<LokiPayload>,
     /// New records for held lines.
     appends: Vec<(wal::Queue, wal::Record)>,
-    effects: Effects,
+    effects: CommitEffects,
     /// Records to acknowledge once the output is durable.
     done: Vec<wal::Position>,
 }
@@ -134,10 +135,10 @@ impl TenantWorker {
         }
     }
 
-    fn context(&self) -> Context {
-        Context {
+    fn context(&self) -> BatchContext {
+        BatchContext {
             tenant: self.key.tenant.clone(),
-            ..Context::default()
+            ..BatchContext::default()
         }
     }
 
@@ -215,7 +216,7 @@ impl TenantWorker {
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
     fn process(&mut self, round: RecordBatch, known: Instant) -> BatchOutput {
         let (sets, mut lines) = (Rc::default(), Vec::new());
-        let mut records: Vec<(Range<usize>, wal::Position, Loki)> = Vec::new();
+        let mut records: Vec<(Range<usize>, wal::Position, LokiPayload)> = Vec::new();
         for (position, loki) in round.records {
             let first = self.next;
             for stream in loki.streams() {
@@ -260,17 +261,17 @@ impl TenantWorker {
     }
 
     /// Returns the lines of a record that are still held.
-    fn rest(&self, loki: &Loki, first: usize) -> Loki {
+    fn rest(&self, loki: &LokiPayload, first: usize) -> LokiPayload {
         let mut line = first..;
         let streams = loki.streams().iter().map(|stream| {
             let entries = stream.entries.iter().zip(line.by_ref());
             let entries = entries.filter(|(_, line)| self.pending_blocks.has(*line));
-            Stream {
+            LokiStream {
                 labels: stream.labels.clone(),
                 entries: entries.map(|(entry, _)| entry.clone()).collect(),
             }
         });
-        Loki::new(
+        LokiPayload::new(
             streams
                 .filter(|stream| !stream.entries.is_empty())
                 .collect(),
@@ -281,7 +282,7 @@ impl TenantWorker {
     /// Returns false if cancelled first.
     async fn forward(
         &mut self,
-        context: Context,
+        context: BatchContext,
         outcome: BatchOutput,
         stop: &CancellationToken,
     ) -> bool {
@@ -291,7 +292,7 @@ impl TenantWorker {
             effects,
             done,
         } = outcome;
-        let mut payload = loki.unwrap_or_else(|| Loki::new(Vec::new()));
+        let mut payload = loki.unwrap_or_else(|| LokiPayload::new(Vec::new()));
         let mut with = WithEffects {
             consumer: self.component.outputs.clone(),
             appends,
@@ -333,7 +334,7 @@ impl TenantWorker {
                         // The held lines exist only in their original records, so keep those.
                         return true;
                     }
-                    payload = Loki::new(Vec::new());
+                    payload = LokiPayload::new(Vec::new());
                 }
             }
         }

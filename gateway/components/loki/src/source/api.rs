@@ -29,8 +29,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{
     ArgumentError,
     blocks::http_server::{GrpcServer, HttpServer},
-    meters::counter,
-    sharding::{Clustering, ShardRouter},
+    component_metrics::counter,
+    sharding::{ClusteringBlock, ShardRouter},
     tenant::TenantBlock,
 };
 use engine::{
@@ -75,7 +75,7 @@ pub struct Arguments {
     /// even if a load balancer spreads requests over the nodes. While an owner is unavailable,
     /// requests with its streams fail with a retryable status. Corten extension.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
     /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,

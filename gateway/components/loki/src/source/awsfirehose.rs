@@ -35,7 +35,7 @@ use common::{
     tenant::TenantBlock,
 };
 use engine::{
-    batch::{Batch, Codec, Context, Entry, Labels, Loki, Payload, Refusal, Signal},
+    batch::{Batch, BatchContext, Codec, Labels, LokiEntry, LokiPayload, Payload, Refusal, Signal},
     graph::{self, ComponentContext, ComponentError},
     net::{
         credential::is_right,
@@ -130,7 +130,7 @@ impl graph::Component for Component {
     }
 }
 
-type Line = (Arc<Labels>, Entry);
+type Line = (Arc<Labels>, LokiEntry);
 
 /// The request handler.
 struct FirehoseService {
@@ -239,12 +239,12 @@ impl FirehoseService {
         let (lines, undecoded) = self.lines(headers, &request, &mut share).map_err(refused)?;
         // A retry would not fix these records.
         self.entrance.rejected(&tenant, "malformed", undecoded);
-        let lines = Loki::gather(lines);
+        let lines = LokiPayload::gather(lines);
         if lines.entries() > 0 {
-            let context = Context {
+            let context = BatchContext {
                 tenant,
                 reservation: share.keep(),
-                ..Context::default()
+                ..BatchContext::default()
             };
             let payload = Payload::Loki(lines);
             self.entrance.submit(Batch { context, payload }).await?;
@@ -316,7 +316,7 @@ fn events(
     subscription: CloudWatchPayload,
     keeps_time: bool,
     times: &mut UniqueTimestamps,
-) -> Vec<Entry> {
+) -> Vec<LokiEntry> {
     let events = subscription.log_events.into_iter().map(|event| {
         let has_time = keeps_time && event.timestamp > 0;
         let time = if has_time {
@@ -329,8 +329,8 @@ fn events(
     events.collect()
 }
 
-fn entry(line: String, timestamp_nanoseconds: i64) -> Entry {
-    Entry {
+fn entry(line: String, timestamp_nanoseconds: i64) -> LokiEntry {
+    LokiEntry {
         timestamp_nanoseconds,
         line,
         metadata: Vec::new(),

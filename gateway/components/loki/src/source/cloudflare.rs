@@ -29,10 +29,10 @@ use std::{
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    meters::{counter, gauge},
+    component_metrics::{counter, gauge},
 };
 use engine::{
-    batch::{Entry, Labels, Loki},
+    batch::{Labels, LokiEntry, LokiPayload},
     graph::{self, ComponentContext, ComponentError, Health},
     relabel::RelabelRules,
 };
@@ -294,7 +294,11 @@ struct ZonePoller<'z> {
 
 impl ZonePoller<'_> {
     /// Fetches a time range, sorted by timestamp.
-    async fn fetch(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, ComponentError> {
+    async fn fetch(
+        &self,
+        from: Duration,
+        until: Duration,
+    ) -> Result<Vec<LokiEntry>, ComponentError> {
         let parts = parts(from, until, self.component.arguments.workers);
         let parts = parts
             .into_iter()
@@ -308,7 +312,7 @@ impl ZonePoller<'_> {
         &self,
         from: Duration,
         until: Duration,
-    ) -> Result<Vec<Entry>, ComponentError> {
+    ) -> Result<Vec<LokiEntry>, ComponentError> {
         let Component {
             arguments, client, ..
         } = self.component;
@@ -351,12 +355,12 @@ impl ZonePoller<'_> {
     }
 
     /// Forwards entries in batches, committing the position with the last batch.
-    async fn forward(&self, lines: Vec<Entry>, mut notes: Vec<(wal::PersistentCounter, u64)>) {
+    async fn forward(&self, lines: Vec<LokiEntry>, mut notes: Vec<(wal::PersistentCounter, u64)>) {
         let mut rest = lines.into_iter().peekable();
         loop {
             let batch = rest.by_ref().take(BATCH_LINES);
             let batch = batch.map(|entry| (self.labels.clone(), entry));
-            let loki = Loki::gather(batch);
+            let loki = LokiPayload::gather(batch);
             let (count, is_last) = (loki.entries(), rest.peek().is_none());
             let notes = if is_last {
                 std::mem::take(&mut notes)
@@ -398,11 +402,11 @@ struct LogTimestamp {
     start: i64,
 }
 
-fn lines(body: &[u8]) -> Vec<Entry> {
+fn lines(body: &[u8]) -> Vec<LokiEntry> {
     let lines = body.split(|byte| *byte == b'\n');
     let lines = lines.filter(|line| !line.is_empty()).map(|line| {
         let time = serde_json::from_slice::<LogTimestamp>(line);
-        Entry {
+        LokiEntry {
             timestamp_nanoseconds: time.map_or_else(|_| now(), |time| time.start),
             line: text(line),
             metadata: Vec::new(),

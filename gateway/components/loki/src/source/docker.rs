@@ -33,8 +33,8 @@ use std::{
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
+    component_metrics::counter,
     docker::{DockerHost, unused},
-    meters::counter,
 };
 use container::ContainerTailer;
 use engine::{
@@ -235,7 +235,7 @@ impl SharedState {
 
 #[cfg(test)]
 mod tests {
-    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
     use super::*;
 
@@ -245,7 +245,7 @@ mod tests {
         let path = folder.path().join("positions.yaml");
         let text = "positions:\n  /var/log/a: \"12\"\n  cursor-0b1c: \"1767312000\"\n";
         std::fs::write(&path, text).unwrap();
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("loki.source.docker.a", services);
         let text = format!(
             "forward_to = []\ntargets = []\nhost = \"unix:///x\"\nlegacy_positions_file = {path:?}"

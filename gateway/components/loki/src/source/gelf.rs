@@ -22,11 +22,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use chunks::ChunkAssembler;
-use common::{ArgumentError, meters::counter};
+use common::{ArgumentError, component_metrics::counter};
 use engine::{
-    batch::{Codec, Entry, Labels, Loki},
+    batch::{Codec, Labels, LokiEntry, LokiPayload},
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, listener::has_port},
+    net::{ListenAddress, listener::has_port},
     relabel::RelabelRules,
 };
 use prometheus_client::metrics::counter::Counter;
@@ -115,7 +115,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let place = Address::Udp(self.arguments.listen_address.clone());
+        let place = ListenAddress::Udp(self.arguments.listen_address.clone());
         let socket = self.ctx.services().listeners().open(&place).await?;
         let Some(socket) = socket.datagrams() else {
             return Err("listener is not a UDP socket".into());
@@ -156,7 +156,7 @@ struct GelfDecoder {
     labeler: EntryLabeler,
     keeps_time: bool,
     times: UniqueTimestamps,
-    lines: Vec<(Arc<Labels>, Entry)>,
+    lines: Vec<(Arc<Labels>, LokiEntry)>,
     drops: Drops,
     entries: Counter,
     errors: Counter,
@@ -231,7 +231,7 @@ impl GelfDecoder {
             reason = "the timestamp is a float in the message"
         )]
         let time = time.map(|seconds| (seconds * 1e9) as i64);
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: time.unwrap_or_else(|| self.times.next()),
             line: line.to_owned(),
             metadata: Vec::new(),
@@ -239,9 +239,9 @@ impl GelfDecoder {
         self.lines.push((labels, entry));
     }
 
-    fn take(&mut self) -> (Loki, Drops) {
+    fn take(&mut self) -> (LokiPayload, Drops) {
         let lines = std::mem::take(&mut self.lines);
-        (Loki::gather(lines), std::mem::take(&mut self.drops))
+        (LokiPayload::gather(lines), std::mem::take(&mut self.drops))
     }
 }
 
@@ -249,13 +249,15 @@ impl GelfDecoder {
 mod tests {
     use std::io::Write;
 
-    use engine::{batch::MemoryBudget, graph::Component as _, services::Services, telemetry::Logs};
+    use engine::{
+        batch::MemoryBudget, graph::Component as _, services::Services, telemetry::LogHandle,
+    };
 
     use super::*;
 
     #[test]
     fn messages_become_entries() {
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("loki.source.gelf.x", services);
         let text = "forward_to = []\nuse_incoming_timestamp = true";
         let arguments = common::testing::decode(text).unwrap();

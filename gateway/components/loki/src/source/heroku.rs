@@ -29,12 +29,12 @@ use std::{
 use bytes::Bytes;
 use common::{
     blocks::http_server::{GrpcServer, HttpRequestHandler, HttpServer},
-    meters::counter,
+    component_metrics::counter,
     push_ingest::PushIngest,
     tenant::TenantBlock,
 };
 use engine::{
-    batch::{Batch, Context, Entry, Labels, Loki, Payload, Refusal, Signal},
+    batch::{Batch, BatchContext, Labels, LokiEntry, LokiPayload, Payload, Refusal, Signal},
     graph::{self, ComponentContext, ComponentError},
     net::response::{Answer, only_post, plain, refuse},
     relabel::RelabelRules,
@@ -184,13 +184,13 @@ impl DrainService {
             self.errors.inc();
             refused(Refusal::invalid("malformed", why))
         })?;
-        let lines = Loki::gather(lines);
+        let lines = LokiPayload::gather(lines);
         let count = lines.entries();
         if count > 0 {
-            let context = Context {
+            let context = BatchContext {
                 tenant,
                 reservation: share.keep(),
-                ..Context::default()
+                ..BatchContext::default()
             };
             let payload = Payload::Loki(lines);
             self.entrance.submit(Batch { context, payload }).await?;
@@ -199,7 +199,7 @@ impl DrainService {
         Ok(())
     }
 
-    fn lines(&self, query: &str, body: &Bytes) -> Result<Vec<(Arc<Labels>, Entry)>, String> {
+    fn lines(&self, query: &str, body: &Bytes) -> Result<Vec<(Arc<Labels>, LokiEntry)>, String> {
         let parameters = parameters(query);
         let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut times, mut rest, mut lines) = (UniqueTimestamps::default(), &body[..], Vec::new());
@@ -217,7 +217,7 @@ impl DrainService {
                 continue;
             };
             let time = message.time.filter(|_| self.keeps_time);
-            let entry = Entry {
+            let entry = LokiEntry {
                 timestamp_nanoseconds: time.unwrap_or_else(|| times.next()),
                 line: text(message.text),
                 metadata: Vec::new(),

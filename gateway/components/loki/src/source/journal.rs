@@ -30,13 +30,14 @@ use std::{
 };
 
 use common::{
-    ArgumentError, go_json,
-    meters::counter,
+    ArgumentError,
+    component_metrics::counter,
+    go_json,
     socket_listener::available::{self, read_more},
 };
 use cursor::JournalCursor;
 use engine::{
-    batch::{self, Labels, Loki},
+    batch::{self, Labels, LokiPayload},
     graph::{self, ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
@@ -345,11 +346,11 @@ impl JournalConverter {
                 }
             }
             export.compact();
-            self.forward(Loki::gather(lines), last).await;
+            self.forward(LokiPayload::gather(lines), last).await;
         }
     }
 
-    async fn forward(&mut self, loki: Loki, last: Option<JournalCursor>) {
+    async fn forward(&mut self, loki: LokiPayload, last: Option<JournalCursor>) {
         let notes = last.map(|cursor| self.position.to(cursor.0));
         let notes = notes.unwrap_or_default();
         let (lines, drops) = (loki.entries(), std::mem::take(&mut self.drops));
@@ -370,7 +371,7 @@ impl JournalConverter {
     }
 
     /// Converts one entry. Returns `None` if it has no message or relabeling drops it.
-    fn line(&mut self, entry: &mut JournalEntry) -> Option<(Arc<Labels>, batch::Entry)> {
+    fn line(&mut self, entry: &mut JournalEntry) -> Option<(Arc<Labels>, batch::LokiEntry)> {
         let fields = &mut entry.fields;
         let line = if self.format_as_json {
             json(fields)
@@ -406,7 +407,7 @@ impl JournalConverter {
             return self.dropped("empty_labels");
         }
         let microseconds = entry.cursor.map_or(0, JournalCursor::microseconds);
-        let line = batch::Entry {
+        let line = batch::LokiEntry {
             timestamp_nanoseconds: i64::try_from(microseconds.saturating_mul(1000))
                 .unwrap_or(i64::MAX),
             line,

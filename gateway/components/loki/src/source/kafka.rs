@@ -29,11 +29,11 @@ use std::{
 use common::{
     ArgumentError, azure,
     blocks::http_client::TlsConfig,
+    component_metrics::counter,
     kafka::{KafkaConnectionConfig, check_brokers, keep_reading, wanted, with_password},
-    meters::counter,
 };
 use engine::{
-    batch::{Entry, Labels, Loki},
+    batch::{Labels, LokiEntry, LokiPayload},
     graph::{self, ComponentContext, ComponentError, Health},
     relabel::RelabelRules,
 };
@@ -377,7 +377,7 @@ impl RecordConverter {
         position.to([committed, next.cast_unsigned()])
     }
 
-    fn gather(&self, read: Vec<(PartitionId, FetchedRecords)>) -> (Loki, Drops) {
+    fn gather(&self, read: Vec<(PartitionId, FetchedRecords)>) -> (LokiPayload, Drops) {
         let mut state = self.state();
         let state = &mut *state;
         state.times.catch_up();
@@ -392,7 +392,7 @@ impl RecordConverter {
                     *drops.entry("empty_labels").or_default() += 1;
                     continue;
                 }
-                let entry = Entry {
+                let entry = LokiEntry {
                     timestamp_nanoseconds: if self.keeps_time {
                         record.timestamp.saturating_mul(1_000_000)
                     } else {
@@ -404,7 +404,7 @@ impl RecordConverter {
                 lines.push((labels, entry));
             }
         }
-        (Loki::gather(lines), drops)
+        (LokiPayload::gather(lines), drops)
     }
 }
 

@@ -22,7 +22,7 @@
 
 use std::sync::Arc;
 
-use common::{kubernetes::ServerArguments, sharding::Clustering};
+use common::{kubernetes::ServerArguments, sharding::ClusteringBlock};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
@@ -54,7 +54,7 @@ pub struct Arguments {
     client: ServerArguments,
     /// Distributes containers among the nodes of a Corten cluster.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
 }
 
 /// This component has no exports.

@@ -26,7 +26,7 @@ use std::{
 };
 
 use common::{
-    ArgumentError, kubernetes::ServerArguments, scrape::status::moment, sharding::Clustering,
+    ArgumentError, kubernetes::ServerArguments, scrape::status::moment, sharding::ClusteringBlock,
 };
 use engine::{
     cluster::LoadMeter,
@@ -73,7 +73,7 @@ pub struct Arguments {
     /// Distributes namespaces among the nodes of a Corten cluster. If `namespaces` is empty, one
     /// node reads all events.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
 }
 
 impl Arguments {

@@ -1,6 +1,6 @@
 //! Batches the entries of a source that tracks its position.
 
-use engine::batch::{Entry, Labels, Loki, Stream};
+use engine::batch::{Labels, LokiEntry, LokiPayload, LokiStream};
 
 use super::{
     positions::TargetPosition,
@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// An entry and its source position.
 #[derive(Debug)]
 pub(super) struct PendingLine<const N: usize> {
-    pub(super) entry: Entry,
+    pub(super) entry: LokiEntry,
     /// The position after the line.
     pub(super) end: [u64; N],
 }
@@ -81,11 +81,11 @@ impl<const N: usize> PendingEntries<N> {
             ..AttachedState::default()
         };
         let entries = self.lines.iter().map(|line| line.entry.clone());
-        let stream = Stream {
+        let stream = LokiStream {
             labels: self.labels.clone(),
             entries: entries.collect(),
         };
-        let loki = Loki::new(vec![stream]);
+        let loki = LokiPayload::new(vec![stream]);
         let forwarded = self.outlet.forward(loki, attached).await;
         forwarded.unwrap_or_else(PipelineRefused::skip);
         let taken = self.lines.len();

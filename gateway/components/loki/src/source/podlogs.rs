@@ -29,7 +29,7 @@ use common::{
         pod::CachedPod,
         watch::{self, WatchEventCounters, WatchFactory, WatchStatus, WatchedObjects},
     },
-    sharding::Clustering,
+    sharding::ClusteringBlock,
 };
 use engine::graph::{self, ComponentContext, ComponentError};
 use find::{ClusterSnapshot, ReconcileReport};
@@ -71,7 +71,7 @@ pub struct Arguments {
     client: ServerArguments,
     /// Distributes containers among the nodes of a Corten cluster.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
     /// Selects the namespaces in which `PodLogs` resources are discovered.
     #[block(default)]
     namespace_selector: SelectorBlock,

@@ -14,10 +14,10 @@ use std::{
 
 use bytes::Buf;
 use common::sharding::{
-    Clustering, Handoff, HandoffInbox, HandoffOutcome, Handoffs, Shard, parcel,
+    ClusteringBlock, Handoff, HandoffInbox, HandoffOutcome, Handoffs, LocalShard, peer_request,
 };
 use engine::{
-    cluster::{LoadMeter, Open, RingKey},
+    cluster::{HandlerGuard, LoadMeter, RingKey},
     graph::{ComponentContext, ComponentError},
 };
 use protos::Signal;
@@ -124,7 +124,7 @@ pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     source: Arc<S>,
     kept: Arc<ReaderState<S, N>>,
     positions: Arc<PositionStore<N>>,
-    share: Shard,
+    share: LocalShard,
     targets: HashMap<u64, (RingKey, S::Target)>,
     /// The targets that this node owns.
     mine: HashSet<u64>,
@@ -132,7 +132,7 @@ pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     tasks: JoinSet<(u64, S::Reader)>,
     /// Handoffs in flight.
     leaving: JoinSet<(u64, HandoffOutcome)>,
-    _inbox: Option<Open>,
+    _inbox: Option<HandlerGuard>,
 }
 
 impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
@@ -144,7 +144,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         ctx: &ComponentContext,
         source: Arc<S>,
         kept: Arc<ReaderState<S, N>>,
-        clustering: Option<&Clustering>,
+        clustering: Option<&ClusteringBlock>,
     ) -> Result<Self, ComponentError> {
         let services = ctx.services();
         let positions = match kept.positions.get() {
@@ -163,7 +163,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             ctx: ctx.clone(),
             source,
             positions,
-            share: Shard::new(ctx, clustering),
+            share: LocalShard::new(ctx, clustering),
             kept,
             targets: HashMap::new(),
             mine: HashSet::new(),
@@ -253,7 +253,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             .iter()
             .map(|number| self.targets[number].0)
             .collect();
-        let owned = self.share.take(&keys).await;
+        let owned = self.share.acquire(&keys).await;
         let mine = numbers.iter().zip(owned).filter(|(_, owned)| *owned);
         self.mine = mine.map(|(number, _)| *number).collect();
         for (number, (target, stop)) in &self.running {
@@ -354,7 +354,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             adopt(&position, handoffs.take(number));
             let numbers = position.get().unwrap_or([0; N]);
             let text: Vec<u8> = numbers.into_iter().flat_map(u64::to_be_bytes).collect();
-            Some(parcel(&id, Signal::Logs, number, &text))
+            Some(peer_request(&id, Signal::Logs, number, &text))
         };
         let left = self.share.leave(*key, position_message);
         self.leaving.spawn(async move { (number, left.await) });

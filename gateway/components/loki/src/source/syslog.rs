@@ -29,14 +29,14 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use common::{
     ArgumentError,
     blocks::http_client::TlsConfig,
-    meters::counter,
+    component_metrics::counter,
     rate_limited_log::RateLimitedLog,
     socket_listener::{self, ListenerContext},
 };
 use engine::{
     batch::Payload,
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, Listener, listener::has_port, tls::ServerTlsHandle},
+    net::{ListenAddress, Listener, listener::has_port, tls::ServerTlsHandle},
     relabel::RelabelRules,
 };
 use futures::future::{join_all, try_join_all};
@@ -263,10 +263,10 @@ impl ListenerBlock {
             .collect()
     }
 
-    fn place(&self) -> Address {
+    fn place(&self) -> ListenAddress {
         match self.protocol {
-            TransportProtocol::Tcp => Address::Tcp(self.address.clone()),
-            TransportProtocol::Udp => Address::Udp(self.address.clone()),
+            TransportProtocol::Tcp => ListenAddress::Tcp(self.address.clone()),
+            TransportProtocol::Udp => ListenAddress::Udp(self.address.clone()),
         }
     }
 
@@ -386,7 +386,7 @@ impl graph::Component for Component {
         let outlet = SourceOutput::new(&self.ctx, &self.arguments.forward_to);
         let counts = SyslogMetrics::new(&self.ctx);
         let places = self.arguments.listeners.iter().map(ListenerBlock::place);
-        let places: Vec<Address> = places.collect();
+        let places: Vec<ListenAddress> = places.collect();
         let open = |place| self.ctx.services().listeners().open(place);
         let sockets = try_join_all(places.iter().map(open)).await?;
         let mut listeners = Vec::new();

@@ -7,8 +7,8 @@ use common::{
     blocks::push_endpoint::{self, PushEndpoint},
 };
 use engine::{
-    batch::{Codec, Merging, Tenant},
-    delivery::{CatchUp, Endpoints, QueueSettings, QueueSize, Settings},
+    batch::{Codec, MergeSettings, Tenant},
+    delivery::{CatchUp, DeliverySettings, EndpointSet, QueueSettings, QueueSize},
 };
 use syntax::ByteSize;
 
@@ -120,7 +120,7 @@ impl Arguments {
     }
 
     /// Maps the endpoints to the queues of this component.
-    pub(super) fn queues(&self, component: &Arc<str>) -> Result<Arc<Endpoints>, String> {
+    pub(super) fn queues(&self, component: &Arc<str>) -> Result<Arc<EndpointSet>, String> {
         let endpoints = self.endpoints.iter();
         let endpoints = endpoints.map(|endpoint| (&endpoint.push, endpoint.tenant_id.as_str()));
         push_endpoint::endpoints(component, endpoints)
@@ -164,18 +164,18 @@ impl EndpointBlock {
     }
 
     /// The delivery settings.
-    pub(super) fn settings(&self) -> Settings {
+    pub(super) fn settings(&self) -> DeliverySettings {
         let queue = &self.queue_config;
         let size = queue.capacity.map_or(QueueSize::Unbounded, |capacity| {
             QueueSize::Bytes(capacity.0)
         });
         let wait = u64::try_from(self.batch_wait.as_millis()).unwrap_or(u64::MAX);
-        Settings {
+        DeliverySettings {
             queue: Some(QueueSettings {
                 size,
                 consumers: usize::try_from(queue.min_shards.max(1)).unwrap_or(1),
                 block_on_overflow: queue.block_on_overflow,
-                merging: Some(Merging {
+                merging: Some(MergeSettings {
                     items: u64::MAX,
                     items_max: 0,
                     wait_milliseconds: wait,

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use common::blocks::push_endpoint::PushClient;
 use engine::{
     batch::Tenant,
-    delivery::{Destination, Request, SendFuture, Verdict, classify},
+    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture, classify},
     graph::ComponentError,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -39,7 +39,7 @@ impl LokiBackend {
         })
     }
 
-    async fn attempt(&self, request: Request) -> Verdict {
+    async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let (tenant, bytes) = (&request.tenant, request.frame.bytes.len());
         let mut content = HeaderMap::new();
         for (name, value) in [
@@ -51,7 +51,7 @@ impl LokiBackend {
         let url = match self.pusher.url() {
             Ok(url) => url.clone(),
             Err(error) => {
-                return Verdict::Pause {
+                return DeliveryVerdict::Pause {
                     message: error.to_string(),
                 };
             }
@@ -75,15 +75,15 @@ impl LokiBackend {
             Err(verdict) => verdict,
         };
         match &verdict {
-            Verdict::Delivered => {
+            DeliveryVerdict::Delivered => {
                 let age = SystemTime::now().duration_since(request.accepted_at);
                 let age = age.unwrap_or_default();
                 self.metrics.sent(tenant, bytes, request.items, age);
             }
-            Verdict::Retry { .. }
-            | Verdict::Throttled { .. }
-            | Verdict::Unanswered { .. }
-            | Verdict::Failed { .. } => {
+            DeliveryVerdict::Retry { .. }
+            | DeliveryVerdict::Throttled { .. }
+            | DeliveryVerdict::Unanswered { .. }
+            | DeliveryVerdict::Failed { .. } => {
                 self.metrics.retried(tenant);
             }
             _ => {}
@@ -93,7 +93,7 @@ impl LokiBackend {
 }
 
 impl Destination for LokiBackend {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
 
@@ -123,20 +123,19 @@ fn classify_response(
     body: &[u8],
     retries_429: bool,
     items: u64,
-) -> Verdict {
+) -> DeliveryVerdict {
     let verdict = classify::http(Signal::Logs, status, headers, body);
     match (status.as_u16(), verdict) {
-        (429, Verdict::Retry { message, .. } | Verdict::Throttled { message, .. })
-            if !retries_429 =>
-        {
-            Verdict::Dropped {
-                items,
-                reason: "rate_limited",
-                message,
-            }
-        }
-        (500, Verdict::Failed { message, .. }) if message.contains(TOO_LARGE) => {
-            Verdict::TooLarge { message }
+        (
+            429,
+            DeliveryVerdict::Retry { message, .. } | DeliveryVerdict::Throttled { message, .. },
+        ) if !retries_429 => DeliveryVerdict::Dropped {
+            items,
+            reason: "rate_limited",
+            message,
+        },
+        (500, DeliveryVerdict::Failed { message, .. }) if message.contains(TOO_LARGE) => {
+            DeliveryVerdict::TooLarge { message }
         }
         (_, verdict) => verdict,
     }
@@ -144,7 +143,7 @@ fn classify_response(
 
 #[cfg(test)]
 mod tests {
-    use engine::delivery::Refused;
+    use engine::delivery::Rejection;
 
     use super::*;
 
@@ -153,18 +152,17 @@ mod tests {
         let name = |status: u16, body: &str, retries| {
             let status = StatusCode::from_u16(status).unwrap();
             match classify_response(status, &HeaderMap::new(), body.as_bytes(), retries, 1) {
-                Verdict::Delivered => "delivered",
-                Verdict::Retry { .. } => "retry",
-                Verdict::Throttled { .. } => "throttled",
-                Verdict::Unanswered { .. } => "unanswered",
-                Verdict::Failed { .. } => "failed",
-                Verdict::TooLarge { .. } => "too large",
-                Verdict::Refused(Refused { reason, .. }) | Verdict::Dropped { reason, .. } => {
-                    reason
-                }
-                Verdict::Pause { .. } => "pause",
-                Verdict::Unready { .. } => "unready",
-                Verdict::Partial { .. } => "partial",
+                DeliveryVerdict::Delivered => "delivered",
+                DeliveryVerdict::Retry { .. } => "retry",
+                DeliveryVerdict::Throttled { .. } => "throttled",
+                DeliveryVerdict::Unanswered { .. } => "unanswered",
+                DeliveryVerdict::Failed { .. } => "failed",
+                DeliveryVerdict::TooLarge { .. } => "too large",
+                DeliveryVerdict::Refused(Rejection { reason, .. })
+                | DeliveryVerdict::Dropped { reason, .. } => reason,
+                DeliveryVerdict::Pause { .. } => "pause",
+                DeliveryVerdict::Unready { .. } => "unready",
+                DeliveryVerdict::Partial { .. } => "partial",
             }
         };
         let too_old = "entry for stream '{a=\"b\"}' has timestamp too old: 2020-01-01";

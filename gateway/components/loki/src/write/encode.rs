@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use engine::batch::{Entry, Stream, Tenant};
+use engine::batch::{LokiEntry, LokiStream, Tenant};
 use protos::loki::Writer;
 
 use super::{
@@ -48,7 +48,7 @@ impl<'e> PushEncoder<'e> {
     }
 
     /// Adds a stream. It belongs to `fallback` unless a label names its tenant.
-    pub(super) fn add(&mut self, stream: &Stream, fallback: &Tenant) {
+    pub(super) fn add(&mut self, stream: &LokiStream, fallback: &Tenant) {
         let tenant = match stream.labels.get(TENANT).map(Tenant::new) {
             None => fallback.clone(),
             Some(Ok(tenant)) => tenant,
@@ -94,7 +94,13 @@ impl<'e> PushEncoder<'e> {
         writer.end_stream(&text);
     }
 
-    fn reject(&mut self, stream: &Stream, tenant: Tenant, reason: &'static str, message: String) {
+    fn reject(
+        &mut self,
+        stream: &LokiStream,
+        tenant: Tenant,
+        reason: &'static str,
+        message: String,
+    ) {
         let bytes: usize = stream.entries.iter().map(size).sum();
         self.made.rejected.push(RejectedStream {
             tenant,
@@ -117,7 +123,7 @@ impl<'e> PushEncoder<'e> {
 }
 
 /// The size of an entry, as Alloy counts it.
-fn size(entry: &Entry) -> usize {
+fn size(entry: &LokiEntry) -> usize {
     let pairs = entry.metadata.iter();
     let pairs: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
     entry.line.len() + pairs
@@ -127,13 +133,13 @@ fn size(entry: &Entry) -> usize {
 mod tests {
     use super::*;
 
-    fn stream(labels: &[(&str, &str)], lines: &[&str]) -> Stream {
-        let entry = |(number, line): (usize, &&str)| Entry {
+    fn stream(labels: &[(&str, &str)], lines: &[&str]) -> LokiStream {
+        let entry = |(number, line): (usize, &&str)| LokiEntry {
             timestamp_nanoseconds: number as i64,
             line: (*line).to_owned(),
             metadata: vec![("n".to_owned(), number.to_string())],
         };
-        Stream {
+        LokiStream {
             labels: labels.iter().copied().collect(),
             entries: lines.iter().enumerate().map(entry).collect(),
         }

@@ -25,7 +25,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use common::ArgumentError;
 use engine::{
-    batch::Metadata,
+    batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError, Health},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
@@ -332,7 +332,7 @@ fn expose(secret: Option<&Secret>) -> Option<&str> {
 }
 
 impl ClientAuth for BasicCredentials {
-    fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
         let pair = format!("{}:{}", self.username.get()?, self.password.get()?);
         let mut value = HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(pair)))
             .map_err(|_| "the credentials are too long for a header".to_owned())?;
@@ -391,7 +391,7 @@ impl ReloadableValue {
 
 #[cfg(test)]
 mod tests {
-    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
     use super::*;
 
@@ -411,7 +411,7 @@ mod tests {
     }
 
     fn build(arguments: Arguments) -> Result<Component, ComponentError> {
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         graph::Component::build(arguments, ComponentContext::alone("test", services))
     }
 
@@ -426,7 +426,9 @@ mod tests {
         let handler = build(arguments(Some("bob"), None)).unwrap().handler;
         let (client, server) = (handler.client().unwrap(), handler.server().unwrap());
         let mut headers = HeaderMap::new();
-        client.apply(&Metadata::default(), &mut headers).unwrap();
+        client
+            .apply(&RequestMetadata::default(), &mut headers)
+            .unwrap();
         assert_eq!(headers[AUTHORIZATION], "Basic Ym9iOnNlc2FtZQ==");
         assert!(headers[AUTHORIZATION].is_sensitive());
         let identity = vec![(":auth.username".to_owned(), "bob".to_owned())];

@@ -16,7 +16,7 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Metadata, Refusal},
+    batch::{Refusal, RequestMetadata},
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::BoxFuture;
@@ -106,7 +106,7 @@ impl BearerToken {
 }
 
 impl ClientAuth for BearerToken {
-    fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
         headers.insert(self.header.clone(), self.value.clone());
         Ok(())
     }
@@ -154,7 +154,8 @@ mod tests {
         ] {
             let ours = token("sesame\n", header, scheme).unwrap();
             let mut headers = HeaderMap::new();
-            ours.apply(&Metadata::default(), &mut headers).unwrap();
+            ours.apply(&RequestMetadata::default(), &mut headers)
+                .unwrap();
             assert_eq!(headers[header], sent);
             assert!(headers[header].is_sensitive());
             assert_eq!(ours.authenticate(&headers).await, Ok(Identity::new()));

@@ -23,7 +23,7 @@ use common::{
     google::{TokenKind, TokenSource},
 };
 use engine::{
-    batch::Metadata,
+    batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -211,7 +211,7 @@ impl TokenCache {
 }
 
 impl ClientAuth for TokenCache {
-    fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
         self.held.apply(headers)?;
         let projects = self.projects.lock().unwrap_or_else(PoisonError::into_inner);
         headers.extend(projects.clone());

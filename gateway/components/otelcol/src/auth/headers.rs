@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use common::ArgumentError;
 use engine::{
-    batch::Metadata,
+    batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -197,7 +197,7 @@ impl HeaderRule {
         })
     }
 
-    fn value(&self, metadata: &Metadata) -> Result<HeaderValue, String> {
+    fn value(&self, metadata: &RequestMetadata) -> Result<HeaderValue, String> {
         match &self.source {
             HeaderSource::Fixed(value) => Ok(value.clone()),
             // As in the Collector, a missing value is sent as an empty header. A backend that
@@ -211,7 +211,7 @@ impl HeaderRule {
 }
 
 impl ClientAuth for HeaderSetter {
-    fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(&self, metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
         for rule in &self.0 {
             let there = headers
                 .get(&rule.name)
@@ -288,7 +288,9 @@ mod tests {
                 ..header("X-Key", action)
             }]);
             let set = |mut headers: HeaderMap| {
-                setter.apply(&Metadata::default(), &mut headers).unwrap();
+                setter
+                    .apply(&RequestMetadata::default(), &mut headers)
+                    .unwrap();
                 headers
                     .get("x-key")
                     .map(|value| value.to_str().unwrap().to_owned())
@@ -317,7 +319,8 @@ mod tests {
         assert_eq!(setter.context_keys(), ["tenant-id", ":auth.username"]);
         assert!(!setter.is_secret());
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let metadata = Metadata::new([pair("tenant-id", "a"), pair(":auth.username", "bob")]);
+        let metadata =
+            RequestMetadata::new([pair("tenant-id", "a"), pair(":auth.username", "bob")]);
         let mut headers = HeaderMap::new();
         setter.apply(&metadata, &mut headers).unwrap();
         assert_eq!(
@@ -327,7 +330,9 @@ mod tests {
                 &HeaderValue::from_static("bob"),
             )
         );
-        setter.apply(&Metadata::default(), &mut headers).unwrap();
+        setter
+            .apply(&RequestMetadata::default(), &mut headers)
+            .unwrap();
         assert_eq!(headers["x-scope-orgid"], "");
     }
 

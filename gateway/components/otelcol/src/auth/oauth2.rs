@@ -23,7 +23,7 @@ use common::{
     blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, TlsConfig},
 };
 use engine::{
-    batch::Metadata,
+    batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
 };
 use http::HeaderMap;
@@ -273,7 +273,7 @@ impl TokenCache {
 }
 
 impl ClientAuth for TokenCache {
-    fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
         self.held.apply(headers)
     }
 
@@ -309,10 +309,12 @@ mod tests {
         .unwrap();
         let holder = TokenCache::new(&arguments).unwrap();
         let mut headers = HeaderMap::new();
-        let error = holder.apply(&Metadata::default(), &mut headers);
+        let error = holder.apply(&RequestMetadata::default(), &mut headers);
         assert!(error.unwrap_err().contains("yet"));
         holder.renew().await;
-        holder.apply(&Metadata::default(), &mut headers).unwrap();
+        holder
+            .apply(&RequestMetadata::default(), &mut headers)
+            .unwrap();
         assert_eq!(headers[header::AUTHORIZATION], "Bearer sesame");
         assert!(headers[header::AUTHORIZATION].is_sensitive());
         server.abort();

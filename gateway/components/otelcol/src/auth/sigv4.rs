@@ -18,7 +18,7 @@ use std::{sync::Arc, time::SystemTime};
 
 use common::sigv4::{CredentialScope, Sigv4, Sigv4Signer};
 use engine::{
-    batch::Metadata,
+    batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::BoxFuture;
@@ -167,7 +167,7 @@ fn scope_from_host(host: &str) -> Option<(&str, &str)> {
 }
 
 impl ClientAuth for Sigv4RequestSigner {
-    fn apply(&self, _metadata: &Metadata, _headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(&self, _metadata: &RequestMetadata, _headers: &mut HeaderMap) -> Result<(), String> {
         Ok(())
     }
 

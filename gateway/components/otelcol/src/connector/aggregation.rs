@@ -24,10 +24,10 @@ pub use component::{AggregationArguments, Component};
 use common::{clock, uuid::uuid};
 use engine::{
     batch::{
-        Batch, Consumer, Context, Metadata, Otlp, Payload, QueueKey, Refusal, Staged, Tenant,
-        offload,
+        Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, Refusal, RequestMetadata,
+        StagedWrites, Tenant, offload,
     },
-    delivery::{Backlog, Intake, body_of},
+    delivery::{InputBacklog, Intake, body_of},
     graph::ComponentContext,
 };
 
@@ -46,7 +46,7 @@ const UNACKED_WAL_DIVISOR: u64 = 8;
 
 /// Aggregates spans per tenant and flushes the resulting metrics.
 pub(super) struct SpanAggregation<A: SpanAggregator> {
-    backlog: Backlog,
+    backlog: InputBacklog,
     shared: Arc<SharedState<A>>,
 }
 
@@ -84,7 +84,7 @@ struct TenantAggregate<A: SpanAggregator> {
     /// The last aggregated record.
     counted: wal::Position,
     /// The metadata common to all requests, which is the only metadata valid for the aggregate.
-    metadata: Option<Metadata>,
+    metadata: Option<RequestMetadata>,
     /// Whether any spans were Corten's own.
     own: bool,
     /// Flushed metrics that are not accepted yet. No new flush happens until they are.
@@ -101,7 +101,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
         output: Arc<dyn Consumer>,
     ) -> Self {
         Self {
-            backlog: Backlog::new(ctx.clone()),
+            backlog: InputBacklog::new(ctx.clone()),
             shared: Arc::new(SharedState {
                 ctx: ctx.clone(),
                 settings: Arc::new(settings),
@@ -114,7 +114,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
     }
 
     /// Queues spans. They are aggregated once they are durable.
-    pub(super) async fn accept(&self, batch: &Batch) -> Result<Staged, Refusal> {
+    pub(super) async fn accept(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
         if batch.signal() != Signal::Traces.into() {
             let component = self.shared.ctx.id();
             let message = format!("{component} accepts only traces, not {}", batch.signal());
@@ -259,16 +259,16 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let Some(counts) = &mut self.counts else {
             return Ok(());
         };
-        let context = Context {
+        let context = BatchContext {
             tenant: self.key.tenant.clone(),
             metadata: counts.metadata.clone().unwrap_or_default(),
             own: counts.own,
-            ..Context::default()
+            ..BatchContext::default()
         };
         let shared = &self.shared;
         let (component, tenant) = (shared.ctx.id(), &context.tenant);
         while let Some(part) = counts.unsent.first() {
-            let otlp = Otlp::plain(Signal::Metrics, part.items, part.body.clone());
+            let otlp = OtlpPayload::plain(Signal::Metrics, part.items, part.body.clone());
             let batch = Batch {
                 context: context.clone(),
                 payload: Payload::Otlp(otlp),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, Consumer, Otlp, Payload, Refusal, Staged},
+    batch::{Batch, Consumer, OtlpPayload, Payload, Refusal, StagedWrites},
     graph::{ComponentContext, Fanout},
 };
 use protos::Signal;
@@ -14,9 +14,9 @@ pub(super) async fn forward(
     output: &Fanout,
     mut batch: Batch,
     (signal, items, body): (Signal, u64, Vec<u8>),
-) -> Result<Staged, Refusal> {
+) -> Result<StagedWrites, Refusal> {
     if items == 0 {
-        return Ok(Staged::nothing());
+        return Ok(StagedWrites::nothing());
     }
     // The source keeps its own reservation for the original request.
     let memory = ctx.services().memory();
@@ -24,10 +24,10 @@ pub(super) async fn forward(
     let reservation =
         reservation.map_err(|error| Refusal::unavailable("memory", error.to_string()))?;
     batch.context.reservation = Some(Arc::new(reservation));
-    batch.payload = Payload::Otlp(Otlp::plain(signal, items, body.into()));
+    batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, body.into()));
     let staged = output.consume(batch).await?;
     // Rejections of derived items do not apply to the sender's items.
-    Ok(Staged {
+    Ok(StagedWrites {
         rejected: 0,
         rejection: None,
         ..staged

@@ -5,7 +5,7 @@ use std::{marker::PhantomData, sync::Arc};
 use common::{ArgumentError, clock, uuid::uuid};
 use connectors::measured::{self, MeasureSettings, derive};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, offload},
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use ottl::{ContextLevel, StatementError};
@@ -116,12 +116,12 @@ impl<A: MeasuredArguments> Consumer for Component<A> {
 }
 
 impl<A: MeasuredArguments> Component<A> {
-    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let otlp = batch.payload.otlp()?;
         let signal = otlp.signal();
         let place = signal as usize;
         if self.settings[place].definitions.is_empty() {
-            return Ok(Staged::nothing());
+            return Ok(StagedWrites::nothing());
         }
         let body = otlp.bytes();
         let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;

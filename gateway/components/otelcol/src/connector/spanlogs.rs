@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use common::clock;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use protos::{
@@ -163,7 +163,7 @@ impl Consumer for Component {
 }
 
 impl Component {
-    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         if batch.signal() != Signal::Traces.into() {
             let message = format!(
                 "{} accepts only traces, not {}",

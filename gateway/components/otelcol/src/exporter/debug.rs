@@ -25,9 +25,9 @@ use std::sync::{
 use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Otlp, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
-    ledger::Outcome,
+    ledger::ItemOutcome,
     telemetry::SHOWN,
 };
 use protos::Signal;
@@ -40,7 +40,7 @@ use super::super::DebugMetrics;
 const DESCRIBED_BYTES_MAX: u64 = 1 << 20;
 
 /// Formats a request for live debugging, as at `detailed` verbosity.
-pub fn describe(otlp: &Otlp) -> String {
+pub fn describe(otlp: &OtlpPayload) -> String {
     let (signal, items, length) = (otlp.signal(), otlp.items(), otlp.frame().plain_length);
     if length > DESCRIBED_BYTES_MAX {
         return format!("{items} items of {signal} in {length} bytes: too large to display\n");
@@ -121,7 +121,7 @@ impl graph::Component for Component {
 impl Component {
     /// Writes a batch and records the outcome. Failures are not retried, so that a console cannot
     /// hold up other destinations.
-    async fn print_batch(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn print_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let otlp = batch.payload.otlp()?;
         let (signal, items) = (otlp.signal(), otlp.items());
         let body = otlp
@@ -137,18 +137,18 @@ impl Component {
                 if has_failed {
                     self.ctx.report(Health::healthy("writing output"));
                 }
-                Outcome::Delivered
+                ItemOutcome::Delivered
             }
             Err(message) => {
                 self.ctx.report(Health::unhealthy(message));
-                Outcome::Dropped("not_written")
+                ItemOutcome::Dropped("not_written")
             }
         };
         let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
-        for outcome in [Outcome::Accepted, outcome] {
+        for outcome in [ItemOutcome::Accepted, outcome] {
             ledger.count(self.ctx.id(), signal, tenant, outcome, items);
         }
-        Ok(Staged::nothing())
+        Ok(StagedWrites::nothing())
     }
 }
 

@@ -21,7 +21,10 @@ use common::{
 };
 use engine::{
     batch::{Codec, Consumer, offload},
-    delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit},
+    delivery::{
+        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
+        admit,
+    },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle},
     net::tls::ClientTls,
 };
@@ -432,7 +435,7 @@ pub struct Exports {
 /// The `otelcol.exporter.kafka` component.
 pub struct Component {
     ctx: ComponentContext,
-    sender: Arc<Sender>,
+    sender: Arc<QueueSender>,
     /// The directory that may hold a Collector's unsent queue.
     left_in: Option<PathBuf>,
 }
@@ -464,13 +467,13 @@ impl graph::Component for Component {
             timeout: super::blocks::limit(arguments.timeout),
         };
         admit(&ctx, &cluster)?;
-        let settings = Settings {
+        let settings = DeliverySettings {
             queue,
             retry: arguments.retry_on_failure.settings(),
             codec: Codec::Identity,
             context_keys,
         };
-        let sender = Arc::new(Sender::new(ctx.clone(), settings, Arc::new(cluster)));
+        let sender = Arc::new(QueueSender::new(ctx.clone(), settings, Arc::new(cluster)));
         Ok(Self {
             ctx,
             sender,
@@ -508,7 +511,7 @@ struct KafkaDestination {
 }
 
 impl KafkaDestination {
-    async fn attempt(&self, request: Request) -> Verdict {
+    async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let encoder = self.encoder.clone();
         let records = offload(request.frame.bytes.len(), move || encoder.record(request)).await;
         let records = match records {
@@ -516,7 +519,7 @@ impl KafkaDestination {
             Ok(Err(verdict)) => return verdict,
             // The process is shutting down. The request stays queued for the next run.
             Err(error) => {
-                return Verdict::Retry {
+                return DeliveryVerdict::Retry {
                     after: None,
                     message: error.to_string(),
                 };
@@ -524,9 +527,9 @@ impl KafkaDestination {
         };
         let written = tokio::time::timeout(self.timeout, self.write(records)).await;
         match written {
-            Ok(Ok(())) => Verdict::Delivered,
+            Ok(Ok(())) => DeliveryVerdict::Delivered,
             Ok(Err(error)) => verdict(&error),
-            Err(_) => Verdict::Unanswered {
+            Err(_) => DeliveryVerdict::Unanswered {
                 after: None,
                 message: format!("request timed out after {:?}", self.timeout),
             },
@@ -542,7 +545,7 @@ impl KafkaDestination {
 }
 
 impl Destination for KafkaDestination {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
 
@@ -552,28 +555,30 @@ impl Destination for KafkaDestination {
 }
 
 /// Maps a Kafka error to a delivery result.
-fn verdict(error: &KafkaError) -> Verdict {
+fn verdict(error: &KafkaError) -> DeliveryVerdict {
     let (after, message) = (None, error.to_string());
     match error {
-        KafkaError::Unreachable(_) => Verdict::Retry { after, message },
-        KafkaError::Broken(_) => Verdict::Unanswered { after, message },
-        KafkaError::Unreadable(_) => Verdict::refused("unreadable", message),
-        KafkaError::Unauthenticated(_) => Verdict::Pause { message },
+        KafkaError::Unreachable(_) => DeliveryVerdict::Retry { after, message },
+        KafkaError::Broken(_) => DeliveryVerdict::Unanswered { after, message },
+        KafkaError::Unreadable(_) => DeliveryVerdict::refused("unreadable", message),
+        KafkaError::Unauthenticated(_) => DeliveryVerdict::Pause { message },
         KafkaError::Answer(answer) => match answer {
             ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge => {
-                Verdict::TooLarge { message }
+                DeliveryVerdict::TooLarge { message }
             }
             ResponseError::TopicAuthorizationFailed
             | ResponseError::ClusterAuthorizationFailed
-            | ResponseError::SaslAuthenticationFailed => Verdict::Pause { message },
-            ResponseError::InvalidTopicException => Verdict::refused("invalid_topic", message),
+            | ResponseError::SaslAuthenticationFailed => DeliveryVerdict::Pause { message },
+            ResponseError::InvalidTopicException => {
+                DeliveryVerdict::refused("invalid_topic", message)
+            }
             ResponseError::InvalidRecord | ResponseError::InvalidTimestamp => {
-                Verdict::refused("invalid", message)
+                DeliveryVerdict::refused("invalid", message)
             }
             // One missing topic must not block the others.
-            ResponseError::UnknownTopicOrPartition => Verdict::Failed { after, message },
-            answer if answer.is_retriable() => Verdict::Retry { after, message },
-            _ => Verdict::Failed { after, message },
+            ResponseError::UnknownTopicOrPartition => DeliveryVerdict::Failed { after, message },
+            answer if answer.is_retriable() => DeliveryVerdict::Retry { after, message },
+            _ => DeliveryVerdict::Failed { after, message },
         },
     }
 }
@@ -647,14 +652,14 @@ mod tests {
     fn classifies_broker_errors() {
         let of = |answer| verdict(&KafkaError::Answer(answer));
         let large = of(ResponseError::MessageTooLarge);
-        assert!(matches!(large, Verdict::TooLarge { .. }));
+        assert!(matches!(large, DeliveryVerdict::TooLarge { .. }));
         let moved = of(ResponseError::NotLeaderOrFollower);
-        assert!(matches!(moved, Verdict::Retry { .. }));
+        assert!(matches!(moved, DeliveryVerdict::Retry { .. }));
         let denied = of(ResponseError::TopicAuthorizationFailed);
-        assert!(matches!(denied, Verdict::Pause { .. }));
+        assert!(matches!(denied, DeliveryVerdict::Pause { .. }));
         let invalid = of(ResponseError::InvalidRecord);
-        assert!(matches!(invalid, Verdict::Refused(_)));
+        assert!(matches!(invalid, DeliveryVerdict::Refused(_)));
         let broken = verdict(&KafkaError::Broken("connection closed".to_owned()));
-        assert!(matches!(broken, Verdict::Unanswered { .. }));
+        assert!(matches!(broken, DeliveryVerdict::Unanswered { .. }));
     }
 }

@@ -41,12 +41,12 @@ use std::{
 use arc_swap::ArcSwap;
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Otlp, Payload, QueueKey, QueueRole, Refusal, RefusalKind,
-        Staged,
+        Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, QueueRole, Refusal,
+        RefusalKind, StagedWrites,
     },
-    delivery::{Family, Intake, Pauses, Sender, batch_of},
+    delivery::{BlockedQueues, Intake, PayloadFamily, QueueSender, batch_of},
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
-    ledger::Outcome,
+    ledger::ItemOutcome,
 };
 use futures::future::{join_all, try_join_all};
 use tokio::{
@@ -162,7 +162,7 @@ pub struct Exports {
 #[derive(Default)]
 struct BackendPool {
     placement: BackendRing,
-    senders: Vec<(String, Arc<Sender>)>,
+    senders: Vec<(String, Arc<QueueSender>)>,
 }
 
 /// The last resolved backends, which are used until the resolver responds after a reload.
@@ -179,7 +179,7 @@ pub struct Component {
     ctx: ComponentContext,
     arguments: Arguments,
     pool: ArcSwap<BackendPool>,
-    pauses: Arc<Pauses>,
+    pauses: Arc<BlockedQueues>,
 }
 
 impl fmt::Debug for Component {
@@ -258,13 +258,13 @@ impl graph::Component for Component {
 
 impl Component {
     /// Creates the sender for a backend.
-    fn sender(&self, backend: &str) -> Result<Sender, ComponentError> {
+    fn sender(&self, backend: &str) -> Result<QueueSender, ComponentError> {
         let otlp_settings = &self.arguments.protocol.otlp;
         let exporter = otlp_settings.to(backend, &self.arguments.debug_metrics);
         let (settings, destination) = exporter.delivery()?;
         let (name, ctx) = (self.queue_name(backend), self.ctx.clone());
         let destination = Arc::new(destination);
-        let sender = Sender::of(Family::Otlp, name, ctx, settings, destination);
+        let sender = QueueSender::of(PayloadFamily::Otlp, name, ctx, settings, destination);
         Ok(sender.sharing(&self.pauses))
     }
 
@@ -417,9 +417,9 @@ impl Component {
             let ledger = ctx.services().ledger();
             let dropped = account.dropped.values().sum();
             for (outcome, items) in [
-                (Outcome::Accepted, account.accepted),
-                (Outcome::Delivered, account.delivered),
-                (Outcome::Dropped("backend_gone"), dropped),
+                (ItemOutcome::Accepted, account.accepted),
+                (ItemOutcome::Delivered, account.delivered),
+                (ItemOutcome::Dropped("backend_gone"), dropped),
             ] {
                 ledger.count(ctx.id(), key.signal, &key.tenant, outcome, items);
             }
@@ -451,7 +451,7 @@ impl Component {
         }
     }
 
-    async fn route_batch(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn route_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let otlp = batch.payload.otlp()?;
         let (signal, key) = (otlp.signal(), self.arguments.routing_key);
         if !key.applies_to(signal) {
@@ -477,15 +477,15 @@ impl Component {
         let staged = parts.into_iter().map(|part| {
             let batch = Batch {
                 context: batch.context.clone(),
-                payload: Payload::Otlp(Otlp::plain(signal, part.items, part.body)),
+                payload: Payload::Otlp(OtlpPayload::plain(signal, part.items, part.body)),
             };
             pool.senders[part.bucket as usize].1.consume(batch)
         });
         let staged = try_join_all(staged).await?;
         let rejected = staged.iter().map(|staged| staged.rejected).sum();
-        let mut all = Staged::nothing();
+        let mut all = StagedWrites::nothing();
         staged.into_iter().for_each(|staged| all.merge(staged));
-        Ok(Staged { rejected, ..all }.with_role(&role))
+        Ok(StagedWrites { rejected, ..all }.with_role(&role))
     }
 }
 
@@ -496,7 +496,7 @@ impl Consumer for Component {
 }
 
 impl RunningSender {
-    fn start(sender: Arc<Sender>) -> Self {
+    fn start(sender: Arc<QueueSender>) -> Self {
         let stop = CancellationToken::new();
         let task = tokio::spawn({
             let stop = stop.clone();

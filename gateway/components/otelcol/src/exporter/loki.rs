@@ -19,16 +19,16 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use common::{
+    component_metrics::counter,
     go_json,
     logfmt::pairs as logfmt_pairs,
-    meters::counter,
     receivers::loki::{LogsReceiver, fanout},
     time::now,
 };
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, MemoryBudget, Payload, Refusal,
-        RefusalKind, Reservation, Signal, Staged,
+        Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, MemoryBudget,
+        MemoryReservation, Payload, Refusal, RefusalKind, Signal, StagedWrites,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Fanout},
 };
@@ -114,7 +114,7 @@ impl Consumer for Component {
         Box::pin(async move {
             let (signal, items) = (batch.signal(), batch.items());
             if signal != Signal::Logs {
-                let mut staged = Staged::nothing();
+                let mut staged = StagedWrites::nothing();
                 let tenant = &batch.context.tenant;
                 staged
                     .effects
@@ -135,7 +135,7 @@ impl Consumer for Component {
             let _request_memory = batch.context.reservation.replace(reservation);
             let entries = loki.entries();
             let mut staged = match entries {
-                0 => Staged::nothing(),
+                0 => StagedWrites::nothing(),
                 _ => {
                     let payload = Payload::Loki(loki);
                     self.outputs.consume(Batch { payload, ..batch }).await?
@@ -160,7 +160,7 @@ struct ConversionErrors {
 /// Charges converted entries to the memory budget. Every line repeats its resource and scope, so
 /// the entries can be thousands of times larger than the request.
 struct LineMemory {
-    reservation: Reservation,
+    reservation: MemoryReservation,
     /// The size above which a request is rejected permanently.
     max_bytes: u64,
 }
@@ -177,7 +177,7 @@ impl LineMemory {
         })
     }
 
-    fn charge(&mut self, labels: &Labels, entry: &Entry) -> Result<(), Refusal> {
+    fn charge(&mut self, labels: &Labels, entry: &LokiEntry) -> Result<(), Refusal> {
         let labels = labels.iter().map(|(name, value)| name.len() + value.len());
         let bytes = (labels.sum::<usize>() + entry.line.len()) as u64;
         if self.reservation.bytes() + bytes > self.max_bytes {
@@ -204,7 +204,7 @@ fn translate(
     request: &ExportLogsServiceRequest,
     now: i64,
     memory: &mut LineMemory,
-) -> Result<(Loki, ConversionErrors), Refusal> {
+) -> Result<(LokiPayload, ConversionErrors), Refusal> {
     let mut lines = Vec::new();
     let mut failed = ConversionErrors::default();
     for resource in &request.resource_logs {
@@ -225,7 +225,7 @@ fn translate(
             }
         }
     }
-    Ok((Loki::gather(lines), failed))
+    Ok((LokiPayload::gather(lines), failed))
 }
 
 /// Converts a record to its labels and entry.
@@ -234,7 +234,7 @@ fn line(
     resource: &[KeyValue],
     scope: Option<&InstrumentationScope>,
     now: i64,
-) -> Result<(Labels, Entry), String> {
+) -> Result<(Labels, LokiEntry), String> {
     let mut attributes = record.attributes.clone();
     add_level(record, &mut attributes);
     let format = find(resource, FORMAT).or_else(|| find(&attributes, FORMAT));
@@ -259,7 +259,7 @@ fn line(
     };
     let time = [record.time_unix_nano, record.observed_time_unix_nano];
     let time = time.into_iter().find(|time| *time != 0);
-    let entry = Entry {
+    let entry = LokiEntry {
         timestamp_nanoseconds: time.map_or(now, |time| i64::try_from(time).unwrap_or(i64::MAX)),
         line,
         metadata: Vec::new(),
@@ -583,7 +583,7 @@ mod tests {
         }
     }
 
-    fn convert(request: &ExportLogsServiceRequest) -> (Loki, ConversionErrors) {
+    fn convert(request: &ExportLogsServiceRequest) -> (LokiPayload, ConversionErrors) {
         let mut memory = LineMemory::new(&MemoryBudget::new(1 << 20), 0).unwrap();
         translate(request, 7, &mut memory).unwrap()
     }

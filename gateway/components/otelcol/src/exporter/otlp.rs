@@ -18,8 +18,11 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Codec, Consumer, Metadata},
-    delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit, classify},
+    batch::{Codec, Consumer, RequestMetadata},
+    delivery::{
+        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
+        admit, classify,
+    },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle},
     net::{
         dial,
@@ -143,9 +146,9 @@ impl Arguments {
     ///
     /// # Errors
     /// Returns a message that names the invalid argument.
-    pub fn delivery(&self) -> Result<(Settings, GrpcBackend), ComponentError> {
+    pub fn delivery(&self) -> Result<(DeliverySettings, GrpcBackend), ComponentError> {
         let backend = GrpcBackend::new(self)?;
-        let settings = Settings {
+        let settings = DeliverySettings {
             queue: self.sending_queue.settings(),
             retry: self.retry_on_failure.settings(),
             codec: self.client.connection.compression.for_grpc()?,
@@ -169,7 +172,7 @@ pub struct Exports {
 /// The `otelcol.exporter.otlp` component.
 pub struct Component {
     ctx: ComponentContext,
-    sender: Arc<Sender>,
+    sender: Arc<QueueSender>,
     /// The directory in which a Collector may have left a persistent queue.
     left_in: Option<PathBuf>,
 }
@@ -182,7 +185,7 @@ impl graph::Component for Component {
         let left_in = arguments.sending_queue.left_in();
         let (settings, backend) = arguments.delivery()?;
         admit(&ctx, &backend)?;
-        let sender = Arc::new(Sender::new(ctx.clone(), settings, Arc::new(backend)));
+        let sender = Arc::new(QueueSender::new(ctx.clone(), settings, Arc::new(backend)));
         Ok(Self {
             ctx,
             sender,
@@ -281,7 +284,7 @@ impl GrpcBackend {
         });
         let settings = peers::PeerSettings {
             destination,
-            dial: dial::Settings {
+            dial: dial::DialSettings {
                 tls: if is_encrypted {
                     Some(client.tls.client(&["h2"])?)
                 } else {
@@ -294,7 +297,7 @@ impl GrpcBackend {
                     "read_buffer_size",
                     client.read_buffer_size.unwrap_or_default(),
                 )?,
-                ..dial::Settings::default()
+                ..dial::DialSettings::default()
             },
             balancing: match client.balancer_name {
                 BalancerName::RoundRobin => BalancingPolicy::RoundRobin,
@@ -314,7 +317,7 @@ impl GrpcBackend {
         })
     }
 
-    async fn attempt(&self, request: Request) -> Verdict {
+    async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let signal = match request.otlp() {
             Ok(signal) => signal,
             Err(verdict) => return verdict,
@@ -328,10 +331,10 @@ impl GrpcBackend {
             &request.metadata,
         );
         match answer.await {
-            Err(message) => Verdict::Unready { message },
+            Err(message) => DeliveryVerdict::Unready { message },
             Ok(Ok(message)) => classify::grpc(signal, Ok(&message)),
             Ok(Err(CallError::Status(status))) => classify::grpc(signal, Err(&status)),
-            Ok(Err(CallError::NoAnswer(fault))) => Verdict::no_answer(fault.to_string()),
+            Ok(Err(CallError::NoAnswer(fault))) => DeliveryVerdict::no_answer(fault.to_string()),
         }
     }
 
@@ -344,7 +347,7 @@ impl GrpcBackend {
         path: PathAndQuery,
         codec: Codec,
         message: Vec<Bytes>,
-        metadata: &Metadata,
+        metadata: &RequestMetadata,
     ) -> Result<Result<Bytes, CallError>, String> {
         self.ready()?;
         if let Some(why) = self.refusal {
@@ -366,7 +369,7 @@ impl GrpcBackend {
 }
 
 impl Destination for GrpcBackend {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
 

@@ -15,8 +15,11 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use common::blocks::user;
 use engine::{
-    batch::{Codec, Consumer, Frame, offload},
-    delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit, classify},
+    batch::{Codec, Consumer, OtlpFrame, offload},
+    delivery::{
+        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
+        admit, classify,
+    },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext},
     net::{
         client::{self, USER_AGENT},
@@ -178,7 +181,7 @@ pub struct Exports {
 /// The `otelcol.exporter.otlphttp` component.
 pub struct Component {
     ctx: ComponentContext,
-    sender: Arc<Sender>,
+    sender: Arc<QueueSender>,
     /// The directory in which a Collector may have left a persistent queue.
     left_in: Option<PathBuf>,
 }
@@ -191,7 +194,7 @@ impl graph::Component for Component {
         let left_in = arguments.sending_queue.left_in();
         let backend = OtlpHttpBackend::new(&arguments)?;
         admit(&ctx, &backend)?;
-        let settings = Settings {
+        let settings = DeliverySettings {
             queue: arguments.sending_queue.settings(),
             retry: arguments.retry_on_failure.settings(),
             codec: backend.input_codec(),
@@ -200,7 +203,7 @@ impl graph::Component for Component {
                 .as_ref()
                 .map_or_else(Vec::new, |auth| auth.context_keys()),
         };
-        let sender = Arc::new(Sender::new(ctx.clone(), settings, Arc::new(backend)));
+        let sender = Arc::new(QueueSender::new(ctx.clone(), settings, Arc::new(backend)));
         Ok(Self {
             ctx,
             sender,
@@ -234,7 +237,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Sends requests to an OTLP/HTTP backend.
 pub struct OtlpHttpBackend {
-    client: client::Client,
+    client: client::PooledClient,
     tls: Option<Arc<ClientTls>>,
     /// The URL of each signal, or why it has none.
     urls: [Result<Uri, String>; 3],
@@ -268,7 +271,7 @@ impl OtlpHttpBackend {
         let settings = block.settings(&known, &headers)?;
         Ok(Self {
             tls: settings.dial.tls.clone(),
-            client: client::Client::new(settings),
+            client: client::PooledClient::new(settings),
             urls,
             users: SIGNALS.map(|signal| user::authorization(url_argument(arguments, signal).1)),
             form: BodyFormat {
@@ -291,7 +294,7 @@ impl OtlpHttpBackend {
         }
     }
 
-    async fn attempt(&self, request: Request) -> Verdict {
+    async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let signal = match request.otlp() {
             Ok(signal) => signal,
             Err(verdict) => return verdict,
@@ -300,14 +303,14 @@ impl OtlpHttpBackend {
             Ok(url) => url.clone(),
             Err(message) => {
                 let message = message.clone();
-                return Verdict::Pause { message };
+                return DeliveryVerdict::Pause { message };
             }
         };
         let mut headers = self.headers.clone();
         if let Some(auth) = &self.auth
             && let Err(message) = auth.apply(&request.metadata, &mut headers)
         {
-            return Verdict::Unready { message };
+            return DeliveryVerdict::Unready { message };
         }
         if let Some(user) = &self.users[index(signal)]
             && !headers.contains_key(AUTHORIZATION)
@@ -322,7 +325,7 @@ impl OtlpHttpBackend {
         if let Some(signer) = self.auth.as_ref().and_then(|auth| auth.signer()) {
             match signer.sign(&url, &frame.bytes).await {
                 Ok(signature) => headers.extend(signature),
-                Err(message) => return Verdict::Unready { message },
+                Err(message) => return DeliveryVerdict::Unready { message },
             }
         }
         let mut request = http::Request::new(Full::new(frame.bytes));
@@ -331,13 +334,13 @@ impl OtlpHttpBackend {
         *request.headers_mut() = headers;
         match self.client.send(request, self.timeout).await {
             Ok(answer) => classify::http(signal, answer.status, &answer.headers, &answer.body),
-            Err(fault) => Verdict::no_answer(fault.to_string()),
+            Err(fault) => DeliveryVerdict::no_answer(fault.to_string()),
         }
     }
 }
 
 impl Destination for OtlpHttpBackend {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
 
@@ -357,23 +360,23 @@ impl BodyFormat {
     }
 
     /// Converts a body to this format.
-    async fn of(self, signal: Signal, frame: Frame) -> Result<Frame, Verdict> {
+    async fn of(self, signal: Signal, frame: OtlpFrame) -> Result<OtlpFrame, DeliveryVerdict> {
         if self.is_passthrough() {
             return Ok(frame);
         }
         let bytes = frame.bytes.len();
         match offload(bytes, move || self.make(signal, &frame)).await {
             Ok(Ok(frame)) => Ok(frame),
-            Ok(Err(message)) => Err(Verdict::refused("unreadable", message)),
+            Ok(Err(message)) => Err(DeliveryVerdict::refused("unreadable", message)),
             // The process is shutting down; the next run sends the request.
-            Err(error) => Err(Verdict::Retry {
+            Err(error) => Err(DeliveryVerdict::Retry {
                 after: None,
                 message: error.to_string(),
             }),
         }
     }
 
-    fn make(self, signal: Signal, frame: &Frame) -> Result<Frame, String> {
+    fn make(self, signal: Signal, frame: &OtlpFrame) -> Result<OtlpFrame, String> {
         let plain = frame.codec.decompress(&frame.bytes, frame.plain_length);
         let plain = plain.map_err(|error| error.to_string())?;
         let message = match self.encoding {
@@ -386,7 +389,7 @@ impl BodyFormat {
             (codec, None) => codec.compress(&message),
             (codec, Some(level)) => codec.compress_at(&message, level),
         };
-        Ok(Frame {
+        Ok(OtlpFrame {
             codec: self.codec,
             bytes,
             plain_length: message.len() as u64,
@@ -415,7 +418,7 @@ impl HttpClientBlock {
         &self,
         urls: &[&Uri],
         headers: &HeaderMap,
-    ) -> Result<client::Settings, ComponentError> {
+    ) -> Result<client::ClientSettings, ComponentError> {
         let is_encrypted = urls.iter().any(|url| url.scheme_str() == Some("https"));
         let wants_http2 = self.force_attempt_http2 && !headers.contains_key(header::HOST);
         let protocols: &[&str] = if wants_http2 {
@@ -431,8 +434,8 @@ impl HttpClientBlock {
         let needs_tls = is_encrypted || self.proxy_url.starts_with("https:");
         let duration = |time: Duration| Some(time).filter(|time| !time.is_zero());
         let buffer = |argument, size: Option<ByteSize>| buffer(argument, size.unwrap_or_default());
-        Ok(client::Settings {
-            dial: dial::Settings {
+        Ok(client::ClientSettings {
+            dial: dial::DialSettings {
                 tls: if needs_tls {
                     Some(self.tls.client(protocols)?)
                 } else {
@@ -444,7 +447,7 @@ impl HttpClientBlock {
                     .unwrap_or(usize::MAX),
                 read_buffer_bytes: buffer("read_buffer_size", self.read_buffer_size)?,
                 write_buffer_bytes: buffer("write_buffer_size", self.write_buffer_size)?,
-                ..dial::Settings::default()
+                ..dial::DialSettings::default()
             },
             idle_per_host: self.idle_per_host(urls),
             idle_timeout: duration(self.idle_conn_timeout),

@@ -24,13 +24,13 @@ use std::{
 };
 
 use common::{
-    ArgumentError, clock, meters,
+    ArgumentError, clock, component_metrics,
     receivers::prometheus::{MetricsReceiver, fanout},
 };
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Otlp, Payload, Prometheus, Refusal, RefusalKind, Signal,
-        Staged,
+        Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, PrometheusPayload, Refusal,
+        RefusalKind, Signal, StagedWrites,
     },
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
@@ -145,7 +145,7 @@ impl graph::Component for Component {
                 clock::milliseconds(),
             ),
             gc_frequency: arguments.gc_frequency,
-            forwarded: meters::forwarded(&ctx),
+            forwarded: component_metrics::forwarded(&ctx),
             ctx,
         })
     }
@@ -178,11 +178,11 @@ impl Consumer for Component {
 }
 
 impl Component {
-    async fn convert_batch(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let tenant = batch.context.tenant.clone();
         let (signal, items) = (batch.signal(), batch.items());
         if signal != Signal::Metrics {
-            let mut staged = Staged::nothing();
+            let mut staged = StagedWrites::nothing();
             staged
                 .effects
                 .dropped(self.ctx.id(), signal, &tenant, "not_metrics", items);
@@ -196,7 +196,7 @@ impl Component {
             dropped,
         } = converted;
         let mut staged = if body.is_empty() {
-            Staged::nothing()
+            StagedWrites::nothing()
         } else {
             // The source's reservation only covers the original request.
             let memory = self.ctx.services().memory();
@@ -204,7 +204,7 @@ impl Component {
                 .reserve(body.len() as u64)
                 .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
             batch.context.reservation = Some(Arc::new(reservation));
-            batch.payload = Payload::Prometheus(Prometheus::new(body.into(), written));
+            batch.payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
             self.outputs.consume(batch).await?
         };
         transaction.commit();
@@ -238,7 +238,7 @@ impl Component {
     /// Converts a request to series.
     fn convert(
         &self,
-        otlp: &Otlp,
+        otlp: &OtlpPayload,
         transaction: &mut CacheTransaction<'_>,
     ) -> Result<Converted, Refusal> {
         let bytes = otlp

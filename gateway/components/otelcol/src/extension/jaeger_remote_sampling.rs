@@ -29,7 +29,7 @@ use engine::{
     batch::{MemoryBudget, Refusal},
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
-        Address,
+        ListenAddress,
         cors::CorsPolicy,
         grpc::{self, GrpcResponseBody},
         grpc_server::{GrpcMethodService, IncomingCall},
@@ -110,7 +110,7 @@ impl Arguments {
 
 impl HttpServerBlock {
     fn check(&self) -> Result<(), ArgumentError> {
-        let address = Address::new("tcp", &self.endpoint).map(drop);
+        let address = ListenAddress::new("tcp", &self.endpoint).map(drop);
         address.map_err(|error| ArgumentError::new("endpoint", error))
     }
 
@@ -221,7 +221,7 @@ impl Component {
             let (head, _) = request.into_parts();
             async move { Ok::<_, Infallible>(handler.answer(&head, &provider).await) }
         });
-        let address = Address::new("tcp", &http.endpoint)?;
+        let address = ListenAddress::new("tcp", &http.endpoint)?;
         let listener = self.ctx.services().listeners().open(&address).await?;
         server.serve(listener, service, stop).await;
         Ok(())

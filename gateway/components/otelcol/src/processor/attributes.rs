@@ -36,8 +36,8 @@ use std::sync::Arc;
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, Consumer, Context, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, BatchContext, CommitEffects, Consumer, Refusal},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::{
     Resource, Scope, Signal,
@@ -117,7 +117,7 @@ impl Processor for AttributeEditor {
         Ok(Self::compile(&arguments)?)
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -127,7 +127,7 @@ impl Processor for AttributeEditor {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let (items, context) = (batch.items(), batch.context.clone());
         rewrite(batch, ctx, |signal, body| {
@@ -154,7 +154,7 @@ impl AttributeEditor {
     }
 
     /// Returns the edited request, or `None` if nothing changes.
-    fn edit(&self, signal: Signal, body: &[u8], context: &Context) -> Option<Vec<u8>> {
+    fn edit(&self, signal: Signal, body: &[u8], context: &BatchContext) -> Option<Vec<u8>> {
         let (_, selection) = self.selections.iter().find(|(of, _)| *of == signal)?;
         let actions: Vec<BoundAction<'_>> = self.actions.iter().map(|a| a.bind(context)).collect();
         let actions = &*actions;

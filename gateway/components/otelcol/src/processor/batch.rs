@@ -31,7 +31,7 @@ use std::{
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Merging, Metadata, Refusal, RefusalKind},
+    batch::{Batch, ConsumeFuture, Consumer, MergeSettings, Refusal, RefusalKind, RequestMetadata},
     graph::{self, ComponentContext, ComponentError},
 };
 
@@ -114,7 +114,7 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
-    merging: Merging,
+    merging: MergeSettings,
     metadata_keys: Vec<String>,
     combinations: MetadataCombinations,
     outputs: SignalRouter,
@@ -125,7 +125,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let merging = Merging {
+        let merging = MergeSettings {
             items: arguments.send_batch_size.into(),
             items_max: arguments.max_size().into(),
             wait_milliseconds: u64::try_from(arguments.timeout.as_millis()).unwrap_or(u64::MAX),
@@ -168,7 +168,7 @@ impl Consumer for Component {
 #[derive(Debug)]
 struct MetadataCombinations {
     limit: usize,
-    seen: Mutex<HashSet<Metadata>>,
+    seen: Mutex<HashSet<RequestMetadata>>,
 }
 
 impl MetadataCombinations {
@@ -179,7 +179,7 @@ impl MetadataCombinations {
         }
     }
 
-    fn admit(&self, metadata: &Metadata) -> Result<(), Refusal> {
+    fn admit(&self, metadata: &RequestMetadata) -> Result<(), Refusal> {
         if metadata.is_empty() {
             return Ok(());
         }
@@ -209,8 +209,8 @@ impl MetadataCombinations {
 mod tests {
     use super::*;
 
-    fn metadata(value: &str) -> Metadata {
-        Metadata::new([("tenant".to_owned(), value.to_owned())])
+    fn metadata(value: &str) -> RequestMetadata {
+        RequestMetadata::new([("tenant".to_owned(), value.to_owned())])
     }
 
     #[test]
@@ -224,7 +224,7 @@ mod tests {
             (refusal.kind, refusal.is_retryable()),
             (RefusalKind::Invalid, false)
         );
-        assert_eq!(combinations.admit(&Metadata::default()), Ok(()));
+        assert_eq!(combinations.admit(&RequestMetadata::default()), Ok(()));
         let unbounded = MetadataCombinations::new(0);
         assert!((0..100).all(|n| unbounded.admit(&metadata(&n.to_string())).is_ok()));
     }

@@ -27,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
 };
 use protos::{DeltaState, FirstPointPolicy, Metric, MetricKind, totals};
@@ -248,7 +248,7 @@ impl Component {
         })
     }
 
-    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let tenant = batch.context.tenant.clone();
         let deltas = self.state.tenants.of(&tenant);
         let journal = self.state.journals.of(&self.ctx, &tenant, &deltas).await?;

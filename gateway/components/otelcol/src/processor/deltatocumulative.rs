@@ -23,7 +23,7 @@ use std::{sync::Arc, time::Duration};
 
 use common::{ArgumentError, clock};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
 };
 use protos::RunningTotals;
@@ -126,7 +126,7 @@ impl Component {
         }
     }
 
-    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
         let converted = convert(&self.ctx, &batch, move |body| {
             let (converted, brought) =

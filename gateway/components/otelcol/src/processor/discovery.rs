@@ -19,9 +19,9 @@
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal},
+    batch::{Batch, CommitEffects, Consumer, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::{
     AttributeValue, Signal, count_items,
@@ -109,7 +109,7 @@ impl Processor for LabelsByHost {
         Ok(Self::of(&arguments, ctx.id()))
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -119,7 +119,7 @@ impl Processor for LabelsByHost {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         if batch.signal() != Signal::Traces.into() {
             let message = format!("{} accepts only traces, not {}", ctx.id(), batch.signal());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, Otlp, Payload, Refusal},
+    batch::{Batch, OtlpPayload, Payload, Refusal},
     graph::ComponentContext,
 };
 use protos::Signal;
@@ -61,6 +61,6 @@ pub(super) fn replace(
         .reserve(body.len() as u64)
         .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
     batch.context.reservation = Some(Arc::new(reservation));
-    batch.payload = Payload::Otlp(Otlp::plain(signal, items, body.into()));
+    batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, body.into()));
     Ok(())
 }

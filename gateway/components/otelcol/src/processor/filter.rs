@@ -30,8 +30,8 @@ use std::sync::Arc;
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Refusal, offload},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use ottl::{
     ClientInfo, ConditionFilter, ConditionSequence, ContextLevel, EvalError, StatementError,
@@ -289,7 +289,7 @@ impl Processor for FilterProcessor {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -299,7 +299,7 @@ impl Processor for FilterProcessor {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let signal = batch.payload.otlp()?.signal();
         if !self.rules.has(signal) {

@@ -23,8 +23,8 @@ mod groups;
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Refusal},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::count_items;
 
@@ -81,7 +81,7 @@ impl Processor for AttributeGrouper {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -91,7 +91,7 @@ impl Processor for AttributeGrouper {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         rewrite(batch, ctx, |signal, body| {
             let body = regroup(signal, body, &self.keys)?;

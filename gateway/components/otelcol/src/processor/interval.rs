@@ -29,10 +29,10 @@ use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Context, Otlp, Payload, QueueKey, QueueRole, Refusal,
-        Staged,
+        Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, QueueRole,
+        Refusal, StagedWrites,
     },
-    delivery::{Backlog, Intake, body_of},
+    delivery::{InputBacklog, Intake, body_of},
     graph::{self, ComponentContext, ComponentError},
 };
 use protos::{LatestPoints, Metric, MetricKind, Signal, count_items, edit::edit, split_bytes};
@@ -136,7 +136,7 @@ pub struct Exports {
 pub struct Component {
     ctx: ComponentContext,
     passthrough: PassthroughBlock,
-    backlog: Backlog,
+    backlog: InputBacklog,
     shared: Arc<SharedState>,
 }
 
@@ -177,7 +177,7 @@ impl Component {
     fn new(arguments: &Arguments, ctx: ComponentContext, output: Arc<dyn Consumer>) -> Self {
         Self {
             passthrough: arguments.passthrough,
-            backlog: Backlog::new(ctx.clone()),
+            backlog: InputBacklog::new(ctx.clone()),
             shared: Arc::new(SharedState {
                 interval: arguments.interval,
                 intake: Intake::behind_backlog(&ctx),
@@ -188,7 +188,7 @@ impl Component {
         }
     }
 
-    async fn accept(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let (signal, body) = request(&batch)?;
         if signal != Signal::Metrics {
             let message = format!("{} accepts only metrics, not {signal}", self.ctx.id());
@@ -199,7 +199,7 @@ impl Component {
             None => body.clone(),
         };
         let (waiting, passing) = (part(true), part(false));
-        let mut staged = Staged::nothing();
+        let mut staged = StagedWrites::nothing();
         if !waiting.is_empty() {
             let items = count_items(signal, &waiting);
             let context = &batch.context;
@@ -212,7 +212,7 @@ impl Component {
         if !passing.is_empty() {
             if passing.len() != body.len() {
                 let items = count_items(signal, &passing);
-                batch.payload = Payload::Otlp(Otlp::plain(signal, items, passing));
+                batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, passing));
             }
             staged.merge(self.shared.output.consume(batch).await?);
         }
@@ -234,7 +234,7 @@ struct IntervalWorker {
     /// The records read so far, each with its number of superseded data points.
     records: Vec<(wal::Position, u64)>,
     /// The first record's context, reduced to the metadata that all records share.
-    context: Context,
+    context: BatchContext,
 }
 
 impl IntervalWorker {
@@ -253,7 +253,7 @@ impl IntervalWorker {
             queue,
             latest: LatestPoints::default(),
             records: Vec::new(),
-            context: Context::default(),
+            context: BatchContext::default(),
         };
         loop {
             tokio::select! {
@@ -297,7 +297,7 @@ impl IntervalWorker {
         let body = Bytes::from(self.latest.encode());
         let mut refused = None;
         for part in split_bytes(Signal::Metrics, &body, REQUEST_BYTES_MAX) {
-            let otlp = Otlp::plain(Signal::Metrics, part.items, part.body);
+            let otlp = OtlpPayload::plain(Signal::Metrics, part.items, part.body);
             let batch = Batch {
                 context: self.context.clone(),
                 payload: Payload::Otlp(otlp),

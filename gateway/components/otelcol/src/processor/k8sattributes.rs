@@ -45,10 +45,12 @@ use std::{
     time::Duration,
 };
 
-use common::meters;
+use common::component_metrics;
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Health, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Refusal},
+    graph::{
+        ComponentContext, ComponentError, ComponentPort, Health, Processor, ProcessorComponent,
+    },
 };
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{sync::watch, time::timeout};
@@ -167,7 +169,7 @@ impl Processor for K8sAttributesProcessor {
     }
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let misses = meters::counter(
+        let misses = component_metrics::counter(
             ctx,
             "otelcol_otelsvc_k8s_ip_lookup_miss",
             "Resources that could not be matched to a pod",
@@ -176,13 +178,17 @@ impl Processor for K8sAttributesProcessor {
         Ok(Self {
             enricher: PodEnricher::new(&arguments, misses)?,
             state: watch::Sender::default(),
-            table_size: meters::gauge(ctx, "otelcol_otelsvc_k8s_pod_table_size", table_size),
+            table_size: component_metrics::gauge(
+                ctx,
+                "otelcol_otelsvc_k8s_pod_table_size",
+                table_size,
+            ),
             arguments,
             ctx: ctx.clone(),
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -192,7 +198,7 @@ impl Processor for K8sAttributesProcessor {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         self.ready().await?;
         let (items, client) = (batch.items(), batch.context.client);

@@ -25,7 +25,7 @@ use std::{
 
 use common::{ArgumentError, clock};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
     relabel::search,
 };
@@ -163,7 +163,7 @@ impl Component {
         })
     }
 
-    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let starts = self.tenants.of(&batch.context.tenant);
         let (strategy, name) = (self.strategy, self.name.clone());
         // No rollback is needed if the request is refused: a retry gets the same start times.

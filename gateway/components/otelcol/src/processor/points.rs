@@ -5,7 +5,9 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use engine::batch::{Batch, ConsumeFuture, Consumer, Context, Otlp, Payload, Refusal, Staged};
+use engine::batch::{
+    Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, StagedWrites,
+};
 use protos::{
     Signal, count_items,
     otlp::{
@@ -36,7 +38,7 @@ impl Consumer for RecordingOutput {
             }
             let body = batch.payload.otlp()?.bytes().unwrap();
             self.taken.lock().unwrap().push(shown(&body));
-            Ok(Staged::nothing())
+            Ok(StagedWrites::nothing())
         })
     }
 }
@@ -84,8 +86,8 @@ pub(super) fn metrics(metrics: Vec<Metric>) -> Batch {
     let body = request.encode_to_vec();
     let items = count_items(Signal::Metrics, &body);
     Batch {
-        context: Context::default(),
-        payload: Payload::Otlp(Otlp::plain(Signal::Metrics, items, body.into())),
+        context: BatchContext::default(),
+        payload: Payload::Otlp(OtlpPayload::plain(Signal::Metrics, items, body.into())),
     }
 }
 

@@ -28,8 +28,8 @@ use std::{borrow::Cow, sync::Arc};
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Refusal},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::{
     AttributeValue, LogRecord, Signal, Span,
@@ -172,7 +172,7 @@ impl Processor for ProbabilisticSampler {
         Ok(Self::of(&arguments))
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -182,7 +182,7 @@ impl Processor for ProbabilisticSampler {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        effects: &mut Effects,
+        effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let (signal, items) = (batch.payload.otlp()?.signal(), batch.items());
         if signal == Signal::Metrics {

@@ -45,8 +45,8 @@ use std::sync::Arc;
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Refusal, offload},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use syntax::Secret;
 
@@ -152,7 +152,7 @@ impl Processor for RedactionProcessor {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -162,7 +162,7 @@ impl Processor for RedactionProcessor {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let (signal, body) = request(batch)?;
         let rules = self.rules.clone();

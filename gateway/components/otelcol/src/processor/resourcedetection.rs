@@ -38,8 +38,10 @@ use std::{sync::Arc, time::Duration};
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Health, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Refusal},
+    graph::{
+        ComponentContext, ComponentError, ComponentPort, Health, Processor, ProcessorComponent,
+    },
 };
 use protos::{Resource, Signal, edit::edit};
 use tokio::sync::SetOnce;
@@ -194,7 +196,7 @@ impl Processor for ResourceDetection {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -204,7 +206,7 @@ impl Processor for ResourceDetection {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let Some(found) = self.found.wait().await else {
             let message = "component stopped before resource detection completed";

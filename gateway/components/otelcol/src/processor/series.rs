@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use common::clock;
 use engine::{
-    batch::{Batch, Consumer, Refusal, Staged, Tenant, offload},
+    batch::{Batch, Consumer, Refusal, StagedWrites, Tenant, offload},
     graph::ComponentContext,
 };
 use protos::{Converted, ExpiringState, Signal, UndoableState, count_items};
@@ -125,14 +125,14 @@ pub(super) async fn forward(
     output: &dyn Consumer,
     mut batch: Batch,
     converted: Converted,
-) -> Result<Staged, Refusal> {
+) -> Result<StagedWrites, Refusal> {
     if let Some(body) = converted.body {
         let items = count_items(Signal::Metrics, &body);
         replace(&mut batch, ctx, EditedRequest { body, items })?;
     }
     let tenant = batch.context.tenant.clone();
     let mut staged = match batch.items() {
-        0 => Staged::nothing(),
+        0 => StagedWrites::nothing(),
         _ => output.consume(batch).await?,
     };
     for (reason, items) in converted.dropped {

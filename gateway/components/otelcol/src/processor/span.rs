@@ -23,8 +23,8 @@ use std::{borrow::Cow, sync::Arc};
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Refusal},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
     relabel::search,
 };
 use protos::{
@@ -206,7 +206,7 @@ impl Processor for SpanEditor {
         Self::compile(arguments)
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -216,7 +216,7 @@ impl Processor for SpanEditor {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         if batch.payload.otlp()?.signal() != Signal::Traces {
             let message =

@@ -49,8 +49,8 @@ use std::{
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    delivery::{Backlog, Intake},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
+    delivery::{InputBacklog, Intake},
     graph::{self, ComponentContext, ComponentError},
 };
 use protos::Signal;
@@ -65,7 +65,7 @@ use self::{
 };
 use super::super::{
     ConsumerHandle, DebugMetrics, OutputBlock,
-    sharing::{Key, Keys, Sharing},
+    sharding::{ShardingKey, ShardingKeys, Sharing},
 };
 
 /// Arguments of `otelcol.processor.tail_sampling`.
@@ -206,7 +206,7 @@ pub struct Exports {
 /// per tenant.
 pub struct Component {
     ctx: ComponentContext,
-    backlog: Arc<Backlog>,
+    backlog: Arc<InputBacklog>,
     common: Arc<SharedState>,
 }
 
@@ -263,16 +263,16 @@ impl Component {
         output: Arc<dyn Consumer>,
     ) -> Result<Self, String> {
         let (conditions, policies) = arguments.policies()?;
-        let backlog = Arc::new(Backlog::new(ctx.clone()));
+        let backlog = Arc::new(InputBacklog::new(ctx.clone()));
         let intake = Intake::behind_backlog(&ctx);
         let clustering = arguments.clustering.as_ref();
         let sharing = clustering
             .filter(|clustering| clustering.enabled)
             .and_then(|_| {
-                let keys = Keys {
-                    logs: Key::Resource,
-                    metrics: Key::Resource,
-                    traces: Key::TraceId,
+                let keys = ShardingKeys {
+                    logs: ShardingKey::Resource,
+                    metrics: ShardingKey::Resource,
+                    traces: ShardingKey::TraceId,
                 };
                 Sharing::new(
                     keys,
@@ -305,7 +305,7 @@ impl Component {
         })
     }
 
-    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         if batch.signal() != Signal::Traces.into() {
             let message = format!(
                 "{} accepts only traces, not {}",
@@ -318,10 +318,10 @@ impl Component {
             return self.backlog.consume(batch).await;
         };
         let accepted = sharing.submit(batch).await?;
-        Ok(Staged {
+        Ok(StagedWrites {
             rejected: accepted.rejected,
             rejection: accepted.message,
-            ..Staged::default()
+            ..StagedWrites::default()
         })
     }
 }

@@ -27,8 +27,8 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, ComponentError, Port, Processor, ProcessorComponent},
+    batch::{Batch, CommitEffects, Consumer, Refusal, offload},
+    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use ottl::{ClientInfo, ContextLevel, EvalError, StatementError, StatementSequence};
 use protos::{Signal, count_items};
@@ -196,7 +196,7 @@ impl Processor for TransformProcessor {
         })
     }
 
-    fn exports(&self, input: Arc<Port>) -> Exports {
+    fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
         }
@@ -206,7 +206,7 @@ impl Processor for TransformProcessor {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut Effects,
+        _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let signal = batch.payload.otlp()?.signal();
         if self.program.of(signal).next().is_none() {

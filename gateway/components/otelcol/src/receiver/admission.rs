@@ -6,17 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::{
     batch::{
-        Batch, Codec, CodecError, Consumer, Context, Frame, MemoryBudget, Otlp, Payload, Refusal,
-        Tenant,
+        Batch, BatchContext, Codec, CodecError, Consumer, MemoryBudget, OtlpFrame, OtlpPayload,
+        Payload, Refusal, Tenant,
     },
-    delivery::{Accepted, Intake, in_own_buffer},
+    delivery::{AcceptedBatch, Intake, in_own_buffer},
     graph::ComponentContext,
     net::reservation::RequestReservation,
 };
 use protos::{Budget, FormatError, Signal, Translated, json};
 
 use super::identity::ClientIdentity;
-use crate::{OutputBlock, output::SignalRouter, sharing::Sharing};
+use crate::{OutputBlock, output::SignalRouter, sharding::Sharing};
 
 /// The ledger reason for items that no backend would accept.
 pub(super) const INVALID: &str = "invalid";
@@ -112,7 +112,7 @@ impl RequestAdmission {
     pub(super) fn admit(
         &self,
         arrival: IncomingRequest,
-    ) -> impl Future<Output = Result<Accepted, Refusal>> {
+    ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
         self.admit_to(self.outputs.of(arrival.signal), arrival)
     }
 
@@ -122,7 +122,7 @@ impl RequestAdmission {
         &self,
         consumer: &dyn Consumer,
         arrival: IncomingRequest,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<AcceptedBatch, Refusal> {
         let (signal, tenant) = (arrival.signal, arrival.sender.tenant.clone());
         let (batch, rejected) = arrival
             .into_batch()
@@ -132,7 +132,7 @@ impl RequestAdmission {
             // for every request.
             (Some(batch), Some(sharing)) => Box::pin(sharing.submit(batch)).await?,
             (Some(batch), None) => self.intake.submit(consumer, batch).await?,
-            (None, _) => Accepted::default(),
+            (None, _) => AcceptedBatch::default(),
         };
         // Counted only after the rest is accepted, because a retried request would count them
         // again.
@@ -209,23 +209,23 @@ impl IncomingRequest {
         // The compressed body is stored unchanged, unless some receivers could not read all of it.
         let as_it_came = codec != Codec::Identity && !is_changed && inflated.is_usual;
         let otlp = if as_it_came {
-            let frame = Frame {
+            let frame = OtlpFrame {
                 codec,
                 bytes: in_own_buffer(body),
                 plain_length,
             };
-            Otlp::new(signal, items, frame, Some(plain))
+            OtlpPayload::new(signal, items, frame, Some(plain))
         } else {
             // Without compression, `body` and `plain` share one buffer.
             drop(body);
-            Otlp::plain(signal, items, in_own_buffer(plain))
+            OtlpPayload::plain(signal, items, in_own_buffer(plain))
         };
         let compressed = if as_it_came {
             otlp.frame().bytes.len() as u64
         } else {
             0
         };
-        let context = Context {
+        let context = BatchContext {
             tenant: sender.tenant,
             metadata: sender.metadata,
             client: sender.client,

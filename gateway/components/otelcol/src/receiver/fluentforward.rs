@@ -29,9 +29,11 @@ use common::{
     source_output::{Drops, SourceOutput},
 };
 use engine::{
-    batch::{Codec, MemoryBudget, Otlp, Payload},
+    batch::{Codec, MemoryBudget, OtlpPayload, Payload},
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, listener::has_port, reservation::RequestReservation, tls::ServerTlsHandle},
+    net::{
+        ListenAddress, listener::has_port, reservation::RequestReservation, tls::ServerTlsHandle,
+    },
 };
 use protos::{
     Budget, Signal,
@@ -83,7 +85,7 @@ pub struct LogsOutput {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.address() {
-            Address::Tcp(address) if !has_port(&address) => {
+            ListenAddress::Tcp(address) if !has_port(&address) => {
                 let why = format!("is {address:?}, but must be host:port or unix://PATH");
                 Err(ArgumentError::new("endpoint", why))
             }
@@ -91,11 +93,11 @@ impl Arguments {
         }
     }
 
-    fn address(&self) -> Address {
+    fn address(&self) -> ListenAddress {
         match self.endpoint.strip_prefix("unix://") {
-            Some(path) => Address::Unix(path.into()),
-            None if self.endpoint.starts_with('/') => Address::Unix((&self.endpoint).into()),
-            None => Address::Tcp(self.endpoint.clone()),
+            Some(path) => ListenAddress::Unix(path.into()),
+            None if self.endpoint.starts_with('/') => ListenAddress::Unix((&self.endpoint).into()),
+            None => ListenAddress::Tcp(self.endpoint.clone()),
         }
     }
 }
@@ -141,7 +143,9 @@ impl graph::Component for Component {
         let listeners = ctx.services().listeners();
         let socket = listeners.open(&address).await?;
         let heartbeats = match &address {
-            Address::Tcp(address) => Some(listeners.open(&Address::Udp(address.clone())).await?),
+            ListenAddress::Tcp(address) => {
+                Some(listeners.open(&ListenAddress::Udp(address.clone())).await?)
+            }
             _ => None,
         };
         let beating = async {
@@ -323,7 +327,7 @@ impl StreamParser for ForwardConnection {
             std::mem::take(&mut self.body),
             std::mem::take(&mut self.records),
         );
-        let otlp = Otlp::plain(Signal::Logs, records, body.into());
+        let otlp = OtlpPayload::plain(Signal::Logs, records, body.into());
         let mut drops = Drops::new();
         if self.dropped > 0 {
             drops.insert("invalid", std::mem::take(&mut self.dropped));
@@ -353,12 +357,15 @@ mod tests {
             decode::<Arguments>(&format!("endpoint = \"{endpoint}\"\noutput {{ }}"))
         };
         for (endpoint, expected) in [
-            (":24224", Address::Tcp(":24224".to_owned())),
+            (":24224", ListenAddress::Tcp(":24224".to_owned())),
             (
                 "unix:///run/fluent.sock",
-                Address::Unix("/run/fluent.sock".into()),
+                ListenAddress::Unix("/run/fluent.sock".into()),
             ),
-            ("/run/fluent.sock", Address::Unix("/run/fluent.sock".into())),
+            (
+                "/run/fluent.sock",
+                ListenAddress::Unix("/run/fluent.sock".into()),
+            ),
         ] {
             assert_eq!(read(endpoint).unwrap().address(), expected);
         }

@@ -5,7 +5,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Tenant},
-    delivery::Accepted,
+    delivery::AcceptedBatch,
     net::{
         grpc::{self, GrpcMessage, GrpcResponseBody},
         grpc_server::{GrpcMethodService, IncomingCall},
@@ -56,11 +56,11 @@ impl GrpcService {
         }
     }
 
-    async fn take(
+    async fn ingest(
         &self,
         method: &UnaryMethod,
         call: &mut IncomingCall,
-    ) -> Result<Accepted, Status> {
+    ) -> Result<AcceptedBatch, Status> {
         let refuse = |tenant: &Tenant, refusal| {
             grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
         };
@@ -114,7 +114,7 @@ impl GrpcMethodService for GrpcService {
         let timeout = grpc::timeout(&head.headers);
         // Pinned in place, so that it is not stored twice in this future, which is moved for every
         // call.
-        let taken = pin!(self.take(method, call));
+        let taken = pin!(self.ingest(method, call));
         let result = match timeout {
             Ok(None) => taken.await,
             Ok(Some(timeout)) => match tokio::time::timeout(timeout, taken).await {
@@ -178,8 +178,8 @@ pub(crate) fn encoding(headers: &HeaderMap) -> Result<Codec, Status> {
         })
 }
 
-fn reply(accepted: Accepted) -> Bytes {
-    if accepted == Accepted::default() {
+fn reply(accepted: AcceptedBatch) -> Bytes {
+    if accepted == AcceptedBatch::default() {
         return grpc::EMPTY;
     }
     let partial = partial_success(accepted);
@@ -190,7 +190,7 @@ fn reply(accepted: Accepted) -> Bytes {
 }
 
 /// Builds the partial success for permanently rejected items.
-pub(super) fn partial_success(accepted: Accepted) -> PartialSuccess {
+pub(super) fn partial_success(accepted: AcceptedBatch) -> PartialSuccess {
     PartialSuccess {
         rejected: i64::try_from(accepted.rejected).unwrap_or(i64::MAX),
         message: accepted

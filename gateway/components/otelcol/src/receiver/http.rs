@@ -6,7 +6,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Refusal, Tenant},
-    delivery::Accepted,
+    delivery::AcceptedBatch,
     graph::{ComponentContext, ComponentError},
     net::{
         body::PacedBodyReader,
@@ -170,7 +170,7 @@ impl HttpIngest {
         codec: Codec,
         head: &Parts,
         body: B,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<AcceptedBatch, Refusal> {
         let received = self.receive(signal, codec, head, body).await?;
         self.submit(signal, form, received).await
     }
@@ -218,7 +218,7 @@ impl HttpIngest {
         signal: Signal,
         form: BodyFormat,
         received: ReceivedRequest,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<AcceptedBatch, Refusal> {
         let ReceivedRequest {
             sender,
             codec,

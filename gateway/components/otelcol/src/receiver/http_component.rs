@@ -6,7 +6,7 @@ use std::sync::Arc;
 use common::ArgumentError;
 use engine::{
     graph::{self, ComponentContext, ComponentError},
-    net::Address,
+    net::ListenAddress,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +35,7 @@ pub(super) trait HttpReceiver:
 
 /// Validates the listen address.
 pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), ArgumentError> {
-    let address = Address::new("tcp", arguments.endpoint()).map(drop);
+    let address = ListenAddress::new("tcp", arguments.endpoint()).map(drop);
     address.map_err(|error| ArgumentError::new("endpoint", error))
 }
 
@@ -72,7 +72,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         let server = arguments.settings().server()?;
         let ingest = ingest(arguments, &self.ctx)?;
         let service = service(arguments.clone().handler(ingest));
-        let address = Address::new("tcp", arguments.endpoint())?;
+        let address = ListenAddress::new("tcp", arguments.endpoint())?;
         let listener = listeners.open(&address).await?;
         server.serve(listener, service, stop).await;
         Ok(())

@@ -33,7 +33,7 @@ use common::ArgumentError;
 use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
-        Address,
+        ListenAddress,
         response::{Answer, plain},
     },
 };
@@ -134,7 +134,7 @@ pub struct ThriftCompact {
     settings: agent::AgentSettings,
 }
 
-fn check(address: Result<Address, impl Display>) -> Result<(), ArgumentError> {
+fn check(address: Result<ListenAddress, impl Display>) -> Result<(), ArgumentError> {
     address
         .map(drop)
         .map_err(|error| ArgumentError::new("endpoint", error))
@@ -169,19 +169,19 @@ impl GrpcBlock {
 
 impl ThriftHttp {
     fn check(&self) -> Result<(), ArgumentError> {
-        check(Address::new("tcp", &self.endpoint))
+        check(ListenAddress::new("tcp", &self.endpoint))
     }
 }
 
 impl ThriftBinary {
     fn check(&self) -> Result<(), ArgumentError> {
-        check(Address::new("tcp", &self.endpoint))
+        check(ListenAddress::new("tcp", &self.endpoint))
     }
 }
 
 impl ThriftCompact {
     fn check(&self) -> Result<(), ArgumentError> {
-        check(Address::new("tcp", &self.endpoint))
+        check(ListenAddress::new("tcp", &self.endpoint))
     }
 }
 
@@ -311,7 +311,9 @@ impl Component {
             path: Some("/api/traces"),
             form,
         });
-        let listener = listeners.open(&Address::new("tcp", endpoint)?).await?;
+        let listener = listeners
+            .open(&ListenAddress::new("tcp", endpoint)?)
+            .await?;
         server.serve(listener, service, stop).await;
         Ok(())
     }

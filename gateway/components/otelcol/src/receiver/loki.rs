@@ -25,7 +25,10 @@ use common::{
     receivers::loki::{LogsReceiver, ReceiverExports},
 };
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload, Stream},
+    batch::{
+        Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload,
+        Payload,
+    },
     graph::{self, ComponentContext, ComponentError},
     net::reservation::RequestReservation,
 };
@@ -96,7 +99,7 @@ impl Consumer for Component {
 
 /// Returns the memory needed to copy the labels of each stream into all its records, first as
 /// attributes and then encoded.
-fn label_copy_bytes(streams: &[Stream]) -> u64 {
+fn label_copy_bytes(streams: &[LokiStream]) -> u64 {
     let copies = streams.iter().map(|stream| {
         let labels = stream.labels.iter();
         // The name is repeated in the hint.
@@ -108,7 +111,7 @@ fn label_copy_bytes(streams: &[Stream]) -> u64 {
 }
 
 /// Converts all streams to one request, with `now_nanoseconds` as the observed time.
-fn translate(loki: &Loki, now_nanoseconds: u64) -> Otlp {
+fn translate(loki: &LokiPayload, now_nanoseconds: u64) -> OtlpPayload {
     let records = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
         entries.map(|entry| record(&stream.labels, entry, now_nanoseconds))
@@ -125,10 +128,10 @@ fn translate(loki: &Loki, now_nanoseconds: u64) -> Otlp {
         resource_logs: vec![resource],
     };
     let bytes = Bytes::from(request.encode_to_vec());
-    Otlp::plain(Signal::Logs, loki.entries(), bytes)
+    OtlpPayload::plain(Signal::Logs, loki.entries(), bytes)
 }
 
-fn record(labels: &Labels, entry: &Entry, now_nanoseconds: u64) -> LogRecord {
+fn record(labels: &Labels, entry: &LokiEntry, now_nanoseconds: u64) -> LogRecord {
     let time = match u64::try_from(entry.timestamp_nanoseconds) {
         Ok(0) | Err(_) => now_nanoseconds,
         Ok(time) => time,
@@ -142,7 +145,7 @@ fn record(labels: &Labels, entry: &Entry, now_nanoseconds: u64) -> LogRecord {
     }
 }
 
-fn attributes(labels: &Labels, entry: &Entry) -> Vec<KeyValue> {
+fn attributes(labels: &Labels, entry: &LokiEntry) -> Vec<KeyValue> {
     let mut attributes = Vec::new();
     if let Some(path) = labels.get(FILENAME) {
         put(&mut attributes, "log.file.path", path);
@@ -243,7 +246,7 @@ mod tests {
             ),
         ];
         for (labels, timestamp, metadata, attributes, time) in cases {
-            let entry = Entry {
+            let entry = LokiEntry {
                 timestamp_nanoseconds: timestamp,
                 line: "hello".to_owned(),
                 metadata: metadata
@@ -251,11 +254,11 @@ mod tests {
                     .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
                     .collect(),
             };
-            let stream = Stream {
+            let stream = LokiStream {
                 labels: labels.iter().copied().collect(),
                 entries: vec![entry.clone(), entry],
             };
-            let otlp = translate(&Loki::new(vec![stream]), NOW);
+            let otlp = translate(&LokiPayload::new(vec![stream]), NOW);
             let body = otlp.bytes().unwrap();
             let counts = protos::check(Signal::Logs, &body, &protos::Budget::UNLIMITED);
             assert_eq!((otlp.items(), counts.unwrap().items), (2, 2));
@@ -291,12 +294,12 @@ mod tests {
 
     #[test]
     fn labels_are_charged_for_every_entry() {
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: 1,
             line: String::new(),
             metadata: Vec::new(),
         };
-        let stream = Stream {
+        let stream = LokiStream {
             labels: [("a".to_owned(), "x".repeat(10_000))].into_iter().collect(),
             entries: vec![entry; 1000],
         };

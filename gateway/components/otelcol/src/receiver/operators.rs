@@ -6,7 +6,7 @@ use std::time::Duration;
 use common::{ArgumentError, charset::Charset};
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, X_USER_DEFINED};
 use engine::{
-    batch::{Otlp, Payload},
+    batch::{OtlpPayload, Payload},
     relabel::search,
 };
 use protos::Signal;
@@ -216,7 +216,7 @@ pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &m
 pub(super) fn payload(entries: Vec<LogEntry>) -> Payload {
     let items = entries.len() as u64;
     let bytes = stanza::encode(entries);
-    Payload::Otlp(Otlp::plain(Signal::Logs, items, bytes.into()))
+    Payload::Otlp(OtlpPayload::plain(Signal::Logs, items, bytes.into()))
 }
 
 #[cfg(test)]

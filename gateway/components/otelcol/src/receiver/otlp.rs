@@ -28,14 +28,14 @@ use std::sync::Arc;
 use engine::{
     delivery::Intake,
     graph::{self, ComponentContext, ComponentError, ErrorContext},
-    net::{Address, Listener, Listeners, Server},
+    net::{ListenAddress, Listener, ListenerRegistry, ServerConfig},
 };
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
 use self::http::HttpService;
 use super::{
-    super::{AuthHandler, output::SignalRouter, sharing::Sharing},
+    super::{AuthHandler, output::SignalRouter, sharding::Sharing},
     admission::{BodyFormat, RequestAdmission},
     grpc::{GrpcService, UnaryMethod},
     http::HttpIngest,
@@ -114,12 +114,12 @@ impl graph::Component for Component {
 }
 
 /// A configured server that is not listening yet.
-type Ready<S> = (Address, Server, S);
+type Ready<S> = (ListenAddress, ServerConfig, S);
 
 async fn open<S>(
-    listeners: &Listeners,
+    listeners: &ListenerRegistry,
     ready: Option<Ready<S>>,
-) -> Result<Option<(Listener, Server, S)>, ComponentError> {
+) -> Result<Option<(Listener, ServerConfig, S)>, ComponentError> {
     let Some((address, server, service)) = ready else {
         return Ok(None);
     };

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use common::receivers::prometheus::{MetricsReceiver, ReceiverExports};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Otlp, Payload, Refusal, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
 };
 use protos::{
@@ -76,7 +76,7 @@ impl Consumer for Component {
 }
 
 impl Component {
-    async fn convert_batch(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let tenant = batch.context.tenant.clone();
         let unknown = Origin::default();
         let origin = batch.context.origin.take();
@@ -86,9 +86,9 @@ impl Component {
             env!("CARGO_PKG_VERSION"),
         );
         let mut staged = match converted.points {
-            0 => Staged::nothing(),
+            0 => StagedWrites::nothing(),
             points => {
-                let otlp = Otlp::plain(Signal::Metrics, points, converted.body.into());
+                let otlp = OtlpPayload::plain(Signal::Metrics, points, converted.body.into());
                 batch.payload = Payload::Otlp(otlp);
                 self.outputs.consume(batch).await?
             }

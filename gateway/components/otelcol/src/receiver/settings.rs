@@ -7,10 +7,10 @@ use engine::{
     batch::Codec,
     graph::ComponentError,
     net::{
-        Address, Server,
+        ListenAddress, ServerConfig,
         cors::CorsPolicy as CorsRules,
         pings::PingPolicy,
-        server::{CONNECTIONS, Limits, Versions},
+        server::{CONNECTIONS, HttpVersions, ServerLimits},
     },
 };
 use syntax::ByteSize;
@@ -187,8 +187,8 @@ pub struct CorsBlock {
 
 impl GrpcSettings {
     /// Returns the listen address.
-    pub fn address(&self, endpoint: &str) -> Result<Address, ComponentError> {
-        Ok(Address::new(&self.transport, endpoint)?)
+    pub fn address(&self, endpoint: &str) -> Result<ListenAddress, ComponentError> {
+        Ok(ListenAddress::new(&self.transport, endpoint)?)
     }
 
     /// Maximum message size on the wire, in bytes.
@@ -202,13 +202,13 @@ impl GrpcSettings {
     }
 
     /// Returns the connection limits.
-    pub fn limits(&self) -> Limits {
-        let defaults = Limits::default();
+    pub fn limits(&self) -> ServerLimits {
+        let defaults = ServerLimits::default();
         let parameters = &self.keepalive.server_parameters;
         let size = |size: Option<ByteSize>| {
             positive(size?.bytes()).map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
         };
-        Limits {
+        ServerLimits {
             connections: connections(self.max_connections),
             concurrent_streams: match self.max_concurrent_streams {
                 0 => defaults.concurrent_streams,
@@ -237,14 +237,14 @@ impl GrpcSettings {
     ///
     /// # Errors
     /// If the TLS settings are invalid.
-    pub fn server(&self) -> Result<Server, ComponentError> {
-        let versions = Versions::Http2;
+    pub fn server(&self) -> Result<ServerConfig, ComponentError> {
+        let versions = HttpVersions::Http2;
         let tls = self
             .tls
             .as_ref()
             .map(|tls| tls.server(versions))
             .transpose()?;
-        Ok(Server {
+        Ok(ServerConfig {
             limits: self.limits(),
             versions,
             tls: tls.into(),
@@ -277,9 +277,9 @@ impl HttpSettings {
     }
 
     /// Returns the connection limits.
-    pub fn limits(&self) -> Limits {
-        let defaults = Limits::default();
-        Limits {
+    pub fn limits(&self) -> ServerLimits {
+        let defaults = ServerLimits::default();
+        ServerLimits {
             connections: connections(self.max_connections),
             age: some(self.max_connection_age),
             header_timeout: some(self.read_header_timeout).unwrap_or(defaults.header_timeout),
@@ -293,14 +293,14 @@ impl HttpSettings {
     ///
     /// # Errors
     /// If the TLS settings are invalid.
-    pub fn server(&self) -> Result<Server, ComponentError> {
-        let versions = Versions::All;
+    pub fn server(&self) -> Result<ServerConfig, ComponentError> {
+        let versions = HttpVersions::All;
         let tls = self
             .tls
             .as_ref()
             .map(|tls| tls.server(versions))
             .transpose()?;
-        Ok(Server {
+        Ok(ServerConfig {
             limits: self.limits(),
             versions,
             tls: tls.into(),

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use common::{ArgumentError, socket_listener};
 use engine::{
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, tls::ServerTlsHandle},
+    net::{ListenAddress, tls::ServerTlsHandle},
 };
 use futures::future::join;
 use stanza::{OperatorPipeline, syslog::FramingConfig};
@@ -324,7 +324,7 @@ impl graph::Component for Component {
                 let encryption = encryption(tcp.tls.as_ref())?;
                 let listener =
                     LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
-                let socket = open(Address::Tcp(tcp.listen_address.clone())).await?;
+                let socket = open(ListenAddress::Tcp(tcp.listen_address.clone())).await?;
                 Some((Arc::new(listener), socket))
             }
         };
@@ -335,7 +335,7 @@ impl graph::Component for Component {
                 let encryption = ServerTlsHandle::from(None);
                 let listener =
                     LineListener::new(ctx, &arguments.output, encryption, settings, "IP.UDP");
-                let socket = open(Address::Udp(udp.listen_address.clone())).await?;
+                let socket = open(ListenAddress::Udp(udp.listen_address.clone())).await?;
                 Some((Arc::new(listener), socket))
             }
         };

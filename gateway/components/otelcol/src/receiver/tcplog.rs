@@ -24,7 +24,7 @@ use std::sync::Arc;
 use common::{ArgumentError, socket_listener};
 use engine::{
     graph::{self, ComponentContext, ComponentError},
-    net::{Address, listener::has_port, tls::ServerTlsHandle},
+    net::{ListenAddress, listener::has_port, tls::ServerTlsHandle},
 };
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
@@ -156,7 +156,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (arguments, ctx) = (&self.arguments, &self.ctx);
-        let address = Address::Tcp(arguments.listen_address.clone());
+        let address = ListenAddress::Tcp(arguments.listen_address.clone());
         let (settings, encryption) = (arguments.settings()?, encryption(arguments.tls.as_ref())?);
         let listener = LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
         let socket = ctx.services().listeners().open(&address).await?;

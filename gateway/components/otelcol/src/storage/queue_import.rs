@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use common::positions::PositionStore;
 use engine::{
-    batch::{Batch, Consumer, Context, Otlp, Payload, RefusalKind},
+    batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, RefusalKind},
     delivery::Intake,
     graph::{ComponentContext, ComponentError},
 };
@@ -255,8 +255,8 @@ fn batch(signal: Signal, body: Bytes) -> Result<Batch, String> {
     let counts =
         protos::check(signal, &body, &Budget::UNLIMITED).map_err(|error| error.to_string())?;
     Ok(Batch {
-        context: Context::default(),
-        payload: Payload::Otlp(Otlp::plain(signal, counts.items, body)),
+        context: BatchContext::default(),
+        payload: Payload::Otlp(OtlpPayload::plain(signal, counts.items, body)),
     })
 }
 

@@ -62,7 +62,9 @@ use collectors::{
         mysql::{ExplainPlanOptions, MysqlObserverOptions, ObservedServer, QuerySampleOptions},
     },
 };
-use common::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver, sharding::Clustering};
+use common::{
+    ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver, sharding::ClusteringBlock,
+};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
@@ -125,7 +127,7 @@ pub struct Arguments {
     databases: Vec<DatabaseInstance>,
     /// Distributes the servers across the Corten cluster, so that one node monitors each.
     #[block]
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
     /// The cloud provider that hosts the database. AWS and Azure are detected from the host name.
     #[block]
     cloud_provider: Option<CloudProvider>,

@@ -63,10 +63,10 @@ use collectors::{
 };
 use common::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Staged},
+    batch::{Batch, ConsumeFuture, Consumer, StagedWrites},
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
-    ledger::Outcome,
+    ledger::ItemOutcome,
 };
 use prometheus::exporter::postgres as exporter;
 use syntax::Secret;
@@ -396,7 +396,7 @@ impl Consumer for Component {
             let loki = batch.payload.loki()?;
             let lines = loki.streams().iter().flat_map(|stream| &stream.entries);
             let lines: Vec<&str> = lines.map(|entry| &*entry.line).collect();
-            let mut staged = Staged::nothing();
+            let mut staged = StagedWrites::nothing();
             for observer in self.watch.observers() {
                 let errors = observer.errors().clone();
                 let seen = lines.iter().filter_map(|line| errors.read(line));
@@ -405,7 +405,7 @@ impl Consumer for Component {
             }
             let ctx = self.watch.ctx();
             let (ledger, tenant) = (ctx.services().ledger(), &batch.context.tenant);
-            for outcome in [Outcome::Accepted, Outcome::Delivered] {
+            for outcome in [ItemOutcome::Accepted, ItemOutcome::Delivered] {
                 ledger.count(ctx.id(), batch.signal(), tenant, outcome, loki.entries());
             }
             Ok(staged)

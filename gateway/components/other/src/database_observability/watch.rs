@@ -14,12 +14,12 @@ use collectors::observability::{
 };
 use common::{
     receivers::loki::LogsReceiver,
-    sharding::{Clustering, Shard},
+    sharding::{ClusteringBlock, LocalShard},
     source_output::{AttachedState, PipelineRefused, SourceOutput},
     time::now,
 };
 use engine::{
-    batch::{Entry, Labels, Loki},
+    batch::{Labels, LokiEntry, LokiPayload},
     cluster::RingKey,
     discovery::Target,
     graph::{ComponentContext, Health},
@@ -50,7 +50,7 @@ const SHOWN: usize = 3;
 pub(super) struct DatabaseMonitor<O> {
     ctx: ComponentContext,
     forward_to: Vec<LogsReceiver>,
-    clustering: Option<Clustering>,
+    clustering: Option<ClusteringBlock>,
     databases: Vec<Arc<MonitoredDatabase<O>>>,
     /// Server identities by instance. Kept across reloads so that scraping continues.
     identities: Arc<ServerIdentities>,
@@ -81,7 +81,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
     pub(super) fn new(
         ctx: ComponentContext,
         forward_to: Vec<LogsReceiver>,
-        clustering: Option<Clustering>,
+        clustering: Option<ClusteringBlock>,
         databases: Vec<MonitoredDatabase<O>>,
     ) -> Self {
         Self {
@@ -142,13 +142,13 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
 
     /// Publishes which databases this node owns whenever that changes.
     async fn share(&self, mine: &[watch::Sender<bool>]) {
-        let mut share = Shard::new(&self.ctx, self.clustering.as_ref());
+        let mut share = LocalShard::new(&self.ctx, self.clustering.as_ref());
         let keys = self.databases.iter();
         let keys: Vec<_> = keys
             .map(|database| RingKey::of(database.instance.as_bytes()))
             .collect();
         loop {
-            let owned = share.take(&keys).await;
+            let owned = share.acquire(&keys).await;
             for (mine, is_mine) in mine.iter().zip(&owned) {
                 mine.send_replace(*is_mine);
             }
@@ -297,7 +297,7 @@ impl<O: DatabaseObserver> MonitoredDatabase<O> {
         labelled.collect()
     }
 
-    fn streams(&self, identity: &ServerIdentity, lines: Vec<LogLine>) -> Loki {
+    fn streams(&self, identity: &ServerIdentity, lines: Vec<LogLine>) -> LokiPayload {
         let labels = |op: &'static str| {
             let labels = [
                 ("instance", &*self.instance),
@@ -309,9 +309,9 @@ impl<O: DatabaseObserver> MonitoredDatabase<O> {
         };
         let mut streams: BTreeMap<&'static str, Arc<Labels>> = BTreeMap::new();
         let now = now();
-        Loki::gather(lines.into_iter().map(|line| {
+        LokiPayload::gather(lines.into_iter().map(|line| {
             let labels = streams.entry(line.op).or_insert_with(|| labels(line.op));
-            let entry = Entry {
+            let entry = LokiEntry {
                 timestamp_nanoseconds: line.time.unwrap_or(now),
                 line: line.text,
                 metadata: Vec::new(),

@@ -42,13 +42,15 @@ use common::{
     ArgumentError,
     blocks::http_server::{HttpRequestHandler, HttpServer},
     bucket::TokenBucket,
-    meters::counter,
+    component_metrics::counter,
     push_ingest::PushIngest,
     receivers::loki::{self, LogsReceiver},
     time::now,
 };
 use engine::{
-    batch::{self, Batch, Context, Entry, Labels, Loki, Otlp, Refusal, Signal},
+    batch::{
+        self, Batch, BatchContext, Labels, LokiEntry, LokiPayload, OtlpPayload, Refusal, Signal,
+    },
     graph::{self, ComponentContext, ComponentError, Fanout},
     net::{
         cors::CorsPolicy,
@@ -363,7 +365,7 @@ impl FaroService {
                     let text = "API key not provided or incorrect\n";
                     return plain(StatusCode::UNAUTHORIZED, text);
                 }
-                match self.take(&head.headers, body).await {
+                match self.ingest(&head.headers, body).await {
                     Ok(true) => plain(StatusCode::ACCEPTED, "ok"),
                     Ok(false) => too_many(),
                     Err(refusal) => refuse(&refusal),
@@ -383,7 +385,7 @@ impl FaroService {
     }
 
     /// Ingests a request. Returns false if its application is rate limited.
-    async fn take(&self, headers: &HeaderMap, body: Incoming) -> Result<bool, Refusal> {
+    async fn ingest(&self, headers: &HeaderMap, body: Incoming) -> Result<bool, Refusal> {
         let tenant = self.logs.tenant(headers).await?;
         let refused = |refusal| self.logs.refused(&tenant, refusal);
         let bytes_max = match self.arguments.server.max_allowed_payload_size.bytes() {
@@ -401,10 +403,10 @@ impl FaroService {
         let spans = spans.map(|spans| spans_of(spans, &mut share));
         let spans = spans.transpose().map_err(refused)?;
         let reservation = share.keep();
-        let context = Context {
+        let context = BatchContext {
             tenant: tenant.clone(),
             reservation,
-            ..Context::default()
+            ..BatchContext::default()
         };
         if let (Some(traces), Some(spans)) = (&self.traces, spans.flatten()) {
             self.forward(traces, context.clone(), batch::Payload::Otlp(spans))
@@ -428,7 +430,7 @@ impl FaroService {
     async fn forward(
         &self,
         entrance: &PushIngest,
-        context: Context,
+        context: BatchContext,
         payload: batch::Payload,
     ) -> Result<(), Refusal> {
         entrance.submit(Batch { context, payload }).await.map(drop)
@@ -465,7 +467,7 @@ impl FaroService {
         &self,
         payload: &FaroPayload<'_>,
         share: &mut RequestReservation,
-    ) -> Result<Loki, Refusal> {
+    ) -> Result<LokiPayload, Refusal> {
         let (meta, since) = (payload.meta.pairs(), Instant::now());
         let mut lines = LabeledLines::new(&self.arguments, &meta, share);
         for item in &payload.logs {
@@ -485,7 +487,7 @@ impl FaroService {
         for item in &payload.events {
             lines.add(item_of::<FaroEvent>(item)?.pairs())?;
         }
-        Ok(Loki::gather(lines.entries))
+        Ok(LokiPayload::gather(lines.entries))
     }
 }
 
@@ -507,7 +509,10 @@ fn item_of<T: DeserializeOwned>(item: &RawValue) -> Result<T, Refusal> {
 }
 
 /// The spans of a request, if there are any.
-fn spans_of(traces: &RawValue, share: &mut RequestReservation) -> Result<Option<Otlp>, Refusal> {
+fn spans_of(
+    traces: &RawValue,
+    share: &mut RequestReservation,
+) -> Result<Option<OtlpPayload>, Refusal> {
     let (signal, budget) = (protos::Signal::Traces, Budget::default());
     let invalid = |why: String| Refusal::invalid("malformed", why);
     let json = traces.get().as_bytes();
@@ -517,7 +522,7 @@ fn spans_of(traces: &RawValue, share: &mut RequestReservation) -> Result<Option<
     let accepted = protos::accept(signal, &body, &budget);
     let accepted = accepted.map_err(|error| invalid(error.to_string()))?;
     let (items, body) = (accepted.counts.items, accepted.body.unwrap_or(body));
-    Ok((items > 0).then(|| Otlp::plain(signal, items, body.into())))
+    Ok((items > 0).then(|| OtlpPayload::plain(signal, items, body.into())))
 }
 
 /// Lines with their labels.
@@ -526,7 +531,7 @@ struct LabeledLines<'a> {
     meta: &'a OrderedPairs,
     share: &'a mut RequestReservation,
     now: i64,
-    entries: Vec<(Arc<Labels>, Entry)>,
+    entries: Vec<(Arc<Labels>, LokiEntry)>,
     bytes: usize,
 }
 
@@ -561,7 +566,7 @@ impl<'a> LabeledLines<'a> {
             return Err(Refusal::invalid("too_large", why));
         }
         self.share
-            .reserve((line.len() + size_of::<Entry>()) as u64)?;
+            .reserve((line.len() + size_of::<LokiEntry>()) as u64)?;
         let labels = self
             .arguments
             .extra_log_labels
@@ -574,7 +579,7 @@ impl<'a> LabeledLines<'a> {
                 };
                 Some((name.clone(), value))
             });
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: self.now,
             line,
             metadata: Vec::new(),

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use engine::telemetry::Metrics;
+use engine::telemetry::MetricsRegistry;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
@@ -35,7 +35,7 @@ pub(super) struct RemoteConfigMetrics {
 }
 
 impl RemoteConfigMetrics {
-    pub(super) fn new(metrics: &Metrics) -> Self {
+    pub(super) fn new(metrics: &MetricsRegistry) -> Self {
         let gauge = |name, help: &str| metrics.single(name, help, Gauge::default);
         let counter = |name, help: &str| metrics.single(name, help, Counter::default);
         Self {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::{
     graph::ComponentError,
     net::{
-        client::{Client, Settings},
+        client::{ClientSettings, PooledClient},
         dial,
         proxy::ProxyConfig,
         tls::{self, ClientTls, PemSource},
@@ -105,7 +105,7 @@ fn timeout() -> Result<Duration, String> {
     Ok(Duration::from_millis(milliseconds))
 }
 
-fn client() -> Result<Client, ComponentError> {
+fn client() -> Result<PooledClient, ComponentError> {
     let pem = |what: &str| variable(what).map(|(_, path)| PemSource::File(PathBuf::from(path)));
     let settings = tls::TlsSettings {
         ca: pem("CERTIFICATE"),
@@ -116,12 +116,12 @@ fn client() -> Result<Client, ComponentError> {
     let is_encrypted =
         variable("ENDPOINT").is_some_and(|(_, endpoint)| endpoint.starts_with("https:"));
     let tls = is_encrypted.then(|| ClientTls::new(settings, false, &["h2", "http/1.1"]));
-    let dial = dial::Settings {
+    let dial = dial::DialSettings {
         tls: tls.transpose()?.map(Arc::new),
         proxy: Some(ProxyConfig::from_environment()),
-        ..dial::Settings::default()
+        ..dial::DialSettings::default()
     };
-    Ok(Client::new(Settings {
+    Ok(PooledClient::new(ClientSettings {
         dial,
         idle_per_host: 1,
         idle_timeout: Some(IDLE_TIMEOUT),
@@ -133,7 +133,7 @@ fn client() -> Result<Client, ComponentError> {
 
 /// Adapts Corten's HTTP client for the OTLP exporter.
 struct HttpClientAdapter {
-    client: Client,
+    client: PooledClient,
     timeout: Duration,
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use common::{ArgumentError, bucket::TokenBucket};
 use engine::{
     net::{
-        client::{Client, Settings},
+        client::{ClientSettings, PooledClient},
         dial,
         proxy::ProxyConfig,
         tls::{self, ClientTls},
@@ -81,17 +81,17 @@ impl JaegerRemote {
         let uri = self.uri()?;
         let encrypts = uri.scheme_str() == Some("https");
         let tls = || ClientTls::new(tls::TlsSettings::default(), false, &["h2", "http/1.1"]);
-        let dial = dial::Settings {
+        let dial = dial::DialSettings {
             tls: encrypts
                 .then(tls)
                 .transpose()
                 .map_err(|error| error.to_string())?
                 .map(Arc::new),
             proxy: Some(ProxyConfig::from_environment()),
-            ..dial::Settings::default()
+            ..dial::DialSettings::default()
         };
         Ok(Arc::new(SamplingStrategies {
-            client: Client::new(Settings {
+            client: PooledClient::new(ClientSettings {
                 dial,
                 idle_per_host: 1,
                 idle_timeout: Some(self.refresh_interval * 2),
@@ -109,7 +109,7 @@ impl JaegerRemote {
 
 /// The current sampling strategies.
 pub(super) struct SamplingStrategies {
-    client: Client,
+    client: PooledClient,
     uri: Uri,
     refresh_interval: Duration,
     operations_max: usize,

@@ -383,7 +383,7 @@ mod tests {
     use engine::{
         batch::MemoryBudget,
         services::Services,
-        telemetry::{Logs, TIMEOUT_HEADER},
+        telemetry::{LogHandle, TIMEOUT_HEADER},
     };
     use http::{HeaderMap, HeaderValue, Uri};
 
@@ -485,7 +485,7 @@ mod tests {
         };
         write(module("old"), 1);
         let text = format!("config_file = {:?}", file.path());
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("prometheus.exporter.blackbox.x", services);
         let blackbox = BlackboxSource::new(decode(&text).unwrap(), &ctx).unwrap();
         // The kernel completes the handshake without a call to `accept`.

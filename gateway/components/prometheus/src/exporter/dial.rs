@@ -6,7 +6,7 @@ use collectors::dial::{Dialer, Stream};
 use common::blocks::http_client::TlsConfig;
 use engine::{
     graph::ComponentError,
-    net::dial::{self, Settings},
+    net::dial::{self, DialSettings},
 };
 use http::Uri;
 use tokio::net::UnixStream;
@@ -18,10 +18,10 @@ use tokio::net::UnixStream;
 /// Fails if a TLS argument or file is invalid.
 pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, ComponentError> {
     let scheme = if tls.is_some() { "https" } else { "http" };
-    let dialer = Arc::new(dial::Dialer::new(Settings {
+    let dialer = Arc::new(dial::Dialer::new(DialSettings {
         tls: tls.map(|tls| tls.client(&[])).transpose()?,
         server_name: tls.and_then(TlsConfig::server_name),
-        ..Settings::default()
+        ..DialSettings::default()
     }));
     Ok(Dialer::new(move |place| {
         let (place, dialer) = (place.to_owned(), dialer.clone());

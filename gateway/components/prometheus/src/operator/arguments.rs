@@ -6,7 +6,7 @@ use common::{
     ArgumentError,
     blocks::rule::RuleBlock,
     kubernetes::{SelectorBlock, ServerArguments},
-    sharding::Clustering,
+    sharding::ClusteringBlock,
 };
 
 use super::classes::{self, ScrapeClass};
@@ -31,7 +31,7 @@ pub struct Arguments {
     pub(super) client: ServerArguments,
     /// Distributes targets across the nodes of the Corten cluster.
     #[block]
-    pub(super) clustering: Option<Clustering>,
+    pub(super) clustering: Option<ClusteringBlock>,
     /// Relabel rules to apply to each target before the resource's own rules.
     #[block(name = "rule")]
     pub(super) rules: Vec<RuleBlock>,

@@ -16,9 +16,9 @@ use common::{
     },
     scrape::{
         schedule::{self, Plan},
-        status::Statuses,
+        status::TargetStatuses,
     },
-    sharding::{HandoffInbox, Shard},
+    sharding::{HandoffInbox, LocalShard},
 };
 use engine::{
     cluster::RingKey,
@@ -58,7 +58,7 @@ pub struct Exports {}
 pub struct OperatorComponent<M: MonitorKind> {
     arguments: M::Arguments,
     selector: WatchSelector,
-    statuses: Arc<Statuses>,
+    statuses: Arc<TargetStatuses>,
     reports: Mutex<Vec<ResourceReport>>,
     ctx: ComponentContext,
 }
@@ -271,7 +271,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         // All cluster nodes see the same resources, so only a resource's owner on the ring reports
         // events for it.
         let clustering = M::common(&self.operator.arguments).clustering.as_ref();
-        let share = Shard::new(ctx, clustering);
+        let share = LocalShard::new(ctx, clustering);
         let refused = self.made.refusals(&reports).filter(|refusal| {
             let key = RingKey::of(refusal.place().as_bytes());
             share.other(key).is_none()

@@ -8,7 +8,7 @@ use std::{
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     duration,
-    scrape::{schedule::Plan, target::Resolved},
+    scrape::{schedule::Plan, target::ResolvedTarget},
 };
 use discovery::kubernetes::ClusterObjects;
 use engine::{
@@ -96,7 +96,7 @@ pub(super) fn resolve(
     job: &ScrapeJob,
     target: &Target,
     (set, scratch): (&mut LabelSet, &mut RelabelScratch),
-) -> Option<Result<Resolved, ComponentError>> {
+) -> Option<Result<ResolvedTarget, ComponentError>> {
     target.fill(set);
     let scrape = &job.scrape;
     let [interval, timeout] = [scrape.scrape_interval, scrape.scrape_timeout].map(duration::format);
@@ -129,7 +129,7 @@ pub(super) fn resolve(
             .any(|mark| is_meta(name) && name.contains(mark))
     });
     let resolved = resolve_one(scrape, None, &Target::from_set(set));
-    Some(resolved.map(|resolved| Resolved {
+    Some(resolved.map(|resolved| ResolvedTarget {
         job: Some(job.name.clone()),
         ..resolved
     }))
@@ -175,7 +175,7 @@ impl ScraperCache {
             };
             for target in targets.into_values() {
                 // Scrape identical targets of two resources only once, to avoid duplicate samples.
-                let same = Resolved {
+                let same = ResolvedTarget {
                     job: None,
                     ..target.clone()
                 };

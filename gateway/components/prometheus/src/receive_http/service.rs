@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
-    blocks::http_server::HttpRequestHandler, clock, meters, push_ingest::PushIngest,
+    blocks::http_server::HttpRequestHandler, clock, component_metrics, push_ingest::PushIngest,
     sharding::ShardRouter,
 };
 use engine::{
-    batch::{Batch, Codec, Context, Payload, Prometheus, Refusal},
+    batch::{Batch, BatchContext, Codec, Payload, PrometheusPayload, Refusal},
     graph::ComponentContext,
     net::{
         reservation::RequestReservation,
@@ -76,7 +76,7 @@ impl HttpRequestHandler for RemoteWriteService {
             Ok(version) => version,
             Err(message) => return text_response(StatusCode::UNSUPPORTED_MEDIA_TYPE, message),
         };
-        match self.take(version, &head.headers, body).await {
+        match self.ingest(version, &head.headers, body).await {
             Ok(outcome) => outcome.answer(),
             Err(refusal) => refuse(&refusal),
         }
@@ -97,11 +97,11 @@ impl RemoteWriteService {
             entrance,
             router,
             write_timeout: arguments.http.write_timeout(),
-            forwarded: meters::forwarded(ctx),
+            forwarded: component_metrics::forwarded(ctx),
         }
     }
 
-    async fn take(
+    async fn ingest(
         &self,
         version: Version,
         headers: &HeaderMap,
@@ -124,10 +124,10 @@ impl RemoteWriteService {
         }
         let bytes = (series.body().len() + series.frame().bytes.len()) as u64;
         let batch = Batch {
-            context: Context {
+            context: BatchContext {
                 tenant,
                 reservation: share.settle(bytes),
-                ..Context::default()
+                ..BatchContext::default()
             },
             payload: Payload::Prometheus(series),
         };
@@ -150,7 +150,7 @@ impl RemoteWriteService {
         version: Version,
         body: Bytes,
         share: &mut RequestReservation,
-    ) -> Result<(Accepted, Prometheus), Refusal> {
+    ) -> Result<(Accepted, PrometheusPayload), Refusal> {
         let inflated = Codec::Snappy
             .inflate(&body, PLAIN_BYTES_MAX, &mut |bytes| share.try_grow(bytes))
             .map_err(|error| share.undo(&error))?;
@@ -174,13 +174,13 @@ impl RemoteWriteService {
         }
         let mut written = accepted.written;
         let series = match accepted.body.take() {
-            None => Prometheus::new(plain, written).packed(Codec::Snappy, body),
+            None => PrometheusPayload::new(plain, written).packed(Codec::Snappy, body),
             Some(rewritten) if version == Version::V2 && !self.keeps_metadata => {
                 let bare = without_metadata(&rewritten);
                 written.metadata = 0;
-                Prometheus::new(bare.into(), written)
+                PrometheusPayload::new(bare.into(), written)
             }
-            Some(rewritten) => Prometheus::new(rewritten.into(), written),
+            Some(rewritten) => PrometheusPayload::new(rewritten.into(), written),
         };
         Ok((accepted, series))
     }

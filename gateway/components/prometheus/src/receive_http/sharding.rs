@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bytes::Bytes;
 use common::sharding::ShardFormat;
 use engine::{
-    batch::{self, Payload, Prometheus, Refusal},
+    batch::{self, Payload, PrometheusPayload, Refusal},
     cluster::{Ring, RingKey, Workload},
 };
 use protos::{
@@ -61,7 +61,7 @@ impl ShardFormat for SeriesShards {
         let shards = shards.into_iter().map(|(owner, (body, written))| {
             (
                 owner,
-                Payload::Prometheus(Prometheus::new(body.into(), written)),
+                Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
             )
         });
         Ok(shards.collect())
@@ -87,7 +87,7 @@ impl ShardFormat for SeriesShards {
         for series in prometheus::series(&body) {
             written += series.survey().0;
         }
-        Ok(Payload::Prometheus(Prometheus::new(body, written)))
+        Ok(Payload::Prometheus(PrometheusPayload::new(body, written)))
     }
 }
 
@@ -169,7 +169,7 @@ mod tests {
             });
         }
         let (body, written) = writer.take();
-        let request = Payload::Prometheus(Prometheus::new(body.into(), written));
+        let request = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
         let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
         let shards = SeriesShards.split(&request, &ring, &Workload::default());
         let mut total = Written::default();

@@ -36,8 +36,8 @@ impl ActiveSeries {
     }
 
     /// Records a sample of the series with this label hash.
-    pub(super) fn note(&self, hash: u64) {
-        self.windows[0].note(hash);
+    pub(super) fn record(&self, hash: u64) {
+        self.windows[0].record(hash);
     }
 
     /// The number of series with samples in the current or the previous window.
@@ -66,7 +66,7 @@ impl ActiveSeries {
 }
 
 impl CardinalitySketch {
-    fn note(&self, hash: u64) {
+    fn record(&self, hash: u64) {
         let register = &self.0[(hash >> (u64::BITS - BITS)) as usize];
         // The sentinel bit limits the rank when the remaining bits are all zero.
         let rank = ((hash << BITS) | (1 << (BITS - 1))).leading_zeros() + 1;
@@ -104,7 +104,7 @@ mod tests {
         let active = ActiveSeries::new();
         let note = |range: std::ops::Range<u64>| {
             for number in range {
-                active.note(xxh64(&number.to_le_bytes(), 0));
+                active.record(xxh64(&number.to_le_bytes(), 0));
             }
         };
         assert_eq!(active.count(), 0);

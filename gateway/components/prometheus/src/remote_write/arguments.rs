@@ -13,8 +13,8 @@ use common::{
     sigv4::Sigv4,
 };
 use engine::{
-    batch::Merging,
-    delivery::{Budget, CatchUp, OnFull, QueueSettings, QueueSize, Retry},
+    batch::MergeSettings,
+    delivery::{CatchUp, OnFull, QueueBudget, QueueSettings, QueueSize, RetryPolicy},
     graph::ComponentError,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
@@ -376,16 +376,16 @@ impl QueueConfig {
             size: QueueSize::Unbounded,
             consumers: usize::try_from(self.max_shards).unwrap_or(usize::MAX),
             block_on_overflow: false,
-            merging: Some(Merging {
+            merging: Some(MergeSettings {
                 items: self.max_samples_per_send,
                 items_max: self.max_samples_per_send,
                 wait_milliseconds: u64::try_from(wait).unwrap_or(u64::MAX),
             }),
             // Expired samples are dropped, as in Prometheus.
-            budget: Budget {
+            budget: QueueBudget {
                 age: age_max,
                 on_full: OnFull::DropOldest,
-                ..Budget::default()
+                ..QueueBudget::default()
             },
             // Samples must arrive in order.
             catch_up: CatchUp::InOrder,
@@ -393,8 +393,8 @@ impl QueueConfig {
         }
     }
 
-    pub(super) fn retry(&self) -> Retry {
-        Retry {
+    pub(super) fn retry(&self) -> RetryPolicy {
+        RetryPolicy {
             enabled: true,
             initial: self.min_backoff,
             max: self.max_backoff,

@@ -12,10 +12,10 @@ use common::blocks::{
     push_endpoint::{no_answer, retry_attempt},
 };
 use engine::{
-    batch::{Codec, CodecError, Frame, Tenant, offload},
+    batch::{Codec, CodecError, OtlpFrame, Tenant, offload},
     delivery::{
-        Destination, Request, SendFuture, Verdict,
-        classify::remote_write::{Answer, Judgement},
+        DeliveryVerdict, Destination, ExportRequest, SendFuture,
+        classify::remote_write::{ResponseClass, WriteResponse},
     },
     graph::ComponentError,
     net::{client::PooledBody, tenant::TENANT_HEADER},
@@ -118,17 +118,19 @@ impl RemoteWriteBackend {
         })
     }
 
-    async fn attempt(&self, request: Request) -> Verdict {
+    async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let mut version = self.current_version();
         loop {
             let made = match self.make(version, &request).await {
                 Ok(made) => made,
-                Err(message) => return Verdict::refused("unreadable", message),
+                Err(message) => return DeliveryVerdict::refused("unreadable", message),
             };
             let verdict = match (self.exchange(&made, &request).await, version) {
-                (Judgement::Known(verdict), _) => verdict,
-                (Judgement::UnknownMessage { message }, Version::V1) => Verdict::Pause { message },
-                (Judgement::UnknownMessage { message }, Version::V2) => {
+                (ResponseClass::Known(verdict), _) => verdict,
+                (ResponseClass::UnknownMessage { message }, Version::V1) => {
+                    DeliveryVerdict::Pause { message }
+                }
+                (ResponseClass::UnknownMessage { message }, Version::V2) => {
                     tracing::warn!(
                         url = %self.url,
                         "the endpoint does not support remote write 2.0; falling back to 1.0: \
@@ -156,7 +158,11 @@ impl RemoteWriteBackend {
     }
 
     /// Encodes a request.
-    async fn make(&self, version: Version, request: &Request) -> Result<EncodedRequest, String> {
+    async fn make(
+        &self,
+        version: Version,
+        request: &ExportRequest,
+    ) -> Result<EncodedRequest, String> {
         let (frame, rules) = (request.frame.clone(), self.rules.missing(&request.metadata));
         let since = self.age_max.map(earliest);
         let bytes = usize::try_from(frame.plain_length).unwrap_or(usize::MAX);
@@ -166,13 +172,13 @@ impl RemoteWriteBackend {
     }
 
     /// Sends a request and classifies the response.
-    async fn exchange(&self, made: &EncodedRequest, request: &Request) -> Judgement {
+    async fn exchange(&self, made: &EncodedRequest, request: &ExportRequest) -> ResponseClass {
         if made.written == Written::default() {
-            return Judgement::Known(Verdict::Delivered);
+            return ResponseClass::Known(DeliveryVerdict::Delivered);
         }
         let private = match self.private_headers(&request.tenant, &made.body).await {
             Ok(headers) => headers,
-            Err(message) => return Judgement::Known(Verdict::Pause { message }),
+            Err(message) => return ResponseClass::Known(DeliveryVerdict::Pause { message }),
         };
         self.meters.shards.inc();
         let started = Instant::now();
@@ -182,8 +188,8 @@ impl RemoteWriteBackend {
         self.meters.shards.dec();
         let judgement = match answered {
             Ok(Ok(answer)) => answer.judge(),
-            Ok(Err(error)) => Judgement::Known(no_answer(&self.client, error).await),
-            Err(_) => Judgement::Known(Verdict::no_answer(format!(
+            Ok(Err(error)) => ResponseClass::Known(no_answer(&self.client, error).await),
+            Err(_) => ResponseClass::Known(DeliveryVerdict::no_answer(format!(
                 "{} did not respond within {:?}",
                 self.url, self.limit
             ))),
@@ -197,7 +203,7 @@ impl RemoteWriteBackend {
         made: &EncodedRequest,
         private: &HeaderMap,
         attempt: u32,
-    ) -> Result<Answer, RequestError> {
+    ) -> Result<WriteResponse, RequestError> {
         let (content_type, version) = match made.version {
             Version::V1 => ("application/x-protobuf", "0.1.0"),
             Version::V2 => (
@@ -215,7 +221,7 @@ impl RemoteWriteBackend {
         retry_attempt(attempt, headers);
         let response = self.client.send(request, private).await?;
         let (head, body) = response.into_parts();
-        Ok(Answer {
+        Ok(WriteResponse {
             sent: made.version,
             items: made.written.items(),
             status: head.status,
@@ -240,14 +246,16 @@ impl RemoteWriteBackend {
         Ok(headers)
     }
 
-    fn count(&self, made: &EncodedRequest, judgement: &Judgement) {
+    fn count(&self, made: &EncodedRequest, judgement: &ResponseClass) {
         match judgement {
-            Judgement::Known(Verdict::Delivered | Verdict::Partial { .. }) => {
+            ResponseClass::Known(DeliveryVerdict::Delivered | DeliveryVerdict::Partial { .. }) => {
                 self.meters.sent.add(made.written);
                 self.meters.bytes.inc_by(made.body.len() as u64);
                 raise(&self.meters.highest_sent, made.latest);
             }
-            Judgement::Known(Verdict::Retry { .. } | Verdict::Unanswered { .. }) => {
+            ResponseClass::Known(
+                DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. },
+            ) => {
                 self.meters.retried.add(made.written);
             }
             _ => {}
@@ -255,7 +263,7 @@ impl RemoteWriteBackend {
     }
 
     /// Adds the samples that were dropped during encoding to a verdict.
-    fn with_dropped(&self, verdict: Verdict, made: &EncodedRequest) -> Verdict {
+    fn with_dropped(&self, verdict: DeliveryVerdict, made: &EncodedRequest) -> DeliveryVerdict {
         let left_out = made.too_old + made.custom_buckets + made.relabelled;
         let reason = match (left_out, made.too_old) {
             (0, _) => return verdict,
@@ -264,20 +272,20 @@ impl RemoteWriteBackend {
             _ => "too_old",
         };
         let counted = match verdict {
-            Verdict::Delivered => Verdict::Dropped {
+            DeliveryVerdict::Delivered => DeliveryVerdict::Dropped {
                 items: left_out,
                 reason,
                 message: String::new(),
             },
-            Verdict::Partial { rejected, message } => Verdict::Partial {
+            DeliveryVerdict::Partial { rejected, message } => DeliveryVerdict::Partial {
                 rejected: rejected + left_out,
                 message,
             },
-            Verdict::Dropped {
+            DeliveryVerdict::Dropped {
                 items,
                 reason,
                 message,
-            } => Verdict::Dropped {
+            } => DeliveryVerdict::Dropped {
                 items: items + left_out,
                 reason,
                 message,
@@ -291,7 +299,7 @@ impl RemoteWriteBackend {
 }
 
 impl Destination for RemoteWriteBackend {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
 
@@ -307,7 +315,7 @@ impl Destination for RemoteWriteBackend {
 /// Encodes a queued body. It is reused unchanged if possible.
 fn make(
     version: Version,
-    frame: &Frame,
+    frame: &OtlpFrame,
     since: Option<i64>,
     rules: Option<&RelabelRules>,
 ) -> Result<EncodedRequest, CodecError> {
@@ -406,7 +414,7 @@ mod tests {
             writer.begin(b"").histogram(&histogram, 5, None).finish();
         }
         let plain = writer.take().0;
-        let frame = Frame {
+        let frame = OtlpFrame {
             codec: Codec::Snappy,
             bytes: Codec::Snappy.compress(&plain),
             plain_length: plain.len() as u64,

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use common::blocks::rule::RuleBlock;
 use engine::{
-    batch::Metadata,
+    batch::RequestMetadata,
     relabel::{RelabelRule, RelabelRules, RelabelScratch},
 };
 use protos::prometheus::{LabelSet, Parts, SeriesWriter, metadata, series};
@@ -25,7 +25,7 @@ pub(super) const RELABELLED: &str = "write_relabel";
 pub(super) struct BacklogRules {
     /// Each rule with its hash.
     rules: Vec<(String, RelabelRule)>,
-    applied: Metadata,
+    applied: RequestMetadata,
 }
 
 impl BacklogRules {
@@ -37,17 +37,17 @@ impl BacklogRules {
         let rules: Vec<(String, RelabelRule)> =
             blocks.iter().map(compile).collect::<Result<_, String>>()?;
         let hashes: Vec<&str> = rules.iter().map(|(hash, _)| hash.as_str()).collect();
-        let applied = Metadata::new([(APPLIED_RULES.to_owned(), hashes.join(","))]);
+        let applied = RequestMetadata::new([(APPLIED_RULES.to_owned(), hashes.join(","))]);
         Ok(Self { rules, applied })
     }
 
     /// The metadata of a record that has passed all of these rules.
-    pub(super) fn applied(&self) -> Metadata {
+    pub(super) fn applied(&self) -> RequestMetadata {
         self.applied.clone()
     }
 
     /// The rules that a record with this metadata has not passed, if there are any.
-    pub(super) fn missing(&self, record: &Metadata) -> Option<RelabelRules> {
+    pub(super) fn missing(&self, record: &RequestMetadata) -> Option<RelabelRules> {
         let applied = record.values(APPLIED_RULES).next()?;
         let is_missing =
             |(hash, _): &&(String, RelabelRule)| applied.split(',').all(|other| other != hash);
@@ -129,7 +129,7 @@ mod tests {
         let old = BacklogRules::new(&[keep("matches nothing now")]).unwrap();
         let new = BacklogRules::new(&[keep("matches nothing now"), keep("public_.*")]).unwrap();
         assert!(new.missing(&new.applied()).is_none());
-        assert!(new.missing(&Metadata::default()).is_none());
+        assert!(new.missing(&RequestMetadata::default()).is_none());
         let (body, dropped) = relabel(&body, &new.missing(&old.applied()).unwrap());
         assert_eq!((series(&body).count(), dropped), (1, 1));
         let none = BacklogRules::new(&[]).unwrap();

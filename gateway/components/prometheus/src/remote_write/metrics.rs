@@ -5,8 +5,8 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 
-use common::meters::{self, ComponentLabels};
-use engine::{graph::ComponentContext, telemetry::Metrics};
+use common::component_metrics::{self, ComponentLabels};
+use engine::{graph::ComponentContext, telemetry::MetricsRegistry};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
@@ -54,7 +54,7 @@ impl KindCounters {
     fn new(
         names: [&'static str; 4],
         outcome: &str,
-        metrics: &Metrics,
+        metrics: &MetricsRegistry,
         labels: &EndpointLabels,
     ) -> Self {
         let counter = |at: usize, kind: &str| {
@@ -329,7 +329,7 @@ impl InputMetrics {
                 "Exemplars appended to the WAL",
             ),
             highest: highest.get_or_create(&labels).clone(),
-            active_series: meters::gauge(
+            active_series: component_metrics::gauge(
                 ctx,
                 "prometheus_remote_write_wal_storage_active_series",
                 "Estimated number of series with samples in the last ten to twenty minutes",
@@ -343,7 +343,7 @@ impl InputMetrics {
     pub(super) fn observe(&self, body: &[u8]) -> Option<i64> {
         let mut latest = None;
         for series in series(body) {
-            self.active.note(xxh64(series.labels().encoded(), 0));
+            self.active.record(xxh64(series.labels().encoded(), 0));
             latest = latest.max(series.survey().1);
         }
         latest

@@ -11,7 +11,7 @@ use std::{
 
 use common::{blocks::rule, clock};
 use engine::{
-    batch::{Codec, Prometheus},
+    batch::{Codec, PrometheusPayload},
     graph::ComponentError,
     relabel::{RelabelRules, RelabelScratch},
 };
@@ -62,7 +62,7 @@ struct EncodeBuffers {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PreparedRequests {
     /// The requests to send, in order.
-    pub(super) pieces: Vec<Prometheus>,
+    pub(super) pieces: Vec<PrometheusPayload>,
     pub(super) left_out: DroppedSamples,
 }
 
@@ -118,7 +118,7 @@ impl SeriesEncoder {
     }
 
     /// Prepares a request.
-    pub(super) fn make(&self, received: &Prometheus) -> PreparedRequests {
+    pub(super) fn make(&self, received: &PrometheusPayload) -> PreparedRequests {
         let described = self.describe(received);
         if described.is_none() && self.passes(received) {
             let pieces = vec![pack(received.clone())];
@@ -131,7 +131,7 @@ impl SeriesEncoder {
     }
 
     /// Whether the series can be sent unchanged.
-    fn passes(&self, received: &Prometheus) -> bool {
+    fn passes(&self, received: &PrometheusPayload) -> bool {
         let (options, written) = (&self.options, received.written());
         options.external.is_empty()
             && options.rules.is_empty()
@@ -142,7 +142,11 @@ impl SeriesEncoder {
             && written.items() <= options.items_max
     }
 
-    fn rewrite(&self, received: &Prometheus, described: Vec<Metadata<'_>>) -> PreparedRequests {
+    fn rewrite(
+        &self,
+        received: &PrometheusPayload,
+        described: Vec<Metadata<'_>>,
+    ) -> PreparedRequests {
         let options = &self.options;
         let parts = Parts {
             exemplars: options.exemplars,
@@ -203,7 +207,7 @@ impl SeriesEncoder {
 
     /// The metadata to send. Returns `None` if the request's metadata is sent unchanged, or it has
     /// none.
-    fn describe<'a>(&self, received: &'a Prometheus) -> Option<Vec<Metadata<'a>>> {
+    fn describe<'a>(&self, received: &'a PrometheusPayload) -> Option<Vec<Metadata<'a>>> {
         let config = &self.options.metadata;
         if received.written().metadata == 0 {
             return None;
@@ -242,7 +246,7 @@ impl SeriesEncoder {
 struct RequestSplitter<'w, 'a> {
     options: &'w EncodingOptions,
     writer: SeriesWriter,
-    done: Vec<Prometheus>,
+    done: Vec<PrometheusPayload>,
     /// The metadata by family, which remote write 2.0 sends with each series.
     families: HashMap<&'a str, Metadata<'a>>,
     /// The families whose metadata the current request has.
@@ -300,18 +304,19 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
         self.said.clear();
         let (body, written) = self.writer.take();
         if !body.is_empty() {
-            self.done.push(pack(Prometheus::new(body.into(), written)));
+            self.done
+                .push(pack(PrometheusPayload::new(body.into(), written)));
         }
     }
 
-    fn finish(mut self) -> Vec<Prometheus> {
+    fn finish(mut self) -> Vec<PrometheusPayload> {
         self.close();
         self.done
     }
 }
 
 /// Adds the Snappy-compressed form to a request.
-fn pack(series: Prometheus) -> Prometheus {
+fn pack(series: PrometheusPayload) -> PrometheusPayload {
     match series.frame().codec {
         Codec::Snappy => series,
         _ => {

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use bytes::Bytes;
-use common::{blocks::http_client::HttpClient, scrape::target::Resolved};
+use common::{blocks::http_client::HttpClient, scrape::target::ResolvedTarget};
 use engine::telemetry::{MetricsEndpoints, TIMEOUT_HEADER};
 use flate2::write::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -45,7 +45,7 @@ impl ScrapeClient {
     /// Fails if the request fails, or the response is invalid or exceeds a limit.
     pub(super) async fn scrape(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         collector: &mut ScrapeCollector,
     ) -> Result<(), ScrapeError> {
         let mut headers = self.headers.clone();
@@ -99,7 +99,7 @@ impl ScrapeClient {
     /// Scrapes an in-process exporter.
     async fn scrape_in_process(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         headers: &HeaderMap,
         collector: &mut ScrapeCollector,
     ) -> Result<(), ScrapeError> {

@@ -8,12 +8,12 @@ use common::{
     scrape::{
         output::ScrapeOutput,
         schedule::{self, Scraper},
-        target::Resolved,
+        target::ResolvedTarget,
     },
     sharding::Handoffs,
 };
 use engine::{
-    batch::{Batch, Context, Origin, Payload, Prometheus},
+    batch::{Batch, BatchContext, Origin, Payload, PrometheusPayload},
     cluster::PeerRequest,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
@@ -38,7 +38,7 @@ use crate::fanout;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Per-target collectors, which survive a reload of the component.
-pub(crate) type Pool = schedule::Pool<ScrapeCollector>;
+pub(crate) type Pool = schedule::ScrapePool<ScrapeCollector>;
 
 /// State that survives a reload of the component.
 #[derive(Debug, Default)]
@@ -148,11 +148,11 @@ impl JobContext {
             return 0;
         }
         let batch = Batch {
-            context: Context {
+            context: BatchContext {
                 origin: Some(origin),
-                ..Context::default()
+                ..BatchContext::default()
             },
-            payload: Payload::Prometheus(Prometheus::new(body.into(), written)),
+            payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
         };
         match self.outlet.forward(&batch, bytes, patience, stop).await {
             Ok(()) => drop(self.meters.forwarded.inc_by(items)),
@@ -167,7 +167,7 @@ impl JobContext {
 
     async fn scrape(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         collector: &mut ScrapeCollector,
         time: i64,
     ) -> Result<(), ScrapeError> {
@@ -214,7 +214,7 @@ impl Scraper for JobContext {
 
     fn begin(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         left: Option<ScrapeCollector>,
     ) -> (ScrapeCollector, Option<ScrapeCollector>) {
         let settings = CollectorSettings {
@@ -230,7 +230,7 @@ impl Scraper for JobContext {
 
     async fn scrape(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         collector: &mut ScrapeCollector,
         time: i64,
     ) -> Result<(), ComponentError> {
@@ -243,7 +243,7 @@ impl Scraper for JobContext {
 
     async fn forward(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         collector: &mut ScrapeCollector,
         stop: &CancellationToken,
     ) -> u64 {

@@ -1,6 +1,6 @@
 //! The scrape component's own metrics, named as in Prometheus.
 
-use common::meters;
+use common::component_metrics;
 use engine::graph::ComponentContext;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
@@ -29,14 +29,15 @@ pub(super) struct ScrapeMetrics {
 
 impl ScrapeMetrics {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
-        let counter = |name, help| meters::counter(ctx, name, help);
-        let gauge = |name| meters::gauge(ctx, name, "Number of targets this component scrapes");
+        let counter = |name, help| component_metrics::counter(ctx, name, help);
+        let gauge =
+            |name| component_metrics::gauge(ctx, name, "Number of targets this component scrapes");
         Self {
             targets: [
                 gauge("prometheus_scrape_targets_gauge"),
                 gauge("prometheus_target_scrape_pool_targets"),
             ],
-            forwarded: meters::forwarded(ctx),
+            forwarded: component_metrics::forwarded(ctx),
             lost: counter(
                 "corten_scrape_dropped_samples",
                 "Number of samples dropped because no downstream component accepted them \

@@ -7,7 +7,7 @@
 //! lookback.
 
 use bytes::Bytes;
-use common::sharding::{Handoffs, parcel};
+use common::sharding::{Handoffs, peer_request};
 use engine::{
     batch::{Codec, offload},
     cluster::PeerRequest,
@@ -48,7 +48,7 @@ pub(super) async fn pack(
     }
     let pack = move || Codec::Zstd.compress(&HandoffMessage { series }.encode_to_vec());
     let packed = offload(bytes, pack).await.ok()?;
-    Some(parcel(component, Signal::Metrics, target, &packed))
+    Some(peer_request(component, Signal::Metrics, target, &packed))
 }
 
 /// Takes the series that were handed off for a target.
@@ -88,10 +88,10 @@ mod tests {
         let letters = Arc::new(Handoffs::default());
         let handoff_inbox = HandoffInbox(letters.clone());
         let left = series(1000, 50);
-        let parcel = pack("prometheus.scrape.a", 7, left.clone()).await;
-        let parcel = parcel.unwrap();
-        assert_eq!(parcel.component, "prometheus.scrape.a");
-        handoff_inbox.take(parcel, None).await.unwrap();
+        let peer_request = pack("prometheus.scrape.a", 7, left.clone()).await;
+        let peer_request = peer_request.unwrap();
+        assert_eq!(peer_request.component, "prometheus.scrape.a");
+        handoff_inbox.take(peer_request, None).await.unwrap();
         assert_eq!(receive(&letters, 7).await, left);
         assert_eq!(receive(&letters, 7).await, []);
     }
@@ -101,9 +101,9 @@ mod tests {
         assert!(pack("c", 1, Vec::new()).await.is_none());
         assert!(pack("c", 1, series(17, BYTES_MAX / 16)).await.is_none());
         let letters = Arc::new(Handoffs::default());
-        let nonsense = parcel("c", Signal::Metrics, 1, b"nonsense");
+        let nonsense = peer_request("c", Signal::Metrics, 1, b"nonsense");
         HandoffInbox(letters.clone())
-            .take(nonsense, None)
+            .handle(nonsense, None)
             .await
             .unwrap();
         assert_eq!(receive(&letters, 1).await, []);

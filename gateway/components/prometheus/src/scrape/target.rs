@@ -4,14 +4,17 @@ use std::{collections::BTreeMap, time::Duration};
 
 use common::{
     duration,
-    scrape::target::{Resolved, address, given, owned, query, sort, url},
+    scrape::target::{ResolvedTarget, address, given, owned, query, sort, url},
 };
 use engine::{discovery::Target, graph::ComponentError};
 
 use super::Arguments;
 
 /// Returns the deduplicated valid targets, and an error message for each invalid one.
-pub(super) fn resolve(arguments: &Arguments, component: &str) -> (Vec<Resolved>, Vec<String>) {
+pub(super) fn resolve(
+    arguments: &Arguments,
+    component: &str,
+) -> (Vec<ResolvedTarget>, Vec<String>) {
     let job = match arguments.job_name.as_str() {
         "" => component,
         name => name,
@@ -28,7 +31,7 @@ pub(crate) fn one(
     arguments: &Arguments,
     job: Option<&str>,
     target: &Target,
-) -> Result<Resolved, ComponentError> {
+) -> Result<ResolvedTarget, ComponentError> {
     let address = address(target)?;
     let wrong = |why: &str| format!("{address}: {why}");
     let time = |name, default| match given(target, name) {
@@ -60,7 +63,7 @@ pub(crate) fn one(
     discovered.extend(labels.iter());
     discovered.insert("__scheme__", scheme);
     discovered.insert("__metrics_path__", path);
-    Ok(Resolved {
+    Ok(ResolvedTarget {
         job: None,
         interval,
         timeout,

@@ -9,7 +9,7 @@ use base64::{
 };
 use bytes::Bytes;
 use engine::{
-    batch::{Codec, Content, Labels, MemoryBudget, Profile, Refusal},
+    batch::{Codec, LabeledProfile, Labels, MemoryBudget, ProfileContent, Refusal},
     net::reservation::RequestReservation,
 };
 use serde::Deserialize;
@@ -26,7 +26,7 @@ pub(super) const PLAIN_BYTES_MAX: u64 = 64 << 20;
 const PROFILES_MAX: usize = 10_000;
 
 /// Memory overhead of a profile and a label, excluding strings.
-const PROFILE_BYTES: u64 = size_of::<Profile>() as u64;
+const PROFILE_BYTES: u64 = size_of::<LabeledProfile>() as u64;
 const LABEL_BYTES: u64 = size_of::<(String, String)>() as u64;
 
 /// Maximum memory overhead of a JSON object, excluding strings.
@@ -51,7 +51,7 @@ pub(super) enum ValidationDepth {
 /// A parsed push request.
 pub(super) struct DecodedPush {
     /// Each profile, or the reason why it is refused.
-    pub(super) profiles: Vec<Result<Profile, Refusal>>,
+    pub(super) profiles: Vec<Result<LabeledProfile, Refusal>>,
     /// Whether every profile is known to have a timestamp.
     pub(super) has_times: bool,
     /// The memory reserved for the profiles.
@@ -156,9 +156,9 @@ impl PushReader<'_> {
                 let pairs = labels.clone().count() as u64;
                 self.hold(PROFILE_BYTES + pairs * LABEL_BYTES + texts as u64)?;
                 let labels: Labels = labels.filter(|(_, value)| !value.is_empty()).collect();
-                Ok(Profile {
+                Ok(LabeledProfile {
                     labels: with_service(labels),
-                    content: Content::Pprof {
+                    content: ProfileContent::Pprof {
                         id: id.to_owned(),
                         bytes,
                     },
@@ -279,12 +279,12 @@ mod tests {
         ];
         for (form, body) in forms {
             let push = push(form, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
-            let [Ok(Profile { labels, content })] = &push.profiles[..] else {
+            let [Ok(LabeledProfile { labels, content })] = &push.profiles[..] else {
                 panic!("{form:?}")
             };
             let expected = r#"{__name__="process_cpu", app_name="process_cpu", service_name="a"}"#;
             assert_eq!(labels.to_string(), expected);
-            let Content::Pprof { id, bytes } = content else {
+            let ProfileContent::Pprof { id, bytes } = content else {
                 panic!()
             };
             assert_eq!(

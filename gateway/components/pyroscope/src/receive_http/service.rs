@@ -6,10 +6,10 @@ use bytes::Bytes;
 use common::{blocks::http_server::HttpRequestHandler, push_ingest::PushIngest};
 use engine::{
     batch::{
-        Batch, Codec, Content, Context, Payload, Profile, PyroscopePayload, Refusal, Tenant,
-        offload,
+        Batch, BatchContext, Codec, LabeledProfile, Payload, ProfileContent, PyroscopePayload,
+        Refusal, Tenant, offload,
     },
-    delivery::Accepted,
+    delivery::AcceptedBatch,
     net::{grpc, reservation::RequestReservation},
 };
 use http::{
@@ -84,13 +84,13 @@ impl IngestService {
                 }
             }
         }
-        let mut accepted = Accepted::default();
+        let mut accepted = AcceptedBatch::default();
         if !good.is_empty() {
-            let context = Context {
+            let context = BatchContext {
                 tenant,
                 reservation: share.keep(),
                 is_dated: has_times,
-                ..Context::default()
+                ..BatchContext::default()
             };
             let payload = Payload::Pyroscope(PyroscopePayload::new(good));
             accepted = self.entrance.submit(Batch { context, payload }).await?;
@@ -170,9 +170,9 @@ impl IngestService {
         let content_type = content_type.and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
         let (body, share) = self.entrance.read(tenant, body, BODY_BYTES_MAX).await?;
-        let profile = Profile {
+        let profile = LabeledProfile {
             labels: with_service(labels),
-            content: Content::Ingest {
+            content: ProfileContent::Ingest {
                 query: query.rest,
                 content_type,
                 body,

@@ -5,17 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     blocks::http_client::HttpClient,
-    meters::{counter, gauge},
+    component_metrics::{counter, gauge},
     scrape::{
         output::ScrapeOutput,
         schedule::{self, Scraper},
-        target::Resolved,
+        target::ResolvedTarget,
     },
 };
 use engine::{
     batch::{
-        Batch, Codec, Content, Context, Labels, MemoryBudget, Payload, Profile, PyroscopePayload,
-        offload,
+        Batch, BatchContext, Codec, LabeledProfile, Labels, MemoryBudget, Payload, ProfileContent,
+        PyroscopePayload, offload,
     },
     graph::{ComponentContext, ComponentError, Fanout},
 };
@@ -40,7 +40,7 @@ const SCOPE: [(&str, &str); 2] = [
 ];
 
 /// State kept across reloads.
-pub(super) type Pool = schedule::Pool<TargetState>;
+pub(super) type Pool = schedule::ScrapePool<TargetState>;
 
 /// State shared by the scrape loops.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl ProfileScrapeJob {
         }
     }
 
-    async fn fetch(&self, target: &Resolved) -> Result<Bytes, ComponentError> {
+    async fn fetch(&self, target: &ResolvedTarget) -> Result<Bytes, ComponentError> {
         let (headers, limit) = (HeaderMap::new(), target.timeout);
         let answer = self
             .client
@@ -122,7 +122,7 @@ impl Scraper for ProfileScrapeJob {
 
     fn begin(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         left: Option<TargetState>,
     ) -> (TargetState, Option<TargetState>) {
         let mut labels: Labels = SCOPE.into_iter().collect();
@@ -150,7 +150,7 @@ impl Scraper for ProfileScrapeJob {
 
     async fn scrape(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         memory: &mut TargetState,
         _time: i64,
     ) -> Result<(), ComponentError> {
@@ -178,7 +178,7 @@ impl Scraper for ProfileScrapeJob {
 
     async fn forward(
         &self,
-        target: &Resolved,
+        target: &ResolvedTarget,
         memory: &mut TargetState,
         stop: &CancellationToken,
     ) -> u64 {
@@ -186,15 +186,15 @@ impl Scraper for ProfileScrapeJob {
             return 0;
         };
         let length = bytes.len() as u64;
-        let profile = Profile {
+        let profile = LabeledProfile {
             labels: memory.labels.clone(),
-            content: Content::Pprof {
+            content: ProfileContent::Pprof {
                 id: String::new(),
                 bytes,
             },
         };
         let batch = Batch {
-            context: Context::default(),
+            context: BatchContext::default(),
             payload: Payload::Pyroscope(PyroscopePayload::new(vec![profile])),
         };
         let patience: Duration = target.interval;

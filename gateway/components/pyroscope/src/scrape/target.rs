@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::scrape::target::{Resolved, address, given, owned, query, sort, url};
+use common::scrape::target::{ResolvedTarget, address, given, owned, query, sort, url};
 use engine::{discovery::Target, graph::ComponentError};
 
 use super::{
@@ -19,7 +19,7 @@ const PATH: &str = "__profile_path__";
 const PATH_PREFIX: &str = "__profile_path_prefix__";
 
 /// Returns the deduplicated scrape targets and the errors of invalid ones.
-pub(super) fn resolve(arguments: &Arguments) -> (Vec<Resolved>, Vec<String>) {
+pub(super) fn resolve(arguments: &Arguments) -> (Vec<ResolvedTarget>, Vec<String>) {
     let kinds = arguments.profiling_config.kinds();
     let each = arguments.targets.iter().flat_map(|target| {
         let kinds = kinds.iter();
@@ -32,7 +32,7 @@ fn one(
     arguments: &Arguments,
     target: &Target,
     kind: &ProfileKind,
-) -> Result<Resolved, ComponentError> {
+) -> Result<ResolvedTarget, ComponentError> {
     let scheme = given(target, "__scheme__").unwrap_or(&arguments.scheme);
     let address = with_port(address(target)?, scheme);
     let service = service::name(target, "");
@@ -83,7 +83,7 @@ fn one(
     let url = url(scheme, &address, &path)?;
     let shown = all.iter().filter(|(name, _)| !name.starts_with("__"));
     let labels = owned(shown.map(|(name, value)| (*name, *value)).collect());
-    Ok(Resolved {
+    Ok(ResolvedTarget {
         job: None,
         url,
         interval: arguments.scrape_interval,
@@ -115,7 +115,7 @@ fn with_port(address: &str, scheme: &str) -> String {
 mod tests {
     use super::*;
 
-    fn resolved(targets: &str, more: &str) -> (Vec<Resolved>, Vec<String>) {
+    fn resolved(targets: &str, more: &str) -> (Vec<ResolvedTarget>, Vec<String>) {
         let text = format!("targets = [{targets}]\nforward_to = []\n{more}");
         resolve(&common::testing::decode(&text).unwrap())
     }

@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use common::blocks::push_endpoint::{PushClient, PushEndpoint};
 use engine::{
-    batch::{Metadata, Tenant},
-    delivery::{Destination, Refused, Request, SendFuture, Verdict, classify},
+    batch::{RequestMetadata, Tenant},
+    delivery::{DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, classify},
     graph::ComponentError,
     net::{body::media_type, tenant::TENANT_HEADER},
 };
@@ -27,11 +27,11 @@ const PATH: &str = ":path";
 const CONTENT_TYPE: &str = "content-type";
 
 /// Returns the WAL metadata of an `/ingest` request.
-pub(super) fn ingest(name: &str, query: &str, content_type: &str) -> Metadata {
+pub(super) fn ingest(name: &str, query: &str, content_type: &str) -> RequestMetadata {
     let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
     let path = format!("/ingest?name={name}&{query}");
     let pairs = [(PATH, path.as_str()), (CONTENT_TYPE, content_type)];
-    Metadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    RequestMetadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
 /// A Pyroscope.
@@ -62,7 +62,7 @@ impl PyroscopeBackend {
         })
     }
 
-    async fn attempt(&self, request: Request) -> Verdict {
+    async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let said = |name| request.metadata.values(name).next();
         let (path, kind) = match said(PATH) {
             Some(path) => (path, "ingest"),
@@ -71,13 +71,13 @@ impl PyroscopeBackend {
         let url = match self.pusher.url() {
             Ok(url) => below(url, path),
             Err(error) => {
-                return Verdict::Pause {
+                return DeliveryVerdict::Pause {
                     message: error.to_string(),
                 };
             }
         };
         let Some(url) = url else {
-            return Verdict::refused("invalid", format!("{path:?} is not a valid path"));
+            return DeliveryVerdict::refused("invalid", format!("{path:?} is not a valid path"));
         };
         let mut content = HeaderMap::new();
         let content_type = said(CONTENT_TYPE).unwrap_or("application/proto");
@@ -108,13 +108,15 @@ impl PyroscopeBackend {
             Err(verdict) => verdict,
         };
         match &verdict {
-            Verdict::Delivered => {
+            DeliveryVerdict::Delivered => {
                 let age = SystemTime::now().duration_since(request.accepted_at);
                 let took = age.unwrap_or_default();
                 self.metrics.took(&format!("{kind}_endpoint"), took);
                 self.metrics.sent.add(request.items, bytes);
             }
-            Verdict::Retry { .. } | Verdict::Unanswered { .. } | Verdict::Failed { .. } => {
+            DeliveryVerdict::Retry { .. }
+            | DeliveryVerdict::Unanswered { .. }
+            | DeliveryVerdict::Failed { .. } => {
                 self.metrics.retries.inc();
             }
             _ => {}
@@ -124,7 +126,7 @@ impl PyroscopeBackend {
 }
 
 impl Destination for PyroscopeBackend {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
 
@@ -173,7 +175,12 @@ struct ConnectError {
 
 /// Classifies a response. Pyroscope returns 422 for any `/ingest` failure, including internal
 /// outages, so it is retried until other requests are shown to succeed.
-fn judge(status: StatusCode, headers: &HeaderMap, body: &[u8], retries_429: bool) -> Verdict {
+fn judge(
+    status: StatusCode,
+    headers: &HeaderMap,
+    body: &[u8],
+    retries_429: bool,
+) -> DeliveryVerdict {
     let fault = match media_type(headers) {
         "application/json" if !status.is_success() => {
             serde_json::from_slice::<ConnectError>(body).ok()
@@ -191,28 +198,28 @@ fn judge(status: StatusCode, headers: &HeaderMap, body: &[u8], retries_429: bool
         }
     };
     match verdict {
-        Verdict::Retry { message, .. }
+        DeliveryVerdict::Retry { message, .. }
             if status == StatusCode::TOO_MANY_REQUESTS && !retries_429 =>
         {
-            Verdict::Dropped {
+            DeliveryVerdict::Dropped {
                 items: 1,
                 reason: "rate_limited",
                 message,
             }
         }
-        Verdict::Refused(Refused {
+        DeliveryVerdict::Refused(Rejection {
             message, reason, ..
         }) => match reason_in(&message) {
-            Some(reason) => Verdict::refused(reason, message),
-            None if status == StatusCode::UNPROCESSABLE_ENTITY => Verdict::Failed {
+            Some(reason) => DeliveryVerdict::refused(reason, message),
+            None if status == StatusCode::UNPROCESSABLE_ENTITY => DeliveryVerdict::Failed {
                 after: None,
                 message,
             },
-            None => Verdict::refused(reason, message),
+            None => DeliveryVerdict::refused(reason, message),
         },
-        Verdict::Failed { after, message } => match reason_in(&message) {
-            Some(reason) => Verdict::refused(reason, message),
-            None => Verdict::Failed { after, message },
+        DeliveryVerdict::Failed { after, message } => match reason_in(&message) {
+            Some(reason) => DeliveryVerdict::refused(reason, message),
+            None => DeliveryVerdict::Failed { after, message },
         },
         verdict => verdict,
     }
@@ -255,16 +262,17 @@ mod tests {
         headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
         let status = StatusCode::from_u16(status).unwrap();
         match judge(status, &headers, body.as_bytes(), retries_429) {
-            Verdict::Delivered => "delivered",
-            Verdict::Retry { .. } => "retry",
-            Verdict::Throttled { .. } => "throttled",
-            Verdict::Unanswered { .. } => "unanswered",
-            Verdict::Failed { .. } => "failed",
-            Verdict::TooLarge { .. } => "too large",
-            Verdict::Refused(Refused { reason, .. }) | Verdict::Dropped { reason, .. } => reason,
-            Verdict::Pause { .. } => "pause",
-            Verdict::Partial { .. } => "partial",
-            Verdict::Unready { .. } => "unready",
+            DeliveryVerdict::Delivered => "delivered",
+            DeliveryVerdict::Retry { .. } => "retry",
+            DeliveryVerdict::Throttled { .. } => "throttled",
+            DeliveryVerdict::Unanswered { .. } => "unanswered",
+            DeliveryVerdict::Failed { .. } => "failed",
+            DeliveryVerdict::TooLarge { .. } => "too large",
+            DeliveryVerdict::Refused(Rejection { reason, .. })
+            | DeliveryVerdict::Dropped { reason, .. } => reason,
+            DeliveryVerdict::Pause { .. } => "pause",
+            DeliveryVerdict::Partial { .. } => "partial",
+            DeliveryVerdict::Unready { .. } => "unready",
         }
     }
 

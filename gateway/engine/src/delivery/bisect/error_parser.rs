@@ -6,17 +6,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use protos::{Signal, Span, loki, prometheus};
 
-use crate::delivery::{classify::refusals::look_up, payload_format::PayloadFormat};
+use crate::delivery::{classify::rejections::look_up, payload_format::PayloadFormat};
 
 /// The conditions that an error message states about the rejected items.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct RejectionRules<'w> {
-    rules: Vec<Rule<'w>>,
+    rules: Vec<RejectionRule<'w>>,
 }
 
 /// A condition that holds for a rejected item.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Rule<'w> {
+enum RejectionRule<'w> {
     /// Tempo: the trace ID is not 16 bytes long, or is zero.
     TraceId,
     /// Tempo: the span ID is not 8 bytes long, or is zero.
@@ -45,8 +45,8 @@ impl<'w> RejectionRules<'w> {
         match payload_format.signal() {
             Signal::Traces => {
                 let known = [
-                    ("trace ids must be 128 bit", Rule::TraceId),
-                    ("span ids must be 64 bit", Rule::SpanId),
+                    ("trace ids must be 128 bit", RejectionRule::TraceId),
+                    ("span ids must be 64 bit", RejectionRule::SpanId),
                 ];
                 let said = known.into_iter().filter(|(text, _)| words.contains(text));
                 rules.extend(said.map(|(_, rule)| rule));
@@ -63,7 +63,7 @@ impl<'w> RejectionRules<'w> {
                         if let Some((time, series)) = after.split_once(between)
                             && let Some(time) = milliseconds(time)
                         {
-                            rules.push(Rule::Sample(time, series.trim()));
+                            rules.push(RejectionRule::Sample(time, series.trim()));
                         }
                     }
                 }
@@ -79,7 +79,7 @@ impl<'w> RejectionRules<'w> {
 
     /// The numbers of the items in a request that match a rule.
     pub(crate) fn of(&self, payload_format: PayloadFormat, body: &Bytes) -> Vec<u64> {
-        let any = |fits: &dyn Fn(&Rule<'w>) -> bool| self.rules.iter().any(fits);
+        let any = |fits: &dyn Fn(&RejectionRule<'w>) -> bool| self.rules.iter().any(fits);
         let mut items = Vec::new();
         let mut item = 0;
         let mut judge = |is_match: bool| {
@@ -94,8 +94,8 @@ impl<'w> RejectionRules<'w> {
                 let scopes = resources.flat_map(|resource| resource.scopes());
                 for span in scopes.flat_map(|scope| scope.entries()).map(Span::new) {
                     judge(any(&|rule| match rule {
-                        Rule::TraceId => is_invalid_id(span.trace_id(), 16),
-                        Rule::SpanId => is_invalid_id(span.span_id(), 8),
+                        RejectionRule::TraceId => is_invalid_id(span.trace_id(), 16),
+                        RejectionRule::SpanId => is_invalid_id(span.span_id(), 8),
                         _ => false,
                     }));
                 }
@@ -107,12 +107,14 @@ impl<'w> RejectionRules<'w> {
                         let time = u64::try_from(entry.timestamp_nanoseconds()).unwrap_or(0);
                         let second = time / 1_000_000_000;
                         judge(any(&|rule| match rule {
-                            Rule::Longer(bytes) => entry.line().len() as u64 > *bytes,
-                            Rule::Before(bound) => second < *bound,
-                            Rule::After(bound) => second > *bound,
-                            Rule::At(labels, at) => second == *at && is_this(labels),
-                            Rule::Behind(labels, bound) => second < *bound && is_this(labels),
-                            Rule::Stream(labels) => is_this(labels),
+                            RejectionRule::Longer(bytes) => entry.line().len() as u64 > *bytes,
+                            RejectionRule::Before(bound) => second < *bound,
+                            RejectionRule::After(bound) => second > *bound,
+                            RejectionRule::At(labels, at) => second == *at && is_this(labels),
+                            RejectionRule::Behind(labels, bound) => {
+                                second < *bound && is_this(labels)
+                            }
+                            RejectionRule::Stream(labels) => is_this(labels),
                             _ => false,
                         }));
                     }
@@ -135,7 +137,7 @@ impl<'w> RejectionRules<'w> {
                     let histograms = series.items() - times.len() as u64;
                     for time in times {
                         let is_match = self.rules.iter().any(|rule| match rule {
-                            Rule::Sample(at, text) => {
+                            RejectionRule::Sample(at, text) => {
                                 u64::try_from(time) == Ok(*at) && is_this(text)
                             }
                             _ => false,
@@ -187,7 +189,7 @@ fn is_invalid_id(id: &[u8], bytes: usize) -> bool {
 
 /// Parses Loki's errors (`pkg/validation/validate.go`, `pkg/ingester/stream.go`). They name every
 /// line that the distributor rejects, and some that the ingester rejects.
-fn read_loki<'w>(words: &'w str, rules: &mut Vec<Rule<'w>>) {
+fn read_loki<'w>(words: &'w str, rules: &mut Vec<RejectionRule<'w>>) {
     // The quoted labels of a stream precede its error.
     let stream = |before: &'w str| {
         let (_, labels) = before.trim_end().rsplit_once("stream '")?;
@@ -198,19 +200,19 @@ fn read_loki<'w>(words: &'w str, rules: &mut Vec<Rule<'w>>) {
         seconds(time)
     };
     for (before, after) in found(words, "has timestamp too old: ") {
-        rules.extend(oldest(after).map(Rule::Before));
+        rules.extend(oldest(after).map(RejectionRule::Before));
         let at = stream(before).zip(seconds(after));
-        rules.extend(at.map(|(labels, time)| Rule::At(labels, time)));
+        rules.extend(at.map(|(labels, time)| RejectionRule::At(labels, time)));
     }
     for (before, after) in found(words, "has timestamp too new: ") {
-        rules.extend(seconds(after).map(Rule::After));
+        rules.extend(seconds(after).map(RejectionRule::After));
         let at = stream(before).zip(seconds(after));
-        rules.extend(at.map(|(labels, time)| Rule::At(labels, time)));
+        rules.extend(at.map(|(labels, time)| RejectionRule::At(labels, time)));
     }
     for (_, after) in found(words, "entry too far behind, ") {
         let labels = after.split_once("for stream: ").map(|(_, labels)| labels);
         let behind = labels.zip(oldest(after));
-        rules.extend(behind.map(|(labels, time)| Rule::Behind(labels.trim(), time)));
+        rules.extend(behind.map(|(labels, time)| RejectionRule::Behind(labels.trim(), time)));
     }
     for text in ["max entry size '", "Max entry size '"] {
         for (_, after) in found(words, text) {
@@ -218,7 +220,7 @@ fn read_loki<'w>(words: &'w str, rules: &mut Vec<Rule<'w>>) {
                 .split('\'')
                 .next()
                 .and_then(|bytes| bytes.parse().ok());
-            rules.extend(bytes.map(Rule::Longer));
+            rules.extend(bytes.map(RejectionRule::Longer));
         }
     }
     for text in [
@@ -227,12 +229,12 @@ fn read_loki<'w>(words: &'w str, rules: &mut Vec<Rule<'w>>) {
         "has duplicate label name",
     ] {
         let streams = found(words, text).filter_map(|(before, _)| stream(before));
-        rules.extend(streams.map(Rule::Stream));
+        rules.extend(streams.map(RejectionRule::Stream));
     }
     for (before, _) in found(words, " label names; limit ") {
         let before = before.trim_end_matches(|digit: char| digit.is_ascii_digit());
         let labels = before.strip_suffix("has ").and_then(stream);
-        rules.extend(labels.map(Rule::Stream));
+        rules.extend(labels.map(RejectionRule::Stream));
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) enum SplitBoundary {
 
 /// Consecutive items of one resource, series or stream, which is called their origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct ItemRun {
     /// A hash of the origin.
     pub(crate) identity: u64,
     pub(crate) items: u64,
@@ -38,14 +38,14 @@ pub(crate) struct ItemOrder {
     items: Vec<u32>,
     /// The run of each item.
     runs_of: Vec<u32>,
-    runs: Vec<Placed>,
+    runs: Vec<LocatedRun>,
     /// Whether each series is contiguous.
     by_series: bool,
 }
 
 /// A run and its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Placed {
+struct LocatedRun {
     identity: u64,
     boundary: SplitBoundary,
     record: u32,
@@ -55,14 +55,14 @@ struct Placed {
 
 impl ItemOrder {
     /// The items of these records in their original order.
-    pub(crate) fn new(records: impl IntoIterator<Item = Vec<Run>>, by_series: bool) -> Self {
+    pub(crate) fn new(records: impl IntoIterator<Item = Vec<ItemRun>>, by_series: bool) -> Self {
         let (mut runs, mut runs_of) = (Vec::new(), Vec::new());
         let mut firsts = HashMap::new();
         for (record, found) in records.into_iter().enumerate() {
             for run in found {
                 let number = runs.len() as u32;
                 let first = *firsts.entry(run.identity).or_insert(number);
-                runs.push(Placed {
+                runs.push(LocatedRun {
                     identity: run.identity,
                     boundary: run.boundary,
                     record: record as u32,
@@ -177,7 +177,7 @@ impl ItemOrder {
         let [before, item] = [index - 1, index].map(|index| self.items[index as usize]);
         let (one, other) = (self.run(before), self.run(item));
         if self.by_series {
-            let record = |run: &Placed| self.runs[run.first as usize].record;
+            let record = |run: &LocatedRun| self.runs[run.first as usize].record;
             return if one.first == other.first {
                 SplitBoundary::Item
             } else if record(one) == record(other) {
@@ -195,7 +195,7 @@ impl ItemOrder {
         }
     }
 
-    fn run(&self, item: u32) -> &Placed {
+    fn run(&self, item: u32) -> &LocatedRun {
         &self.runs[self.runs_of[item as usize] as usize]
     }
 }
@@ -208,8 +208,8 @@ fn range(indexes: &Range<u64>) -> Range<usize> {
 mod tests {
     use super::*;
 
-    fn run(identity: u64, items: u64, boundary: SplitBoundary) -> Run {
-        Run {
+    fn run(identity: u64, items: u64, boundary: SplitBoundary) -> ItemRun {
+        ItemRun {
             identity,
             items,
             boundary,

@@ -12,12 +12,12 @@ use std::{borrow::Cow, collections::VecDeque, num::NonZeroU64, ops::Range, sync:
 
 use tokio::time::Instant;
 
-use self::verification::Verification;
+use self::verification::VerificationState;
 use super::{
     item_order::ItemOrder,
-    sub_request::{Isolation, Route, SendState, SubRequest},
+    sub_request::{IsolationState, SendRoute, SendState, SubRequest},
 };
-use crate::{delivery::Refused, ledger::DEAD_LETTERED};
+use crate::{delivery::Rejection, ledger::DEAD_LETTERED};
 
 /// The ledger reason of items that the backend rejected as duplicates or out of order after an
 /// earlier attempt may have stored them.
@@ -37,7 +37,7 @@ const LOOKAHEAD: usize = 64;
 
 /// What a retry needs in order to resume a request.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct RequestProgress {
     /// The request's last record, once its bounds are fixed.
     pub(crate) last: Option<wal::Position>,
     /// When the first attempt was made.
@@ -49,7 +49,7 @@ pub(crate) struct Progress {
     /// The order of the items, once the request is bisected.
     pub(crate) order: Option<Arc<ItemOrder>>,
     /// A rejection of the whole request that cited a rule.
-    pub(crate) cited: Option<Arc<Refused>>,
+    pub(crate) cited: Option<Arc<Rejection>>,
     /// The backend's count of accepted requests when it first rejected this one.
     pub(crate) accepted_before_rejection: Option<u64>,
     items: u64,
@@ -57,8 +57,8 @@ pub(crate) struct Progress {
     initial: SendState,
     /// The sub-requests to send, by index.
     pending: VecDeque<SubRequest>,
-    losses: Vec<Loss>,
-    verification: Verification,
+    losses: Vec<UndeliveredItems>,
+    verification: VerificationState,
     /// Items that bisection has recently resolved, and how many of them were rejected.
     resolved: u64,
     rejected: u64,
@@ -66,7 +66,7 @@ pub(crate) struct Progress {
 
 /// Items that are not counted as delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Loss {
+pub(crate) struct UndeliveredItems {
     pub(crate) range: Range<u64>,
     /// The reason in the ledger.
     pub(crate) reason: &'static str,
@@ -74,7 +74,7 @@ pub(crate) struct Loss {
     pub(crate) message: Option<String>,
 }
 
-impl Progress {
+impl RequestProgress {
     /// The progress of a request that is yet to be sent.
     pub(crate) fn new(items: u64, initial: SendState) -> Self {
         Self {
@@ -92,7 +92,8 @@ impl Progress {
 
     /// Removes the next sub-request, unless it is for a bisection.
     pub(crate) fn next_main(&mut self) -> Option<SubRequest> {
-        self.pending.pop_front_if(|sub| sub.route == Route::Main)
+        self.pending
+            .pop_front_if(|sub| sub.route == SendRoute::Main)
     }
 
     /// Removes the next sub-request that a bisection may send while these are in flight.
@@ -101,14 +102,16 @@ impl Progress {
         loop {
             // Suspects that have not been sent yet go first, because they may be valid by now.
             let is_new = |sub: &SubRequest| {
-                sub.route == Route::Suspect && sub.rejection.is_none() && sub.failures.total == 0
+                sub.route == SendRoute::Suspect
+                    && sub.rejection.is_none()
+                    && sub.failures.total == 0
             };
             let new = self.pending.iter().position(is_new);
             let new = new.filter(|_| in_flight.is_empty());
             let index = new.or_else(|| self.next_unblocked(&order, in_flight))?;
             let mut sub = self.pending.remove(index)?;
-            if sub.route == Route::Main {
-                sub.route = Route::Bisect;
+            if sub.route == SendRoute::Main {
+                sub.route = SendRoute::Bisect;
             }
             let resolved = match self.rejected {
                 0 => self.resolved.max(DEFAULT_SPACING),
@@ -133,7 +136,7 @@ impl Progress {
         let mut earlier: Vec<&SubRequest> = in_flight.iter().collect();
         let mut best: Option<(u32, usize)> = None;
         for (index, sub) in self.pending.iter().enumerate() {
-            if sub.isolation == Isolation::Resting {
+            if sub.isolation == IsolationState::Resting {
                 continue;
             }
             let conflicts = |other: &&SubRequest| {
@@ -149,7 +152,7 @@ impl Progress {
                     break;
                 }
             }
-            if sub.isolation == Isolation::None {
+            if sub.isolation == IsolationState::None {
                 earlier.push(sub);
             }
         }
@@ -167,7 +170,7 @@ impl Progress {
 
     /// Whether something is left, and none of it is for the main path.
     pub(crate) fn is_bisecting(&self) -> bool {
-        !self.is_done() && self.pending().all(|sub| sub.route != Route::Main)
+        !self.is_done() && self.pending().all(|sub| sub.route != SendRoute::Main)
     }
 
     /// The numbers of the items in this range, ascending.
@@ -181,13 +184,13 @@ impl Progress {
     /// The pending ranges of either the suspects or the other items.
     pub(crate) fn pending_ranges(&self, suspects: bool) -> impl Iterator<Item = &Range<u64>> {
         self.pending()
-            .filter(move |sub| (sub.route == Route::Suspect) == suspects)
+            .filter(move |sub| (sub.route == SendRoute::Suspect) == suspects)
             .map(|sub| &sub.range)
     }
 
     /// Whether the backend has stored all valid pending items, apart from suspects.
     pub(crate) fn is_verifying(&self) -> bool {
-        let mut others = self.pending().filter(|sub| sub.route != Route::Suspect);
+        let mut others = self.pending().filter(|sub| sub.route != SendRoute::Suspect);
         others.clone().next().is_some() && others.all(|sub| sub.state.is_verifying())
     }
 
@@ -199,8 +202,8 @@ impl Progress {
     /// Makes the isolated items due for one more attempt.
     pub(crate) fn start_round(&mut self) {
         for sub in &mut self.pending {
-            if sub.isolation == Isolation::Resting {
-                sub.isolation = Isolation::Due;
+            if sub.isolation == IsolationState::Resting {
+                sub.isolation = IsolationState::Due;
             }
         }
     }
@@ -209,7 +212,7 @@ impl Progress {
         self.pending().map(SubRequest::items).sum()
     }
 
-    /// Undoes [`Progress::split_off_suspects`] for a request that has not been sent.
+    /// Undoes [`RequestProgress::split_off_suspects`] for a request that has not been sent.
     pub(crate) fn reset(&mut self) {
         self.pending = [SubRequest::new(0..self.items, self.initial)].into();
         self.order = None;
@@ -218,7 +221,7 @@ impl Progress {
     /// Sends the items from index `start` of this order on separately.
     pub(crate) fn split_off_suspects(&mut self, order: ItemOrder, start: u64) {
         let suspects = SubRequest {
-            route: Route::Suspect,
+            route: SendRoute::Suspect,
             ..SubRequest::new(start..self.items, self.initial)
         };
         let both = [SubRequest::new(0..start, self.initial), suspects];
@@ -279,7 +282,7 @@ impl Progress {
     }
 
     /// Starts the search for the rejected items of a sub-request.
-    pub(crate) fn bisect(&mut self, sub: SubRequest, rejection: &Arc<Refused>) {
+    pub(crate) fn bisect(&mut self, sub: SubRequest, rejection: &Arc<Rejection>) {
         let group = match sub.rejection {
             Some(_) => sub.group,
             None => sub.range.start,
@@ -298,20 +301,21 @@ impl Progress {
         for sub in self
             .pending
             .iter_mut()
-            .filter(|sub| sub.route == Route::Main)
+            .filter(|sub| sub.route == SendRoute::Main)
         {
-            sub.route = Route::Bisect;
+            sub.route = SendRoute::Bisect;
         }
     }
 
     /// Makes the items that were rejected with this reason pending again, because the backend
     /// turned out to reject everything.
     pub(crate) fn revoke_rejections(&mut self, reason: &str) {
-        let is_revoked = |loss: &mut Loss| loss.reason == reason && loss.message.is_some();
-        let revoked: Vec<Loss> = self.losses.extract_if(.., is_revoked).collect();
+        let is_revoked =
+            |loss: &mut UndeliveredItems| loss.reason == reason && loss.message.is_some();
+        let revoked: Vec<UndeliveredItems> = self.losses.extract_if(.., is_revoked).collect();
         for loss in revoked {
             self.put_back(SubRequest {
-                route: Route::Bisect,
+                route: SendRoute::Bisect,
                 ..SubRequest::new(loss.range, self.initial)
             });
         }
@@ -360,7 +364,7 @@ impl Progress {
         }
     }
 
-    pub(crate) fn losses(&self) -> &[Loss] {
+    pub(crate) fn losses(&self) -> &[UndeliveredItems] {
         &self.losses
     }
 
@@ -401,7 +405,7 @@ impl Progress {
             {
                 last.range.end = range.end;
             }
-            _ => self.losses.push(Loss {
+            _ => self.losses.push(UndeliveredItems {
                 range,
                 reason,
                 message,
@@ -410,7 +414,7 @@ impl Progress {
     }
 }
 
-impl Loss {
+impl UndeliveredItems {
     pub(crate) fn items(&self) -> u64 {
         self.range.end - self.range.start
     }
@@ -427,23 +431,23 @@ impl Loss {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::item_order::{Run, SplitBoundary},
+        super::item_order::{ItemRun, SplitBoundary},
         *,
     };
 
     /// Bisects a request with these invalid items. Returns the ranges sent and the ranges lost.
     fn bisect(items: u64, invalid: &[u64]) -> (Vec<Range<u64>>, Vec<Range<u64>>) {
-        let run = Run {
+        let run = ItemRun {
             identity: 1,
             items,
             boundary: SplitBoundary::Origin,
         };
-        let rejection = Arc::new(Refused::default());
-        let mut progress = Progress::new(items, SendState::Unsent);
+        let rejection = Arc::new(Rejection::default());
+        let mut progress = RequestProgress::new(items, SendState::Unsent);
         let mut sent = Vec::new();
         let whole = progress.next_main().unwrap();
         progress.order = Some(Arc::new(ItemOrder::new([vec![run]], false)));
-        let mut send = |progress: &mut Progress, sub: SubRequest| {
+        let mut send = |progress: &mut RequestProgress, sub: SubRequest| {
             sent.push(sub.range.clone());
             if !invalid.iter().any(|item| sub.range.contains(item)) {
                 progress.delivered(&sub);
@@ -496,7 +500,7 @@ mod tests {
 
     #[test]
     fn size_splits_keep_their_order() {
-        let mut progress = Progress::new(10, SendState::Unsent);
+        let mut progress = RequestProgress::new(10, SendState::Unsent);
         let whole = progress.next_main().unwrap();
         progress.split(&whole, &[3, 7]);
         let mut sent = Vec::new();

@@ -21,7 +21,7 @@ use crate::delivery::consumer::{
     QueueConsumer,
     order::InFlightOrder,
     retry::{RetryState, RetryableFailure},
-    task::{Outgoing, RequestTask, TaskKind},
+    task::{OutgoingRequest, RequestTask, TaskKind},
 };
 
 /// Requests that are bisected concurrently.
@@ -47,13 +47,13 @@ const PARK_MAX: Duration = Duration::from_secs(30);
 const ROUNDS_BEFORE_PROBING: u32 = 2;
 
 pub(crate) struct BisectionQueue {
-    waiting: VecDeque<Outgoing>,
+    waiting: VecDeque<OutgoingRequest>,
     /// Interrupted verifications, with the time of the interruption.
-    deferred: VecDeque<(Instant, Outgoing)>,
-    parked: Vec<Parked>,
+    deferred: VecDeque<(Instant, OutgoingRequest)>,
+    parked: Vec<ParkedRequest>,
     pub(crate) running: FuturesUnordered<RequestTask>,
     /// The running bisections, and whether each is only a verification.
-    interrupts: Vec<(Interrupt, bool)>,
+    interrupts: Vec<(BisectionInterrupt, bool)>,
     /// Ends all bisections.
     end: CancellationToken,
     budget: WaitBudget,
@@ -61,15 +61,15 @@ pub(crate) struct BisectionQueue {
 }
 
 /// A request that keeps failing, between two bisection rounds.
-struct Parked {
-    outgoing: Outgoing,
+struct ParkedRequest {
+    outgoing: OutgoingRequest,
     failure: RetryableFailure,
     since: Instant,
 }
 
 /// Ends a bisection before it is complete.
 #[derive(Clone, Debug)]
-pub(crate) struct Interrupt {
+pub(crate) struct BisectionInterrupt {
     pub(crate) end: CancellationToken,
     is_final: Arc<AtomicBool>,
 }
@@ -100,13 +100,13 @@ impl BisectionQueue {
         }
     }
 
-    pub(crate) fn push(&mut self, outgoing: Outgoing) {
+    pub(crate) fn push(&mut self, outgoing: OutgoingRequest) {
         self.bytes += outgoing.request.stored_bytes();
         self.waiting.push_back(outgoing);
     }
 
     /// Releases a request whose task has ended.
-    pub(crate) fn release(&mut self, outgoing: &Outgoing) {
+    pub(crate) fn release(&mut self, outgoing: &OutgoingRequest) {
         self.bytes -= outgoing.request.stored_bytes();
         self.interrupts.retain(|(other, _)| !other.is_of(outgoing));
     }
@@ -124,7 +124,7 @@ impl BisectionQueue {
         is_blocked: bool,
     ) {
         let (now, is_blocked) = (Instant::now(), is_blocked || !self.waiting.is_empty());
-        let is_due = |parked: &mut Parked| parked.due(is_blocked) <= now;
+        let is_due = |parked: &mut ParkedRequest| parked.due(is_blocked) <= now;
         let due = self.parked.extract_if(.., is_due);
         self.waiting.extend(due.map(|parked| parked.outgoing));
         while self.running.len() < CONCURRENCY
@@ -135,8 +135,8 @@ impl BisectionQueue {
         }
     }
 
-    fn run(&mut self, consumer: &Arc<QueueConsumer>, mut outgoing: Outgoing) {
-        let interrupt = Interrupt {
+    fn run(&mut self, consumer: &Arc<QueueConsumer>, mut outgoing: OutgoingRequest) {
+        let interrupt = BisectionInterrupt {
             end: self.end.child_token(),
             is_final: Arc::default(),
         };
@@ -155,7 +155,7 @@ impl BisectionQueue {
     /// then back off and probe.
     pub(crate) fn park(
         &mut self,
-        (mut outgoing, failure): (Outgoing, RetryableFailure),
+        (mut outgoing, failure): (OutgoingRequest, RetryableFailure),
         accepted: u64,
         order: &mut InFlightOrder,
         is_blocked: bool,
@@ -173,7 +173,7 @@ impl BisectionQueue {
             Ok(())
         };
         self.bytes += outgoing.request.stored_bytes();
-        self.parked.push(Parked {
+        self.parked.push(ParkedRequest {
             outgoing,
             failure,
             since: Instant::now(),
@@ -200,7 +200,8 @@ impl BisectionQueue {
         if self.has_room() || !self.running.is_empty() {
             return Ok(());
         }
-        let is_poison = |parked: &Parked| parked.outgoing.progress.is_proven_poison(accepted);
+        let is_poison =
+            |parked: &ParkedRequest| parked.outgoing.progress.is_proven_poison(accepted);
         let Some(index) = self.parked.iter().position(is_poison) else {
             let first = self.parked.first();
             return first.map_or(Ok(()), |parked| Err(parked.failure.clone()));
@@ -213,7 +214,7 @@ impl BisectionQueue {
 
     /// Until when the main path waits, if it is waiting for a verification.
     pub(crate) fn wait_deadline(&mut self, is_blocked: bool) -> Option<Instant> {
-        let is_running = |(interrupt, is_verifying): &(Interrupt, bool)| {
+        let is_running = |(interrupt, is_verifying): &(BisectionInterrupt, bool)| {
             *is_verifying && !interrupt.end.is_cancelled()
         };
         let verifies =
@@ -222,7 +223,7 @@ impl BisectionQueue {
     }
 
     /// Holds an interrupted verification, whose rejection later requests may explain.
-    pub(crate) fn defer(&mut self, outgoing: Outgoing) {
+    pub(crate) fn defer(&mut self, outgoing: OutgoingRequest) {
         self.bytes += outgoing.request.stored_bytes();
         self.deferred.push_back((Instant::now(), outgoing));
     }
@@ -230,7 +231,7 @@ impl BisectionQueue {
     /// Concludes the deferred verifications about which nothing more will be learned.
     pub(crate) fn conclude_deferred(&mut self, consumer: &Arc<QueueConsumer>, is_idle: bool) {
         let is_idle = is_idle && self.running.is_empty() && self.waiting.is_empty();
-        let is_due = |(since, _): &mut (Instant, Outgoing)| {
+        let is_due = |(since, _): &mut (Instant, OutgoingRequest)| {
             is_idle || since.elapsed() >= DEFERRAL_MAX || self.bytes >= BYTES_MAX / 2
         };
         while let Some((_, outgoing)) = self.deferred.pop_front_if(is_due) {
@@ -271,11 +272,11 @@ impl BisectionQueue {
 }
 
 /// Whether a request is resent only to find out which of its samples were rejected.
-fn is_verifying(outgoing: &Outgoing) -> bool {
+fn is_verifying(outgoing: &OutgoingRequest) -> bool {
     outgoing.request.payload_format.has_series() && outgoing.progress.is_verifying()
 }
 
-impl Parked {
+impl ParkedRequest {
     fn due(&self, is_blocked: bool) -> Instant {
         let doublings = self.outgoing.failed_rounds.saturating_sub(1).min(5);
         if is_blocked && self.outgoing.holds_order {
@@ -286,13 +287,13 @@ impl Parked {
     }
 }
 
-impl Interrupt {
+impl BisectionInterrupt {
     /// Whether the bisection will not be resumed.
     pub(crate) fn is_final(&self) -> bool {
         self.is_final.load(Ordering::Relaxed)
     }
 
-    fn is_of(&self, outgoing: &Outgoing) -> bool {
+    fn is_of(&self, outgoing: &OutgoingRequest) -> bool {
         let own = outgoing.interrupt.as_ref();
         own.is_some_and(|own| Arc::ptr_eq(&own.is_final, &self.is_final))
     }

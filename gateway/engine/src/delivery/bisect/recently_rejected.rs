@@ -144,13 +144,13 @@ impl RecentlyRejected {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::item_order::{Run, SplitBoundary},
+        super::item_order::{ItemRun, SplitBoundary},
         *,
     };
 
     #[tokio::test(start_paused = true)]
     async fn origin_is_suspect_while_its_items_are_rejected() {
-        let run = |identity, items| Run {
+        let run = |identity, items| ItemRun {
             identity,
             items,
             boundary: SplitBoundary::Origin,

@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use super::item_order::SplitBoundary;
-use crate::delivery::{Refused, classify::refusals::Fault};
+use crate::delivery::{Rejection, classify::rejections::RejectionCause};
 
 /// Items that are sent together.
 #[derive(Clone, Debug, Default)]
@@ -11,9 +11,9 @@ pub(crate) struct SubRequest {
     /// Indexes into the request's item order.
     pub(crate) range: Range<u64>,
     pub(crate) state: SendState,
-    pub(crate) route: Route,
+    pub(crate) route: SendRoute,
     /// The rejection whose cause is being searched for.
-    pub(crate) rejection: Option<Arc<Refused>>,
+    pub(crate) rejection: Option<Arc<Rejection>>,
     /// Whether it certainly contains a rejected item.
     pub(crate) has_rejected: bool,
     /// Whether its samples are older than others of their series in the same request.
@@ -26,7 +26,7 @@ pub(crate) struct SubRequest {
     /// Consecutive attempts that failed, for any reason.
     pub(crate) retries: u32,
     pub(crate) failures: PoisonFailures,
-    pub(crate) isolation: Isolation,
+    pub(crate) isolation: IsolationState,
 }
 
 /// What the backend may hold of a sub-request.
@@ -45,7 +45,7 @@ pub(crate) enum SendState {
 
 /// Which task sends a sub-request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Route {
+pub(crate) enum SendRoute {
     /// The consumer's main path.
     #[default]
     Main,
@@ -69,7 +69,7 @@ pub(crate) struct PoisonFailures {
 
 /// Whether a sub-request is a single item that keeps failing. Later items do not wait for those.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Isolation {
+pub(crate) enum IsolationState {
     #[default]
     None,
     /// The current bisection round has yet to retry it.
@@ -151,16 +151,16 @@ impl SubRequest {
 
     /// Whether it is a single item that keeps failing while the backend accepts other data.
     pub(crate) fn is_proven_poison(&self, accepted: u64) -> bool {
-        self.isolation != Isolation::None && self.failures.others_succeeded(accepted)
+        self.isolation != IsolationState::None && self.failures.others_succeeded(accepted)
     }
 
     /// Whether all of its items are probably rejected, so that they are sent one by one.
     pub(super) fn is_likely_rejected(&self) -> bool {
-        self.route == Route::Suspect || self.is_late
+        self.route == SendRoute::Suspect || self.is_late
     }
 
     /// Whether the rejection being searched for has this cause.
-    pub(super) fn is_rejected_for(&self, fault: Fault) -> bool {
+    pub(super) fn is_rejected_for(&self, fault: RejectionCause) -> bool {
         let rejection = self.rejection.as_ref();
         rejection.is_some_and(|rejection| rejection.fault == fault)
     }
@@ -168,7 +168,8 @@ impl SubRequest {
     /// The finest boundary at which a split is useful. If a series' newest sample is rejected for
     /// its timestamp or by a limit, so are all its older samples.
     pub(crate) fn finest_split(&self) -> SplitBoundary {
-        if self.state.is_verifying() && !self.is_late && !self.is_rejected_for(Fault::Item) {
+        if self.state.is_verifying() && !self.is_late && !self.is_rejected_for(RejectionCause::Item)
+        {
             SplitBoundary::Origin
         } else {
             SplitBoundary::Item

@@ -12,10 +12,10 @@ use protos::{Signal, prometheus::Version};
 
 use super::{
     CANCELED, ERROR_BYTES_MAX, is_above_burst, is_limit, is_page, is_proxy_error, is_size,
-    refusals::{Fault, Known, Rest, is_about_exemplars, look_up},
+    rejections::{KnownRejection, RejectionCause, ValidItemsOutcome, is_about_exemplars, look_up},
     retry_after,
 };
-use crate::delivery::{Refused, Verdict, dead_letter::words};
+use crate::delivery::{DeliveryVerdict, Rejection, dead_letter::words};
 
 /// The headers in which a 2.0 endpoint reports how many samples it wrote.
 const WRITTEN: [&str; 2] = [
@@ -28,7 +28,7 @@ const EXEMPLARS_WRITTEN: &str = "x-prometheus-remote-write-exemplars-written";
 
 /// A response, with what is needed of its request.
 #[derive(Debug)]
-pub struct Answer {
+pub struct WriteResponse {
     /// The version of the request.
     pub sent: Version,
     /// Samples and histograms in the request.
@@ -45,9 +45,9 @@ pub struct Answer {
 
 /// The meaning of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Judgement {
+pub enum ResponseClass {
     /// An outcome for the data.
-    Known(Verdict),
+    Known(DeliveryVerdict),
     /// The endpoint does not support remote write 2.0.
     UnknownMessage {
         /// The error message.
@@ -55,9 +55,9 @@ pub enum Judgement {
     },
 }
 
-impl Answer {
+impl WriteResponse {
     /// Classifies the response.
-    pub fn judge(&self) -> Judgement {
+    pub fn judge(&self) -> ResponseClass {
         if self.status.is_success() {
             return self.success();
         }
@@ -67,20 +67,20 @@ impl Answer {
             words => format!("HTTP status {}: {words}", self.status),
         };
         if self.status == StatusCode::UNSUPPORTED_MEDIA_TYPE && self.sent == Version::V2 {
-            return Judgement::UnknownMessage { message };
+            return ResponseClass::UnknownMessage { message };
         }
-        Judgement::Known(self.failure(message, &said))
+        ResponseClass::Known(self.failure(message, &said))
     }
 
-    fn success(&self) -> Judgement {
+    fn success(&self) -> ResponseClass {
         if is_page(&self.headers, &self.body) {
             let message = "the endpoint responded with a web page; it does not accept remote write";
-            return Judgement::Known(Verdict::Pause {
+            return ResponseClass::Known(DeliveryVerdict::Pause {
                 message: message.to_owned(),
             });
         }
         if self.sent == Version::V1 {
-            return Judgement::Known(Verdict::Delivered);
+            return ResponseClass::Known(DeliveryVerdict::Delivered);
         }
         let Some(written) = self.written() else {
             // A 1.0 endpoint that ignores the content type has decoded an empty request.
@@ -88,12 +88,12 @@ impl Answer {
                 "HTTP status {} without the headers that count written samples",
                 self.status
             );
-            return Judgement::UnknownMessage { message };
+            return ResponseClass::UnknownMessage { message };
         };
-        Judgement::Known(match self.items.saturating_sub(written) {
-            0 => Verdict::Delivered,
+        ResponseClass::Known(match self.items.saturating_sub(written) {
+            0 => DeliveryVerdict::Delivered,
             // An endpoint that deduplicates replicas reports fewer samples too.
-            rejected => Verdict::Partial {
+            rejected => DeliveryVerdict::Partial {
                 rejected,
                 message: "the endpoint reports fewer written samples than were sent".to_owned(),
             },
@@ -114,41 +114,43 @@ impl Answer {
         }
     }
 
-    fn failure(&self, message: String, said: &str) -> Verdict {
+    fn failure(&self, message: String, said: &str) -> DeliveryVerdict {
         let known = look_up(Signal::Metrics, said);
         let after = retry_after(&self.headers, SystemTime::now());
         match self.status.as_u16() {
-            413 => Verdict::TooLarge { message },
+            413 => DeliveryVerdict::TooLarge { message },
             400 if is_size(said) || said.to_ascii_lowercase().contains("block is too large") => {
-                Verdict::TooLarge { message }
+                DeliveryVerdict::TooLarge { message }
             }
             429 | 529 if is_limit(&known) => self.refused("refused", message, said, known),
-            429 if after.is_none() && is_size(said) => Verdict::TooLarge { message },
-            429 if is_above_burst(said) => Verdict::TooLarge { message },
-            429 if !self.retries_429 => Verdict::Dropped {
+            429 if after.is_none() && is_size(said) => DeliveryVerdict::TooLarge { message },
+            429 if is_above_burst(said) => DeliveryVerdict::TooLarge { message },
+            429 if !self.retries_429 => DeliveryVerdict::Dropped {
                 items: self.items,
                 reason: "rate_limited",
                 message,
             },
-            408 | 425 | 429 | 503 => Verdict::Retry { after, message },
+            408 | 425 | 429 | 503 => DeliveryVerdict::Retry { after, message },
             500 if known.is_rollback() => self.refused("refused", message, said, known),
-            500 | 502 | 504 | CANCELED | 506..=599 => Verdict::Unanswered { after, message },
-            300..=399 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
-                Verdict::Pause { message }
+            500 | 502 | 504 | CANCELED | 506..=599 => {
+                DeliveryVerdict::Unanswered { after, message }
             }
-            _ if is_proxy_error(&self.headers, &self.body) => Verdict::Pause { message },
+            300..=399 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
+                DeliveryVerdict::Pause { message }
+            }
+            _ if is_proxy_error(&self.headers, &self.body) => DeliveryVerdict::Pause { message },
             400 | 409 if is_about_exemplars(said) => {
                 tracing::debug!(
                     "the endpoint rejected an exemplar and stored the samples: {message}"
                 );
-                Verdict::Delivered
+                DeliveryVerdict::Delivered
             }
             // Only Thanos returns 409, and it stores the valid samples.
             409 => {
-                let known = Known {
+                let known = KnownRejection {
                     reason: Some("out_of_order"),
-                    rest: Rest::Stored,
-                    fault: Fault::Stale,
+                    rest: ValidItemsOutcome::Stored,
+                    fault: RejectionCause::Stale,
                 };
                 self.refused("refused", message, said, known)
             }
@@ -157,19 +159,25 @@ impl Answer {
         }
     }
 
-    fn refused(&self, reason: &'static str, message: String, said: &str, known: Known) -> Verdict {
+    fn refused(
+        &self,
+        reason: &'static str,
+        message: String,
+        said: &str,
+        known: KnownRejection,
+    ) -> DeliveryVerdict {
         let stored = self.written().filter(|_| self.sent == Version::V2);
-        let refused = Refused {
+        let refused = Rejection {
             reason,
             message,
             said: said.to_owned(),
             stored,
-            ..Refused::default()
+            ..Rejection::default()
         };
         let refused = refused.known(known);
-        Verdict::Refused(Refused {
+        DeliveryVerdict::Refused(Rejection {
             // In 2.0, the samples that are reported as written are stored.
-            rest: stored.map_or(refused.rest, |_| Rest::Stored),
+            rest: stored.map_or(refused.rest, |_| ValidItemsOutcome::Stored),
             ..refused
         })
     }
@@ -179,8 +187,8 @@ impl Answer {
 mod tests {
     use super::*;
 
-    fn answer(status: u16, body: &'static str) -> Answer {
-        Answer {
+    fn answer(status: u16, body: &'static str) -> WriteResponse {
+        WriteResponse {
             sent: Version::V1,
             items: 5,
             status: StatusCode::from_u16(status).unwrap(),
@@ -190,20 +198,20 @@ mod tests {
         }
     }
 
-    fn word(judgement: &Judgement) -> &'static str {
+    fn word(judgement: &ResponseClass) -> &'static str {
         match judgement {
-            Judgement::UnknownMessage { .. } => "unknown message",
-            Judgement::Known(Verdict::Delivered) => "delivered",
-            Judgement::Known(Verdict::Partial { .. }) => "partial",
-            Judgement::Known(Verdict::Dropped { reason, .. }) => reason,
-            Judgement::Known(Verdict::Retry { .. }) => "retry",
-            Judgement::Known(Verdict::Throttled { .. }) => "throttled",
-            Judgement::Known(Verdict::Unanswered { .. }) => "unanswered",
-            Judgement::Known(Verdict::Failed { .. }) => "failed",
-            Judgement::Known(Verdict::TooLarge { .. }) => "too large",
-            Judgement::Known(Verdict::Refused(Refused { reason, .. })) => reason,
-            Judgement::Known(Verdict::Pause { .. }) => "pause",
-            Judgement::Known(Verdict::Unready { .. }) => "unready",
+            ResponseClass::UnknownMessage { .. } => "unknown message",
+            ResponseClass::Known(DeliveryVerdict::Delivered) => "delivered",
+            ResponseClass::Known(DeliveryVerdict::Partial { .. }) => "partial",
+            ResponseClass::Known(DeliveryVerdict::Dropped { reason, .. }) => reason,
+            ResponseClass::Known(DeliveryVerdict::Retry { .. }) => "retry",
+            ResponseClass::Known(DeliveryVerdict::Throttled { .. }) => "throttled",
+            ResponseClass::Known(DeliveryVerdict::Unanswered { .. }) => "unanswered",
+            ResponseClass::Known(DeliveryVerdict::Failed { .. }) => "failed",
+            ResponseClass::Known(DeliveryVerdict::TooLarge { .. }) => "too large",
+            ResponseClass::Known(DeliveryVerdict::Refused(Rejection { reason, .. })) => reason,
+            ResponseClass::Known(DeliveryVerdict::Pause { .. }) => "pause",
+            ResponseClass::Known(DeliveryVerdict::Unready { .. }) => "unready",
         }
     }
 
@@ -230,32 +238,44 @@ mod tests {
     #[test]
     fn classifies_400_by_its_message() {
         for (body, expected, rest) in [
-            ("out of order sample", "out_of_order", Rest::Refused),
+            (
+                "out of order sample",
+                "out_of_order",
+                ValidItemsOutcome::Refused,
+            ),
             (
                 "failed pushing to ingester: the sample has been rejected because another sample \
                  with the same timestamp, but a different value, has already been ingested \
                  (err-mimir-sample-duplicate-timestamp)",
                 "out_of_order",
-                Rest::Stored,
+                ValidItemsOutcome::Stored,
             ),
             (
                 "per-user series limit of 1 exceeded (err-mimir-max-series-per-user)",
                 "series_limit",
-                Rest::Stored,
+                ValidItemsOutcome::Stored,
             ),
             (
                 "snappy: decoded block is too large",
                 "too large",
-                Rest::Unknown,
+                ValidItemsOutcome::Unknown,
             ),
-            ("http: request body too large", "too large", Rest::Unknown),
-            ("label name too long", "invalid", Rest::Unknown),
-            ("", "invalid", Rest::Unknown),
-            ("out of order exemplar", "delivered", Rest::Unknown),
+            (
+                "http: request body too large",
+                "too large",
+                ValidItemsOutcome::Unknown,
+            ),
+            ("label name too long", "invalid", ValidItemsOutcome::Unknown),
+            ("", "invalid", ValidItemsOutcome::Unknown),
+            (
+                "out of order exemplar",
+                "delivered",
+                ValidItemsOutcome::Unknown,
+            ),
         ] {
             let judgement = answer(400, body).judge();
             assert_eq!(word(&judgement), expected, "{body}");
-            if let Judgement::Known(Verdict::Refused(refused)) = judgement {
+            if let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = judgement {
                 assert_eq!(refused.rest, rest, "{body}");
             }
         }
@@ -308,22 +328,25 @@ mod tests {
         answer.sent = Version::V2;
         let name = "x-prometheus-remote-write-samples-written";
         answer.headers.insert(name, "4".parse().unwrap());
-        let Judgement::Known(Verdict::Refused(refused)) = answer.judge() else {
+        let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = answer.judge() else {
             panic!("expected a rejection");
         };
-        assert_eq!((refused.rest, refused.stored), (Rest::Stored, Some(4)));
+        assert_eq!(
+            (refused.rest, refused.stored),
+            (ValidItemsOutcome::Stored, Some(4))
+        );
     }
 
     #[test]
     fn rate_limit_is_retried_unless_disabled() {
         let mut limited = answer(429, "");
         limited.headers.insert("retry-after", "7".parse().unwrap());
-        let Judgement::Known(Verdict::Retry { after, .. }) = limited.judge() else {
+        let ResponseClass::Known(DeliveryVerdict::Retry { after, .. }) = limited.judge() else {
             panic!("expected a retry");
         };
         assert_eq!(after.unwrap().as_secs(), 7);
         limited.retries_429 = false;
-        let Judgement::Known(Verdict::Dropped { items, .. }) = limited.judge() else {
+        let ResponseClass::Known(DeliveryVerdict::Dropped { items, .. }) = limited.judge() else {
             panic!("expected a drop");
         };
         assert_eq!(items, 5);

@@ -16,7 +16,7 @@ use prometheus_client::{
 };
 use tokio::time::Instant;
 
-use crate::{batch::QueueKey, telemetry::Metrics};
+use crate::{batch::QueueKey, telemetry::MetricsRegistry};
 
 /// The lowest limit.
 const FLOOR: usize = 1;
@@ -46,7 +46,7 @@ const RAMP_PART: u32 = 16;
 const RAMP_STEP_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Labels {
+struct ConcurrencyLabels {
     component: String,
     signal: &'static str,
     tenant: String,
@@ -56,23 +56,23 @@ struct Labels {
 #[derive(Debug)]
 pub(crate) struct AdaptiveConcurrency {
     ceiling: usize,
-    state: Mutex<State>,
+    state: Mutex<ConcurrencyState>,
     /// Exposes the window, summed with other limits that have the same labels.
     gauge: Gauge,
 }
 
 #[derive(Debug)]
-struct State {
+struct ConcurrencyState {
     limit: f64,
-    ramp: Option<Ramp>,
+    ramp: Option<RampUp>,
     baseline: Option<BaselineLatency>,
-    round: Round,
+    round: ResponseWindow,
     shown: i64,
 }
 
 /// The growth of the window after a failure.
 #[derive(Debug)]
-struct Ramp {
+struct RampUp {
     window: usize,
     step: Duration,
     /// When the window may double again.
@@ -88,7 +88,7 @@ struct BaselineLatency {
 
 /// Responses that are evaluated together.
 #[derive(Debug)]
-struct Round {
+struct ResponseWindow {
     ends: Instant,
     seconds: f64,
     answers: u32,
@@ -98,29 +98,34 @@ struct Round {
 
 impl AdaptiveConcurrency {
     /// Creates the limit of a signal and tenant, and registers its metric.
-    pub(crate) fn of(metrics: &Metrics, component: &str, key: &QueueKey, ceiling: usize) -> Self {
+    pub(crate) fn of(
+        metrics: &MetricsRegistry,
+        component: &str,
+        key: &QueueKey,
+        ceiling: usize,
+    ) -> Self {
         let (family, labels) = Self::metric(metrics, component, key);
         let gauge = family.get_or_create(&labels).clone();
         Self::new(ceiling, gauge)
     }
 
     /// Removes the series of a queue that no longer exists.
-    pub(crate) fn remove_metric(metrics: &Metrics, component: &str, key: &QueueKey) {
+    pub(crate) fn remove_metric(metrics: &MetricsRegistry, component: &str, key: &QueueKey) {
         let (family, labels) = Self::metric(metrics, component, key);
         family.remove(&labels);
     }
 
     fn metric(
-        metrics: &Metrics,
+        metrics: &MetricsRegistry,
         component: &str,
         key: &QueueKey,
-    ) -> (Family<Labels, Gauge>, Labels) {
-        let family: Family<Labels, Gauge> = metrics.family(
+    ) -> (Family<ConcurrencyLabels, Gauge>, ConcurrencyLabels) {
+        let family: Family<ConcurrencyLabels, Gauge> = metrics.family(
             "corten_queue_concurrency_limit",
             "Number of requests that a queue may have in flight, adapted to the destination's \
              responses",
         );
-        let labels = Labels {
+        let labels = ConcurrencyLabels {
             component: component.to_owned(),
             signal: key.signal.as_str(),
             tenant: key.tenant.to_string(),
@@ -130,11 +135,11 @@ impl AdaptiveConcurrency {
 
     fn new(ceiling: usize, gauge: Gauge) -> Self {
         let ceiling = ceiling.max(FLOOR);
-        let state = State {
+        let state = ConcurrencyState {
             limit: ceiling.min(START) as f64,
             ramp: None,
             baseline: None,
-            round: Round::new(Duration::ZERO),
+            round: ResponseWindow::new(Duration::ZERO),
             shown: 0,
         };
         let limit = Self {
@@ -180,7 +185,7 @@ impl AdaptiveConcurrency {
             state.limit += 1.0;
         }
         state.limit = state.limit.clamp(FLOOR as f64, self.ceiling as f64);
-        state.round = Round::new(length);
+        state.round = ResponseWindow::new(length);
         self.update_gauge(&mut state);
     }
 
@@ -211,7 +216,7 @@ impl AdaptiveConcurrency {
         if is_load {
             state.limit = (state.limit * FAILURE_FACTOR).max(FLOOR as f64);
         }
-        state.ramp = Some(Ramp {
+        state.ramp = Some(RampUp {
             window: FLOOR,
             step: Duration::ZERO,
             due: Instant::now(),
@@ -219,13 +224,13 @@ impl AdaptiveConcurrency {
         self.update_gauge(&mut state);
     }
 
-    fn update_gauge(&self, state: &mut State) {
+    fn update_gauge(&self, state: &mut ConcurrencyState) {
         let window = i64::try_from(state.window()).unwrap_or(i64::MAX);
         self.gauge.inc_by(window - state.shown);
         state.shown = window;
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ConcurrencyState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -237,7 +242,7 @@ impl Drop for AdaptiveConcurrency {
     }
 }
 
-impl State {
+impl ConcurrencyState {
     fn window(&self) -> usize {
         let limit = self.limit as usize;
         self.ramp
@@ -266,7 +271,7 @@ impl BaselineLatency {
     }
 }
 
-impl Round {
+impl ResponseWindow {
     fn new(length: Duration) -> Self {
         Self {
             ends: Instant::now() + length.max(ROUND_MIN),

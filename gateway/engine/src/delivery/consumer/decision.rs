@@ -12,13 +12,13 @@
 use std::time::Duration;
 
 use crate::delivery::{
-    Refused, Verdict,
+    DeliveryVerdict, Rejection,
     bisect::{
         item_order::SplitBoundary,
         progress::UNCONFIRMED,
-        sub_request::{Route, SendState},
+        sub_request::{SendRoute, SendState},
     },
-    classify::refusals::{Fault, Rest},
+    classify::rejections::{RejectionCause, ValidItemsOutcome},
 };
 
 /// The dead letter reason of items that the backend keeps failing on.
@@ -36,9 +36,9 @@ const UNAVAILABLE_MIN: Duration = Duration::from_secs(3 * 60);
 
 /// Everything that a decision depends on, apart from the response.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Situation {
+pub(super) struct DecisionInput {
     pub(super) state: SendState,
-    pub(super) route: Route,
+    pub(super) route: SendRoute,
     pub(super) items: u64,
     pub(super) is_late: bool,
     /// Whether the backend rejects samples older than the newest of their series.
@@ -71,7 +71,7 @@ pub(crate) struct BackendState {
 
 /// What happens to a sub-request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum SubRequestAction {
     /// All items are delivered.
     Deliver,
     /// The newest sample of each series is stored; the older ones are accounted for at the end.
@@ -103,34 +103,43 @@ pub(super) enum Action {
 }
 
 /// Returns the action for a response, and the next state of the sub-request.
-pub(super) fn decide(verdict: &Verdict, situation: &Situation) -> (Action, SendState) {
+pub(super) fn decide(
+    verdict: &DeliveryVerdict,
+    situation: &DecisionInput,
+) -> (SubRequestAction, SendState) {
     let state = situation.state;
     let sent_newest_only = state.is_verifying() && situation.has_series && !situation.is_late;
     match verdict {
-        Verdict::Delivered if sent_newest_only => (Action::ConfirmNewest, state),
-        Verdict::Delivered => (Action::Deliver, state),
-        Verdict::Partial { .. } if sent_newest_only => (Action::DeadLetter(UNCONFIRMED), state),
-        Verdict::Partial { rejected, .. } => (Action::Drop(*rejected, "partial_success"), state),
-        Verdict::Dropped { items, reason, .. } => (Action::Drop(*items, reason), state),
-        Verdict::TooLarge { .. } if situation.items <= 1 => {
-            (Action::DeadLetter("too_large"), state)
+        DeliveryVerdict::Delivered if sent_newest_only => (SubRequestAction::ConfirmNewest, state),
+        DeliveryVerdict::Delivered => (SubRequestAction::Deliver, state),
+        DeliveryVerdict::Partial { .. } if sent_newest_only => {
+            (SubRequestAction::DeadLetter(UNCONFIRMED), state)
         }
-        Verdict::TooLarge { .. } => (Action::Shrink, state),
-        Verdict::Refused(rejection) => decide_rejection(rejection, situation),
-        Verdict::Throttled { .. } => (Action::Throttle, state.maybe_stored()),
-        Verdict::Unready { .. } => (Action::Pause, state),
-        Verdict::Retry { .. } | Verdict::Pause { .. } => {
+        DeliveryVerdict::Partial { rejected, .. } => {
+            (SubRequestAction::Drop(*rejected, "partial_success"), state)
+        }
+        DeliveryVerdict::Dropped { items, reason, .. } => {
+            (SubRequestAction::Drop(*items, reason), state)
+        }
+        DeliveryVerdict::TooLarge { .. } if situation.items <= 1 => {
+            (SubRequestAction::DeadLetter("too_large"), state)
+        }
+        DeliveryVerdict::TooLarge { .. } => (SubRequestAction::Shrink, state),
+        DeliveryVerdict::Refused(rejection) => decide_rejection(rejection, situation),
+        DeliveryVerdict::Throttled { .. } => (SubRequestAction::Throttle, state.maybe_stored()),
+        DeliveryVerdict::Unready { .. } => (SubRequestAction::Pause, state),
+        DeliveryVerdict::Retry { .. } | DeliveryVerdict::Pause { .. } => {
             (decide_failure(verdict, situation), state)
         }
-        Verdict::Unanswered { .. } | Verdict::Failed { .. } => {
+        DeliveryVerdict::Unanswered { .. } | DeliveryVerdict::Failed { .. } => {
             (decide_failure(verdict, situation), state.maybe_stored())
         }
     }
 }
 
 /// Decides about a failure that does not say whether the data or the backend is at fault.
-fn decide_failure(verdict: &Verdict, situation: &Situation) -> Action {
-    let Situation {
+fn decide_failure(verdict: &DeliveryVerdict, situation: &DecisionInput) -> SubRequestAction {
+    let DecisionInput {
         failures, backend, ..
     } = *situation;
     let (isolate_after, give_up_after) = if backend.is_flaky {
@@ -143,29 +152,36 @@ fn decide_failure(verdict: &Verdict, situation: &Situation) -> Action {
         && !situation.is_oversized
         && (backend.has_poison || keeps_failing && situation.others_succeeded);
     match verdict {
-        Verdict::Pause { .. } if !is_poison => Action::Pause,
-        _ if !is_poison => Action::Backoff,
-        _ if situation.items > 1 || !keeps_failing => Action::SearchPoison,
-        Verdict::Retry { .. } if situation.age < UNAVAILABLE_MIN => Action::Isolate,
-        _ if failures >= give_up_after && situation.others_succeeded => Action::DeadLetter(POISON),
-        _ => Action::Isolate,
+        DeliveryVerdict::Pause { .. } if !is_poison => SubRequestAction::Pause,
+        _ if !is_poison => SubRequestAction::Backoff,
+        _ if situation.items > 1 || !keeps_failing => SubRequestAction::SearchPoison,
+        DeliveryVerdict::Retry { .. } if situation.age < UNAVAILABLE_MIN => {
+            SubRequestAction::Isolate
+        }
+        _ if failures >= give_up_after && situation.others_succeeded => {
+            SubRequestAction::DeadLetter(POISON)
+        }
+        _ => SubRequestAction::Isolate,
     }
 }
 
-fn decide_rejection(rejection: &Refused, situation: &Situation) -> (Action, SendState) {
-    let Situation { state, items, .. } = *situation;
-    if rejection.rest == Rest::Unknown && situation.backend.rejects_everything {
-        return (Action::Pause, state);
+fn decide_rejection(
+    rejection: &Rejection,
+    situation: &DecisionInput,
+) -> (SubRequestAction, SendState) {
+    let DecisionInput { state, items, .. } = *situation;
+    if rejection.rest == ValidItemsOutcome::Unknown && situation.backend.rejects_everything {
+        return (SubRequestAction::Pause, state);
     }
-    let is_duplicate = rejection.fault == Fault::Stale && state.is_retry();
-    let is_rest_stored = state.is_verifying() || rejection.rest == Rest::Stored;
+    let is_duplicate = rejection.fault == RejectionCause::Stale && state.is_retry();
+    let is_rest_stored = state.is_verifying() || rejection.rest == ValidItemsOutcome::Stored;
     if is_duplicate && is_rest_stored && !situation.is_late {
         let action = match state {
-            _ if !situation.has_series || items <= 1 => Action::Replayed,
-            SendState::MaybeStored => Action::VerifyNewest,
+            _ if !situation.has_series || items <= 1 => SubRequestAction::Replayed,
+            SendState::MaybeStored => SubRequestAction::VerifyNewest,
             // Some series are duplicates; others may be rejected for another reason.
-            _ if situation.has_several_origins => Action::Bisect,
-            _ => Action::Replayed,
+            _ if situation.has_several_origins => SubRequestAction::Bisect,
+            _ => SubRequestAction::Replayed,
         };
         return (action, SendState::VerifyingRetry);
     }
@@ -176,36 +192,39 @@ fn decide_rejection(rejection: &Refused, situation: &Situation) -> (Action, Send
     };
     if !is_splittable {
         let action = if is_duplicate && !state.is_verifying() {
-            Action::Replayed
+            SubRequestAction::Replayed
         } else {
-            Action::DeadLetter(rejection.reason)
+            SubRequestAction::DeadLetter(rejection.reason)
         };
         return (action, state);
     }
-    let is_over_limit = situation.route == Route::Suspect && rejection.fault == Fault::Origin;
+    let is_over_limit =
+        situation.route == SendRoute::Suspect && rejection.fault == RejectionCause::Origin;
     match rejection.rest {
-        Rest::Stored if !state.is_verifying() && (is_over_limit || stored_nothing) => {
-            (Action::DeadLetter(rejection.reason), state)
+        ValidItemsOutcome::Stored if !state.is_verifying() && (is_over_limit || stored_nothing) => {
+            (SubRequestAction::DeadLetter(rejection.reason), state)
         }
         // Only the newest samples are resent, which a backend does not reject as duplicates.
-        Rest::Stored if situation.has_series => (Action::Narrow, state.partly_stored()),
-        Rest::Stored => (Action::Narrow, SendState::VerifyingRetry),
-        Rest::Refused => (Action::Narrow, state),
-        Rest::Unknown => (Action::Narrow, state.maybe_stored()),
+        ValidItemsOutcome::Stored if situation.has_series => {
+            (SubRequestAction::Narrow, state.partly_stored())
+        }
+        ValidItemsOutcome::Stored => (SubRequestAction::Narrow, SendState::VerifyingRetry),
+        ValidItemsOutcome::Refused => (SubRequestAction::Narrow, state),
+        ValidItemsOutcome::Unknown => (SubRequestAction::Narrow, state.maybe_stored()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use Action::*;
     use SendState::*;
+    use SubRequestAction::*;
 
     use super::*;
 
     /// Ten samples of several series, on their first attempt.
-    const NEW: Situation = Situation {
+    const NEW: DecisionInput = DecisionInput {
         state: Unsent,
-        route: Route::Main,
+        route: SendRoute::Main,
         items: 10,
         is_late: false,
         has_series: true,
@@ -222,19 +241,19 @@ mod tests {
         },
     };
 
-    const SINGLE: Situation = Situation {
+    const SINGLE: DecisionInput = DecisionInput {
         items: 1,
         has_several_origins: false,
         ..NEW
     };
 
-    fn with(base: Situation, change: impl FnOnce(&mut Situation)) -> Situation {
+    fn with(base: DecisionInput, change: impl FnOnce(&mut DecisionInput)) -> DecisionInput {
         let mut situation = base;
         change(&mut situation);
         situation
     }
 
-    fn in_state(base: Situation, state: SendState) -> Situation {
+    fn in_state(base: DecisionInput, state: SendState) -> DecisionInput {
         with(base, |situation| {
             situation.state = state;
             if state.is_verifying() {
@@ -243,16 +262,16 @@ mod tests {
         })
     }
 
-    fn rejected(rest: Rest, fault: Fault) -> Verdict {
-        Verdict::Refused(Refused {
+    fn rejected(rest: ValidItemsOutcome, fault: RejectionCause) -> DeliveryVerdict {
+        DeliveryVerdict::Refused(Rejection {
             reason: "why",
             rest,
             fault,
-            ..Refused::default()
+            ..Rejection::default()
         })
     }
 
-    fn check(table: &[(&Verdict, Situation, Action, SendState)]) {
+    fn check(table: &[(&DeliveryVerdict, DecisionInput, SubRequestAction, SendState)]) {
         for (verdict, situation, action, state) in table {
             let decision = decide(verdict, situation);
             assert_eq!(decision, (*action, *state), "{verdict:?} in {situation:?}");
@@ -263,15 +282,15 @@ mod tests {
     #[rustfmt::skip]
     fn successes_and_size_limits() {
         let message = String::new;
-        let partial = Verdict::Partial { rejected: 3, message: message() };
-        let dropped = Verdict::Dropped { items: 2, reason: "too_old", message: message() };
-        let too_large = Verdict::TooLarge { message: message() };
+        let partial = DeliveryVerdict::Partial { rejected: 3, message: message() };
+        let dropped = DeliveryVerdict::Dropped { items: 2, reason: "too_old", message: message() };
+        let too_large = DeliveryVerdict::TooLarge { message: message() };
         let verifying = in_state(NEW, Verifying);
         check(&[
-            (&Verdict::Delivered, NEW, Deliver, Unsent),
-            (&Verdict::Delivered, verifying, ConfirmNewest, Verifying),
-            (&Verdict::Delivered, with(verifying, |s| s.is_late = true), Deliver, Verifying),
-            (&Verdict::Delivered, with(verifying, |s| s.has_series = false), Deliver, Verifying),
+            (&DeliveryVerdict::Delivered, NEW, Deliver, Unsent),
+            (&DeliveryVerdict::Delivered, verifying, ConfirmNewest, Verifying),
+            (&DeliveryVerdict::Delivered, with(verifying, |s| s.is_late = true), Deliver, Verifying),
+            (&DeliveryVerdict::Delivered, with(verifying, |s| s.has_series = false), Deliver, Verifying),
             (&partial, NEW, Drop(3, "partial_success"), Unsent),
             (&partial, verifying, DeadLetter("unconfirmed"), Verifying),
             (&dropped, NEW, Drop(2, "too_old"), Unsent),
@@ -283,10 +302,10 @@ mod tests {
     #[test]
     #[rustfmt::skip]
     fn rejections() {
-        let mimir = rejected(Rest::Stored, Fault::Stale);
-        let limit = rejected(Rest::Stored, Fault::Origin);
-        let prometheus = rejected(Rest::Refused, Fault::Stale);
-        let unknown = rejected(Rest::Unknown, Fault::Item);
+        let mimir = rejected(ValidItemsOutcome::Stored, RejectionCause::Stale);
+        let limit = rejected(ValidItemsOutcome::Stored, RejectionCause::Origin);
+        let prometheus = rejected(ValidItemsOutcome::Refused, RejectionCause::Stale);
+        let unknown = rejected(ValidItemsOutcome::Unknown, RejectionCause::Item);
         let one_series = with(NEW, |s| s.has_several_origins = false);
         let broken = with(SINGLE, |s| s.backend.rejects_everything = true);
         check(&[
@@ -299,7 +318,7 @@ mod tests {
             (&mimir, in_state(NEW, VerifyingRetry), Bisect, VerifyingRetry),
             (&mimir, in_state(one_series, VerifyingRetry), Replayed, VerifyingRetry),
             (&limit, in_state(SINGLE, MaybeStored), DeadLetter("why"), MaybeStored),
-            (&limit, with(NEW, |s| s.route = Route::Suspect), DeadLetter("why"), Unsent),
+            (&limit, with(NEW, |s| s.route = SendRoute::Suspect), DeadLetter("why"), Unsent),
             (&limit, with(NEW, |s| s.has_series = false), Narrow, VerifyingRetry),
             (&prometheus, NEW, Narrow, Unsent),
             (&prometheus, SINGLE, DeadLetter("why"), Unsent),
@@ -315,13 +334,13 @@ mod tests {
     #[rustfmt::skip]
     fn failures() {
         let (after, message) = (None, String::new);
-        let refused = Verdict::no_answer("cannot connect to backend");
-        let failed = Verdict::Failed { after, message: message() };
-        let unanswered = Verdict::Unanswered { after, message: message() };
-        let forbidden = Verdict::Pause { message: message() };
-        let throttled = Verdict::Throttled { after, message: message() };
-        let unready = Verdict::Unready { message: message() };
-        let unavailable = Verdict::Retry { after, message: "HTTP status 503".into() };
+        let refused = DeliveryVerdict::no_answer("cannot connect to backend");
+        let failed = DeliveryVerdict::Failed { after, message: message() };
+        let unanswered = DeliveryVerdict::Unanswered { after, message: message() };
+        let forbidden = DeliveryVerdict::Pause { message: message() };
+        let throttled = DeliveryVerdict::Throttled { after, message: message() };
+        let unready = DeliveryVerdict::Unready { message: message() };
+        let unavailable = DeliveryVerdict::Retry { after, message: "HTTP status 503".into() };
         let poisoned = |base| with(base, |s| s.backend.has_poison = true);
         let failing = |failures, others_succeeded| {
             with(SINGLE, |s| (s.failures, s.others_succeeded) = (failures, others_succeeded))

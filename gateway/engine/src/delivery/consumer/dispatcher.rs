@@ -11,9 +11,9 @@ use super::{
     POLL_INTERVAL, QueueConsumer,
     order::InFlightOrder,
     request_builder::{ReadError, RequestBuilder},
-    request_sender::Unfinished,
+    request_sender::UnfinishedReason,
     retry::{RetryState, RetryableFailure},
-    task::{Outgoing, RequestTask, TaskKind, TaskResult},
+    task::{OutgoingRequest, RequestTask, TaskKind, TaskResult},
 };
 use crate::delivery::{bisect::queue::BisectionQueue, permits::RequestPermit};
 
@@ -26,7 +26,7 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 const FAST_RESPONSE: Duration = Duration::from_millis(10);
 
 /// Why the send loop ended.
-pub(super) enum End {
+pub(super) enum DispatchEnd {
     /// The consumer was stopped, and all requests have finished.
     Stopped,
     /// The consumer was stopped, and requests in flight were abandoned.
@@ -37,7 +37,7 @@ pub(super) enum End {
     Unreadable(ReadError),
 }
 
-pub(super) struct Dispatcher<'a> {
+pub(super) struct RequestDispatcher<'a> {
     consumer: &'a Arc<QueueConsumer>,
     /// The requests on the main path, and their uncompressed size.
     in_flight: FuturesUnordered<RequestTask>,
@@ -45,7 +45,7 @@ pub(super) struct Dispatcher<'a> {
     bisections: BisectionQueue,
     order: InFlightOrder,
     /// The next request, while it waits for its turn.
-    ready: Option<(Outgoing, RequestPermit)>,
+    ready: Option<(OutgoingRequest, RequestPermit)>,
     /// Whether that request waits for an earlier one with the same series or streams.
     is_blocked: bool,
     /// When the last request started, and whether the response before it was fast.
@@ -53,19 +53,19 @@ pub(super) struct Dispatcher<'a> {
     is_fast: bool,
     /// Set when no more requests may start. The loop ends once those in flight have finished, so
     /// that none is sent twice.
-    end: Option<End>,
+    end: Option<DispatchEnd>,
 }
 
-impl<'a> Dispatcher<'a> {
+impl<'a> RequestDispatcher<'a> {
     /// Sends from the queue's cursor on.
     pub(super) async fn run(
         consumer: &'a Arc<QueueConsumer>,
         state: &mut RetryState,
         stop: &CancellationToken,
-    ) -> End {
+    ) -> DispatchEnd {
         let mut builder = match consumer.queue.reader() {
             Ok(reader) => RequestBuilder::new(reader, consumer.cluster_order()),
-            Err(error) => return End::Unreadable(error.into()),
+            Err(error) => return DispatchEnd::Unreadable(error.into()),
         };
         let mut this = Self {
             consumer,
@@ -118,14 +118,14 @@ impl<'a> Dispatcher<'a> {
                 Some(result) = this.bisections.running.next() => this.bisection_ended(result, state),
                 () = stop.cancelled() => {
                     let finished = timeout(STOP_GRACE, this.finish(state)).await;
-                    return finished.map_or(End::Aborted, |()| End::Stopped);
+                    return finished.map_or(DispatchEnd::Aborted, |()| DispatchEnd::Stopped);
                 }
-                () = &mut paused, if is_sending => this.end = Some(End::Paused),
+                () = &mut paused, if is_sending => this.end = Some(DispatchEnd::Paused),
                 built = builder.next_request(consumer, state), if may_read => match built {
                     Ok((request, progress, permit)) => {
-                        this.ready = Some((Outgoing::new(request, progress), permit));
+                        this.ready = Some((OutgoingRequest::new(request, progress), permit));
                     }
-                    Err(error) => this.end = Some(End::Unreadable(error)),
+                    Err(error) => this.end = Some(DispatchEnd::Unreadable(error)),
                 },
                 () = sleep_until_some(verified_by) => this.bisections.interrupt_verifications(consumer),
                 () = sleep_until_some(wake_at) => {}
@@ -154,7 +154,7 @@ impl<'a> Dispatcher<'a> {
     fn start_ready(&mut self, is_serial: bool) {
         let sender = &self.consumer.context;
         self.is_blocked = false;
-        let may_start = |(outgoing, _): &mut (Outgoing, RequestPermit)| {
+        let may_start = |(outgoing, _): &mut (OutgoingRequest, RequestPermit)| {
             let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();
             if is_serial || !self.in_flight.is_empty() && bytes > sender.link.bytes() {
                 return false;
@@ -192,7 +192,7 @@ impl<'a> Dispatcher<'a> {
 
     fn main_task_ended(&mut self, result: TaskResult, state: &mut RetryState) {
         self.in_flight_bytes -= result.outgoing.request.plain_bytes();
-        if !matches!(result.unfinished, Some(Unfinished::Failed(_))) {
+        if !matches!(result.unfinished, Some(UnfinishedReason::Failed(_))) {
             self.consumer.report_success(state);
         }
         self.task_ended(result, state);
@@ -200,7 +200,7 @@ impl<'a> Dispatcher<'a> {
 
     fn bisection_ended(&mut self, result: TaskResult, state: &mut RetryState) {
         self.bisections.release(&result.outgoing);
-        if matches!(result.unfinished, None | Some(Unfinished::Deferred)) {
+        if matches!(result.unfinished, None | Some(UnfinishedReason::Deferred)) {
             self.consumer.report_success(state);
         }
         self.task_ended(result, state);
@@ -216,7 +216,10 @@ impl<'a> Dispatcher<'a> {
         if outgoing.progress.reached_backend {
             state.record_reached(outgoing.request.last());
         }
-        let continues = matches!(unfinished, Some(Unfinished::Bisect | Unfinished::Parked(_)));
+        let continues = matches!(
+            unfinished,
+            Some(UnfinishedReason::Bisect | UnfinishedReason::Parked(_))
+        );
         if !continues || !self.consumer.context.payload_format.has_series() {
             outgoing.leave(&mut self.order);
         } else if !outgoing.has_regular_items() {
@@ -228,13 +231,13 @@ impl<'a> Dispatcher<'a> {
                 self.consumer
                     .acknowledge(&outgoing.request, &outgoing.progress);
             }
-            Some(Unfinished::Failed(failure)) => {
+            Some(UnfinishedReason::Failed(failure)) => {
                 state.save(first, outgoing.progress);
                 self.fail(failure);
             }
-            Some(Unfinished::Bisect) => self.bisections.push(outgoing),
-            Some(Unfinished::Deferred) => self.bisections.defer(outgoing),
-            Some(Unfinished::Parked(failure)) => {
+            Some(UnfinishedReason::Bisect) => self.bisections.push(outgoing),
+            Some(UnfinishedReason::Deferred) => self.bisections.defer(outgoing),
+            Some(UnfinishedReason::Parked(failure)) => {
                 let accepted = self.consumer.context.health.accepted();
                 let parked = (outgoing, failure);
                 let (order, is_blocked) = (&mut self.order, self.is_blocked);
@@ -247,9 +250,9 @@ impl<'a> Dispatcher<'a> {
 
     fn fail(&mut self, failure: RetryableFailure) {
         self.end = Some(match self.end.take() {
-            Some(End::Unreadable(error)) => End::Unreadable(error),
-            Some(End::Failed(earlier)) => End::Failed(earlier.merge(failure)),
-            _ => End::Failed(failure),
+            Some(DispatchEnd::Unreadable(error)) => DispatchEnd::Unreadable(error),
+            Some(DispatchEnd::Failed(earlier)) => DispatchEnd::Failed(earlier.merge(failure)),
+            _ => DispatchEnd::Failed(failure),
         });
     }
 

@@ -23,10 +23,10 @@ const REJECTED_ITEMS_MAX: u64 = 256;
 
 /// The recent behaviour of a backend towards one queue.
 #[derive(Debug, Default)]
-pub(crate) struct BackendHealth(Mutex<State>);
+pub(crate) struct BackendHealth(Mutex<HealthState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct HealthState {
     accepted: u64,
     completed: u64,
     poison_seen: Option<Instant>,
@@ -138,7 +138,7 @@ impl BackendHealth {
         seen.is_some_and(|seen| seen.elapsed() < MEMORY)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, HealthState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -28,11 +28,11 @@ const TIMEOUT_SHARE: f64 = 0.9;
 pub(crate) struct LinkWindow {
     /// The request timeout in seconds; infinite if there is none.
     timeout: f64,
-    state: Mutex<State>,
+    state: Mutex<LinkState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct LinkState {
     bytes: u64,
     in_flight: u64,
     /// The latency of a small request, in seconds.
@@ -41,7 +41,7 @@ struct State {
 }
 
 /// One request in flight.
-pub(super) struct Transfer<'a> {
+pub(super) struct InFlightTransfer<'a> {
     link: &'a LinkWindow,
     bytes: u64,
     /// The bytes in flight when it started, including its own.
@@ -53,7 +53,7 @@ impl LinkWindow {
     /// A window for requests with this timeout. Without a timeout it is unlimited.
     pub(crate) fn new(timeout: Option<Duration>) -> Self {
         let timeout = timeout.map_or(f64::INFINITY, |timeout| timeout.as_secs_f64());
-        let state = State {
+        let state = LinkState {
             bytes: ((timeout * INITIAL_RATE) as u64).max(BYTES_MIN),
             in_flight: 0,
             baseline: f64::INFINITY,
@@ -82,10 +82,10 @@ impl LinkWindow {
         state.has_timed_out.then_some(state.bytes)
     }
 
-    pub(super) fn start(&self, bytes: u64) -> Transfer<'_> {
+    pub(super) fn start(&self, bytes: u64) -> InFlightTransfer<'_> {
         let mut state = self.lock();
         state.in_flight += bytes;
-        Transfer {
+        InFlightTransfer {
             link: self,
             bytes,
             load: state.in_flight,
@@ -93,12 +93,12 @@ impl LinkWindow {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LinkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Transfer<'_> {
+impl InFlightTransfer<'_> {
     pub(super) fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
@@ -136,7 +136,7 @@ impl Transfer<'_> {
     }
 }
 
-impl Drop for Transfer<'_> {
+impl Drop for InFlightTransfer<'_> {
     fn drop(&mut self) {
         self.link.lock().in_flight -= self.bytes;
     }

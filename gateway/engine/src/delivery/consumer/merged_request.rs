@@ -12,16 +12,16 @@ use bytes::Bytes;
 
 use super::order::OrderKeys;
 use crate::{
-    batch::{Codec, CodecError, Frame, Merging, offload},
+    batch::{Codec, CodecError, MergeSettings, OtlpFrame, offload},
     delivery::{
         bisect::{
             error_parser::RejectionRules,
-            item_order::{ItemOrder, Run, SplitBoundary},
-            progress::Progress,
+            item_order::{ItemOrder, ItemRun, SplitBoundary},
+            progress::RequestProgress,
             sub_request::SubRequest,
         },
         payload_format::{PayloadFormat, Sample},
-        record::{self, Stored},
+        record::{self, StoredRecord},
     },
 };
 
@@ -30,7 +30,7 @@ use crate::{
 pub(crate) struct MergedRequest {
     pub(crate) payload_format: PayloadFormat,
     pub(crate) entries: Vec<(wal::Position, u64)>,
-    records: Vec<Stored>,
+    records: Vec<StoredRecord>,
     items: u64,
     plain_bytes: u64,
     bytes_max: u64,
@@ -82,12 +82,12 @@ impl MergedRequest {
     }
 
     /// The first record, whose headers and batch settings apply to the request.
-    pub(crate) fn first(&self) -> &Stored {
+    pub(crate) fn first(&self) -> &StoredRecord {
         &self.records[0]
     }
 
     /// Whether the request should be sent without waiting for more records.
-    pub(crate) fn is_full(&self, codec: Codec, fallback: Option<Merging>) -> bool {
+    pub(crate) fn is_full(&self, codec: Codec, fallback: Option<MergeSettings>) -> bool {
         let first = self.first();
         let is_enough = match first.merging.or(fallback) {
             Some(merging) => self.items >= merging.items,
@@ -101,7 +101,7 @@ impl MergedRequest {
         &mut self,
         entry: &wal::Entry,
         codec: Codec,
-        fallback: Option<Merging>,
+        fallback: Option<MergeSettings>,
     ) -> bool {
         let Ok(next) = record::decode(&entry.record) else {
             return false;
@@ -123,12 +123,12 @@ impl MergedRequest {
 
     /// Whether no sample of the next record is older than one of its series in the request.
     /// Prometheus discards such samples without an error, but rejects them in a request of their own.
-    fn keeps_time_order(&mut self, next: &Stored) -> bool {
+    fn keeps_time_order(&mut self, next: &StoredRecord) -> bool {
         let format = self.payload_format;
         if !format.has_series() {
             return true;
         }
-        let samples = |record: &Stored| {
+        let samples = |record: &StoredRecord| {
             record
                 .plain()
                 .map(|plain| format.samples(&plain))
@@ -167,7 +167,7 @@ impl MergedRequest {
         Ok(())
     }
 
-    fn push(&mut self, entry: &wal::Entry, next: Stored) {
+    fn push(&mut self, entry: &wal::Entry, next: StoredRecord) {
         self.items += next.items;
         self.plain_bytes += next.frame.plain_length;
         self.entries.push((entry.position, next.items));
@@ -179,7 +179,7 @@ impl MergedRequest {
         if let [only] = self.records.as_slice() {
             return only.plain();
         }
-        let bodies: Result<Vec<_>, _> = self.records.iter().map(Stored::plain).collect();
+        let bodies: Result<Vec<_>, _> = self.records.iter().map(StoredRecord::plain).collect();
         Ok(self.payload_format.merge(&bodies?))
     }
 
@@ -216,7 +216,7 @@ impl MergedRequest {
         &self,
         items: &[u64],
         codec: Codec,
-    ) -> Result<Frame, CodecError> {
+    ) -> Result<OtlpFrame, CodecError> {
         match items {
             [first, .., last] if last - first + 1 == items.len() as u64 => {
                 self.frame_of(&(*first..last + 1), codec).await
@@ -230,7 +230,7 @@ impl MergedRequest {
         &self,
         items: &Range<u64>,
         codec: Codec,
-    ) -> Result<Frame, CodecError> {
+    ) -> Result<OtlpFrame, CodecError> {
         let mut spans = self.spans();
         let whole = spans.find(|(record, span)| span == items && record.frame.codec == codec);
         if let Some((record, _)) = whole {
@@ -244,14 +244,14 @@ impl MergedRequest {
 
     /// Builds the order for bisection. An unreadable record becomes one run with identity 0.
     pub(crate) fn item_order(&self) -> ItemOrder {
-        let runs = |record: &Stored| {
+        let runs = |record: &StoredRecord| {
             let runs = record.plain().map(|plain| self.payload_format.runs(&plain));
-            let is_whole = |runs: &Vec<Run>| {
+            let is_whole = |runs: &Vec<ItemRun>| {
                 let items: u64 = runs.iter().map(|run| run.items).sum();
                 items == record.items
             };
             runs.ok().filter(is_whole).unwrap_or_else(|| {
-                vec![Run {
+                vec![ItemRun {
                     identity: 0,
                     items: record.items,
                     boundary: SplitBoundary::Record,
@@ -285,7 +285,7 @@ impl MergedRequest {
         if !self.payload_format.has_series() {
             return Vec::new();
         }
-        let bodies: Result<Vec<Bytes>, _> = self.records.iter().map(Stored::plain).collect();
+        let bodies: Result<Vec<Bytes>, _> = self.records.iter().map(StoredRecord::plain).collect();
         let bodies = bodies.unwrap_or_default();
         bodies
             .iter()
@@ -297,7 +297,7 @@ impl MergedRequest {
     /// sub-request that is not among the pending ones. Finished ranges keep their items.
     pub(crate) fn ensure_order(
         &self,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
         current: Option<&SubRequest>,
     ) -> Arc<ItemOrder> {
         if let Some(order) = &progress.order {
@@ -317,7 +317,7 @@ impl MergedRequest {
     }
 
     /// For each record, the number of lost items by reason.
-    pub(crate) fn outcomes(&self, progress: &Progress) -> Vec<Vec<(String, u64)>> {
+    pub(crate) fn outcomes(&self, progress: &RequestProgress) -> Vec<Vec<(String, u64)>> {
         let mut outcomes: Vec<Vec<(String, u64)>> = vec![Vec::new(); self.records.len()];
         let ends: Vec<u64> = self.spans().map(|(_, span)| span.end).collect();
         for loss in progress.losses() {
@@ -335,8 +335,8 @@ impl MergedRequest {
 
     /// The request as the bodies of its records, with the last as a frame, if all are uncompressed
     /// and can be concatenated.
-    pub(crate) fn parts(&self) -> Option<(Vec<Bytes>, Frame)> {
-        let is_plain = |record: &Stored| record.frame.codec == Codec::Identity;
+    pub(crate) fn parts(&self) -> Option<(Vec<Bytes>, OtlpFrame)> {
+        let is_plain = |record: &StoredRecord| record.frame.codec == Codec::Identity;
         let (last, others) = self.records.split_last()?;
         let others = others.iter().map(|record| record.frame.bytes.clone());
         let may = self.payload_format.is_concatenable() && self.records.iter().all(is_plain);
@@ -344,8 +344,8 @@ impl MergedRequest {
     }
 
     /// Concatenates the records' frames, if the range is the whole request and the codec allows it.
-    fn joined(&self, items: &Range<u64>, codec: Codec) -> Option<Frame> {
-        let is_ready = |record: &Stored| record.frame.codec == codec;
+    fn joined(&self, items: &Range<u64>, codec: Codec) -> Option<OtlpFrame> {
+        let is_ready = |record: &StoredRecord| record.frame.codec == codec;
         if *items != (0..self.items)
             || !self.payload_format.is_concatenable()
             || !self.records.iter().all(is_ready)
@@ -353,7 +353,7 @@ impl MergedRequest {
             return None;
         }
         let bytes = codec.join(self.records.iter().map(|record| &record.frame.bytes))?;
-        Some(Frame {
+        Some(OtlpFrame {
             codec,
             bytes,
             plain_length: self.plain_bytes,
@@ -377,7 +377,7 @@ impl MergedRequest {
     }
 
     /// The records, each with the range of its item numbers.
-    pub(crate) fn spans(&self) -> impl Iterator<Item = (&Stored, Range<u64>)> {
+    pub(crate) fn spans(&self) -> impl Iterator<Item = (&StoredRecord, Range<u64>)> {
         let mut start = 0;
         self.records.iter().map(move |record| {
             let span = start..start + record.items;
@@ -413,7 +413,7 @@ pub(crate) async fn interrupted<T>(error: tokio::task::JoinError) -> T {
 }
 
 /// Compresses a body.
-pub(crate) async fn compress(plain: Bytes, codec: Codec) -> Frame {
+pub(crate) async fn compress(plain: Bytes, codec: Codec) -> OtlpFrame {
     let plain_length = plain.len() as u64;
     let bytes = match codec {
         Codec::Identity => plain,
@@ -422,7 +422,7 @@ pub(crate) async fn compress(plain: Bytes, codec: Codec) -> Frame {
             Err(error) => interrupted(error).await,
         },
     };
-    Frame {
+    OtlpFrame {
         codec,
         bytes,
         plain_length,

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use crate::{batch::Frame, delivery::payload_format::PayloadFormat};
+use crate::{batch::OtlpFrame, delivery::payload_format::PayloadFormat};
 
 /// The requests in flight, each with its first position and its keys.
 #[derive(Debug, Default)]
@@ -16,12 +16,12 @@ pub(crate) struct InFlightOrder {
 /// The hashes of a request's series or streams. They are computed only when needed, because usually
 /// no other request is in flight.
 #[derive(Clone, Debug)]
-pub(crate) struct OrderKeys(Arc<Inner>);
+pub(crate) struct OrderKeys(Arc<OrderState>);
 
 #[derive(Debug)]
-struct Inner {
+struct OrderState {
     payload_format: PayloadFormat,
-    frames: Vec<Frame>,
+    frames: Vec<OtlpFrame>,
     /// Sorted.
     numbers: OnceLock<Vec<u64>>,
 }
@@ -51,9 +51,9 @@ impl InFlightOrder {
 
 impl OrderKeys {
     /// The keys of the request that consists of these frames.
-    pub(crate) fn new(payload_format: PayloadFormat, frames: Vec<Frame>) -> Self {
+    pub(crate) fn new(payload_format: PayloadFormat, frames: Vec<OtlpFrame>) -> Self {
         let numbers = OnceLock::new();
-        Self(Arc::new(Inner {
+        Self(Arc::new(OrderState {
             payload_format,
             frames,
             numbers,
@@ -68,7 +68,7 @@ impl OrderKeys {
         let mut numbers: Vec<u64> = numbers.into_iter().collect();
         numbers.sort_unstable();
         numbers.dedup();
-        Self(Arc::new(Inner {
+        Self(Arc::new(OrderState {
             payload_format,
             frames: Vec::new(),
             numbers: numbers.into(),
@@ -78,7 +78,8 @@ impl OrderKeys {
     /// The sorted keys. An unreadable frame has none; it will not be sent.
     fn numbers(&self) -> &[u64] {
         self.0.numbers.get_or_init(|| {
-            let plain = |frame: &Frame| frame.codec.decompress(&frame.bytes, frame.plain_length);
+            let plain =
+                |frame: &OtlpFrame| frame.codec.decompress(&frame.bytes, frame.plain_length);
             let bodies = self.0.frames.iter().filter_map(|frame| plain(frame).ok());
             let mut numbers: Vec<u64> = bodies
                 .flat_map(|body| self.0.payload_format.order(&body))
@@ -118,7 +119,7 @@ mod tests {
             writer.entry(1, "line", std::iter::empty());
             writer.end_stream(stream);
             let plain = writer.finish().0;
-            Frame {
+            OtlpFrame {
                 codec: Codec::Snappy,
                 bytes: Codec::Snappy.compress(&plain),
                 plain_length: plain.len() as u64,

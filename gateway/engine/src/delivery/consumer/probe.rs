@@ -17,16 +17,16 @@ use super::{
     decision::POISON,
     merged_request::MergedRequest,
     request_builder::read_pending,
-    request_sender::Body,
+    request_sender::RequestBody,
     retry::{RetryState, RetryableFailure},
 };
 use crate::{
     batch::offload,
     delivery::{
-        Verdict,
-        bisect::progress::Progress,
-        classify::refusals::Rest,
-        payload_format::{Passing, PayloadFormat},
+        DeliveryVerdict,
+        bisect::progress::RequestProgress,
+        classify::rejections::ValidItemsOutcome,
+        payload_format::{OvertakePolicy, PayloadFormat},
     },
 };
 
@@ -62,7 +62,7 @@ const TRIED_MAX: usize = 64;
 
 /// The probes of one run of failures.
 #[derive(Debug, Default)]
-pub(super) struct Prober {
+pub(super) struct BackendProber {
     sent: u32,
     /// How many of them overtook other items.
     overtook: u32,
@@ -75,7 +75,7 @@ pub(super) struct Prober {
 
 /// An item that can serve as a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Candidate {
+struct ProbeCandidate {
     /// The index of its request among those scanned.
     request: usize,
     /// The first record of that request, and the item's number in it.
@@ -85,9 +85,9 @@ struct Candidate {
     accepted_at: SystemTime,
 }
 
-type Scanned = Vec<(MergedRequest, Progress)>;
+type Scanned = Vec<(MergedRequest, RequestProgress)>;
 
-impl Prober {
+impl BackendProber {
     /// Whether requests have failed for long enough to look for poison data.
     pub(super) fn is_warranted(failure: &RetryableFailure, state: &RetryState) -> bool {
         let (failures, failing_for) = state.failing();
@@ -112,12 +112,12 @@ impl Prober {
     /// Picks the next probe from the candidates, which are in queue order.
     fn choose(
         &mut self,
-        all: &[Candidate],
+        all: &[ProbeCandidate],
         has_series: bool,
         may_overtake: bool,
-    ) -> Option<Candidate> {
+    ) -> Option<ProbeCandidate> {
         let untried = all.iter().filter(|one| !self.tried.contains(&one.id));
-        let (overtaking, safe): (Vec<Candidate>, Vec<Candidate>) =
+        let (overtaking, safe): (Vec<ProbeCandidate>, Vec<ProbeCandidate>) =
             untried.partition(|one| one.overtakes > 0);
         let is_turn = safe.is_empty() || !has_series && self.sent % 2 == 1;
         if may_overtake && is_turn && !overtaking.is_empty() {
@@ -145,7 +145,7 @@ impl Prober {
 
 /// Alternates between the newest candidate, which is furthest from a run of poison data, and an
 /// arbitrary one.
-fn pick(candidates: &[Candidate], round: u32) -> Option<Candidate> {
+fn pick(candidates: &[ProbeCandidate], round: u32) -> Option<ProbeCandidate> {
     let index = if round.is_multiple_of(2) {
         candidates.len().checked_sub(1)?
     } else {
@@ -155,8 +155,9 @@ fn pick(candidates: &[Candidate], round: u32) -> Option<Candidate> {
 }
 
 /// Lists the items that can serve as probes, and gives each request an item order.
-fn candidates(format: PayloadFormat, scanned: &mut Scanned, accepted: u64) -> Vec<Candidate> {
-    let is_order_free = format.passing() == Passing::Always || format == PayloadFormat::Profile;
+fn candidates(format: PayloadFormat, scanned: &mut Scanned, accepted: u64) -> Vec<ProbeCandidate> {
+    let is_order_free =
+        format.passing() == OvertakePolicy::Always || format == PayloadFormat::Profile;
     let (mut candidates, mut seen) = (Vec::new(), HashMap::<u64, u64>::new());
     for (index, (request, progress)) in scanned.iter_mut().enumerate() {
         let order = request.ensure_order(progress, None);
@@ -173,7 +174,7 @@ fn candidates(format: PayloadFormat, scanned: &mut Scanned, accepted: u64) -> Ve
                 let older = *count;
                 *count += 1;
                 if is_usable {
-                    candidates.push(Candidate {
+                    candidates.push(ProbeCandidate {
                         request: index,
                         id: (request.first_position(), item),
                         overtakes: if is_order_free { 0 } else { older },
@@ -191,7 +192,7 @@ impl QueueConsumer {
     /// directly precedes it, if any.
     pub(super) async fn probe(
         &self,
-        prober: &mut Prober,
+        prober: &mut BackendProber,
         state: &mut RetryState,
         failure: Option<&RetryableFailure>,
     ) -> Option<()> {
@@ -221,7 +222,7 @@ impl QueueConsumer {
         let (request, mut progress) = scanned.swap_remove(chosen.request);
         drop((all, scanned));
         let (first, item) = chosen.id;
-        let body = Body {
+        let body = RequestBody {
             preceding: Vec::new(),
             frame: request.frame_with(&[item], sender.codec).await.ok()?,
             items: 1,
@@ -236,7 +237,7 @@ impl QueueConsumer {
             prober.tried.insert(chosen.id);
             // The only other items may be invalid ones, which no probe can deliver.
             if is_stalled
-                && matches!(&verdict, Verdict::Refused(rejection) if rejection.rest != Rest::Unknown)
+                && matches!(&verdict, DeliveryVerdict::Refused(rejection) if rejection.rest != ValidItemsOutcome::Unknown)
             {
                 let scanned = self.scan(state, SCAN_BYTES_MIN).await?;
                 self.dead_letter_remainders(scanned, state).await;
@@ -245,7 +246,7 @@ impl QueueConsumer {
         }
         sender.health.record_accepted(false);
         sender.health.suspect_poison();
-        if verdict != Verdict::Delivered {
+        if verdict != DeliveryVerdict::Delivered {
             // The rejection is handled when the item is sent with its request.
             return Some(());
         }
@@ -296,7 +297,7 @@ impl QueueConsumer {
         {
             let saved = state.saved(entry.position);
             let initial = state.initial_state(entry.position);
-            let new = || Progress::new(entry.record.items, initial);
+            let new = || RequestProgress::new(entry.record.items, initial);
             let progress = saved.cloned().unwrap_or_else(new);
             let Some(request) = self.reread(&mut reader, &entry, &progress).await else {
                 break;
@@ -327,8 +328,8 @@ mod tests {
     use super::*;
 
     /// Candidates numbered from 0, of which those in `safe` overtake nothing.
-    fn queue(items: u64, safe: &[u64]) -> Vec<Candidate> {
-        let candidate = |item| Candidate {
+    fn queue(items: u64, safe: &[u64]) -> Vec<ProbeCandidate> {
+        let candidate = |item| ProbeCandidate {
             request: 0,
             id: (wal::Position::default(), item),
             overtakes: if safe.contains(&item) { 0 } else { item + 1 },
@@ -345,7 +346,8 @@ mod tests {
             (&[], true, true, Some(0)),
             (&[], false, true, Some(9)),
         ] {
-            let chosen = Prober::default().choose(&queue(10, safe), has_series, may_overtake);
+            let chosen =
+                BackendProber::default().choose(&queue(10, safe), has_series, may_overtake);
             assert_eq!(
                 chosen.map(|chosen| chosen.id.1),
                 expected,
@@ -360,7 +362,7 @@ mod tests {
         for (depth, candidate) in (1..).zip(&mut all[12..]) {
             candidate.overtakes = depth;
         }
-        let mut prober = Prober::default();
+        let mut prober = BackendProber::default();
         let first = prober.choose(&all, true, true).unwrap();
         prober.tried.insert(first.id);
         assert_eq!(prober.choose(&all, true, true).unwrap().id.1, 12);

@@ -8,7 +8,7 @@ use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
 use crate::{
     cluster::QueueOrder,
     delivery::{
-        bisect::{progress::Progress, sub_request::SendState},
+        bisect::{progress::RequestProgress, sub_request::SendState},
         permits::RequestPermit,
     },
 };
@@ -34,10 +34,10 @@ impl From<wal::Error> for ReadError {
 }
 
 /// A request that is being built.
-struct Partial {
+struct PartialRequest {
     request: MergedRequest,
     /// Its progress, if it is a retry.
-    saved: Option<Progress>,
+    saved: Option<RequestProgress>,
     /// When it stops waiting for more records.
     deadline: Instant,
 }
@@ -45,7 +45,7 @@ struct Partial {
 /// A queue's reader, and the records that were read but not sent.
 pub(super) struct RequestBuilder {
     reader: wal::Reader,
-    partial: Option<Partial>,
+    partial: Option<PartialRequest>,
     /// A record that did not fit into the previous request, or that waits for another node.
     next: Option<wal::Entry>,
     /// When the next request may be sent if it is not full.
@@ -69,7 +69,7 @@ impl RequestBuilder {
         &mut self,
         consumer: &QueueConsumer,
         state: &mut RetryState,
-    ) -> Result<(MergedRequest, Progress, RequestPermit), ReadError> {
+    ) -> Result<(MergedRequest, RequestProgress, RequestPermit), ReadError> {
         if self.partial.is_none() {
             let first = self.first_record(consumer).await?;
             let request = consumer.start_request(&first)?;
@@ -82,26 +82,27 @@ impl RequestBuilder {
                 }
                 (None, None) => self.due,
             };
-            self.partial = Some(Partial {
+            self.partial = Some(PartialRequest {
                 request,
                 saved,
                 deadline,
             });
         }
         self.fill(consumer, state).await?;
-        self.reader.note().await;
+        self.reader.persist_watermark().await;
         let permit = consumer.context.permits.acquire().await;
         self.due = Instant::now() + MERGE_INTERVAL;
-        let Partial { request, saved, .. } = self.partial.take().ok_or(wal::Error::Closed)?;
+        let PartialRequest { request, saved, .. } =
+            self.partial.take().ok_or(wal::Error::Closed)?;
         let progress = match saved {
             Some(saved) if saved.request_items() == request.items() => saved,
             // Records were evicted from it, so the saved ranges no longer apply.
             Some(saved) if saved.reached_backend => {
-                Progress::new(request.items(), SendState::MaybeStored)
+                RequestProgress::new(request.items(), SendState::MaybeStored)
             }
             _ => {
                 let initial = state.initial_state(request.first_position());
-                let mut progress = Progress::new(request.items(), initial);
+                let mut progress = RequestProgress::new(request.items(), initial);
                 let limit = consumer.context.link.split_bytes();
                 let limit = limit.filter(|limit| request.plain_bytes() > *limit);
                 progress.bytes_max = limit.and_then(NonZeroU64::new);
@@ -195,7 +196,7 @@ impl QueueConsumer {
         &self,
         reader: &mut wal::Reader,
         first: &wal::Entry,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Option<MergedRequest> {
         let mut request = self.start_request(first).ok()?;
         while request.last() < progress.last.unwrap_or(first.position) {

@@ -15,26 +15,26 @@ use super::{
     health::BackendHealth,
     link::LinkWindow,
     merged_request::MergedRequest,
-    response::{Response, Step},
+    response::{AttemptResponse, NextStep},
     retry::RetryableFailure,
 };
 use crate::{
-    batch::{Codec, CodecError, Frame, QueueKey},
+    batch::{Codec, CodecError, OtlpFrame, QueueKey},
     delivery::{
-        Destination, Request,
+        Destination, ExportRequest,
         bisect::{
             item_order::{ItemOrder, SplitBoundary},
-            progress::Progress,
+            progress::RequestProgress,
             rate_limiter::BisectionRateLimiter,
             recently_rejected::RecentlyRejected,
             sub_request::SubRequest,
         },
         payload_format::PayloadFormat,
         permits::QueuePermits,
-        settings::Retry,
+        settings::RetryPolicy,
         tenant_header,
     },
-    services::Shutdown,
+    services::ShutdownState,
 };
 
 /// The most sub-requests that one bisection has in flight.
@@ -48,7 +48,7 @@ const ROUND_FAILURES_MAX: u32 = 64;
 
 /// Why a request has not completed.
 #[derive(Debug)]
-pub(super) enum Unfinished {
+pub(super) enum UnfinishedReason {
     /// The consumer must back off.
     Failed(RetryableFailure),
     /// The rest is for a bisection.
@@ -86,23 +86,23 @@ struct AttemptOptions {
 }
 
 /// The result of an attempt.
-enum Attempt {
-    Sent(Response),
+enum AttemptResult {
+    Sent(AttemptResponse),
     /// It exceeds the size limit and can be split at these indexes.
     TooLarge(Vec<u64>),
     Unreadable(CodecError),
 }
 
 /// The body of a sub-request.
-pub(super) struct Body {
+pub(super) struct RequestBody {
     /// Parts that precede the frame's bytes.
     pub(super) preceding: Vec<Bytes>,
-    pub(super) frame: Frame,
+    pub(super) frame: OtlpFrame,
     pub(super) items: u64,
 }
 
 impl AttemptOptions {
-    fn of(progress: &Progress) -> Self {
+    fn of(progress: &RequestProgress) -> Self {
         Self {
             order: progress.order.clone(),
             bytes_max: progress.bytes_max,
@@ -119,27 +119,27 @@ impl RequestSender {
     pub(super) async fn send(
         &self,
         request: &MergedRequest,
-        progress: &mut Progress,
-    ) -> Result<(), Unfinished> {
+        progress: &mut RequestProgress,
+    ) -> Result<(), UnfinishedReason> {
         while let Some(sub) = progress.next_main() {
             let attempt = self
                 .attempt(request, &AttemptOptions::of(progress), &sub)
                 .await;
-            if let Attempt::Sent(response) = &attempt
+            if let AttemptResult::Sent(response) = &attempt
                 && response.verdict.is_answer()
             {
                 self.limit.answered(response.latency);
             }
-            if let Step::Failed(failure) | Step::Escalate(failure) =
+            if let NextStep::Failed(failure) | NextStep::Escalate(failure) =
                 self.apply(attempt, request, progress, sub)
             {
-                return Err(Unfinished::Failed(failure));
+                return Err(UnfinishedReason::Failed(failure));
             }
         }
         if progress.is_done() {
             Ok(())
         } else {
-            Err(Unfinished::Bisect)
+            Err(UnfinishedReason::Bisect)
         }
     }
 
@@ -148,21 +148,21 @@ impl RequestSender {
     pub(super) async fn bisect(
         &self,
         request: &MergedRequest,
-        progress: &mut Progress,
-        (retry, shutdown): (&Retry, &Shutdown),
+        progress: &mut RequestProgress,
+        (retry, shutdown): (&RetryPolicy, &ShutdownState),
         end: &CancellationToken,
-    ) -> Result<(), Unfinished> {
+    ) -> Result<(), UnfinishedReason> {
         request.ensure_order(progress, None);
         progress.start_round();
         let mut attempts = FuturesUnordered::new();
         let mut in_flight: Vec<SubRequest> = Vec::new();
         let (mut failures, mut poison_failures) = (0, 0);
         let mut backoff: Option<Instant> = None;
-        let mut unfinished = Unfinished::Bisect;
+        let mut unfinished = UnfinishedReason::Bisect;
         loop {
             let wanted = 1 + progress.pending_items() / ITEMS_PER_SUB_REQUEST;
             while !end.is_cancelled()
-                && !matches!(unfinished, Unfinished::Failed(_))
+                && !matches!(unfinished, UnfinishedReason::Failed(_))
                 && backoff.is_none()
                 && poison_failures < ROUND_FAILURES_MAX
                 && (attempts.len() as u64) < wanted.min(BISECTION_CONCURRENCY)
@@ -188,15 +188,15 @@ impl RequestSender {
             };
             in_flight.retain(|other| other.range != sub.range);
             match self.apply(attempt, request, progress, sub) {
-                Step::Advanced => (failures, poison_failures) = (0, 0),
-                Step::Escalate(failure) => unfinished = Unfinished::Failed(failure),
-                Step::Poison(failure) => {
+                NextStep::Advanced => (failures, poison_failures) = (0, 0),
+                NextStep::Escalate(failure) => unfinished = UnfinishedReason::Failed(failure),
+                NextStep::Poison(failure) => {
                     poison_failures += 1;
-                    if !matches!(unfinished, Unfinished::Failed(_)) {
-                        unfinished = Unfinished::Parked(failure);
+                    if !matches!(unfinished, UnfinishedReason::Failed(_)) {
+                        unfinished = UnfinishedReason::Parked(failure);
                     }
                 }
-                Step::Failed(failure) => {
+                NextStep::Failed(failure) => {
                     failures += 1;
                     if let Some(reason) = retry.gives_up(progress.since) {
                         progress.give_up(reason, None);
@@ -207,9 +207,9 @@ impl RequestSender {
             }
         }
         match unfinished {
-            Unfinished::Failed(_) => Err(unfinished),
+            UnfinishedReason::Failed(_) => Err(unfinished),
             _ if progress.is_done() => Ok(()),
-            _ if end.is_cancelled() => Err(Unfinished::Bisect),
+            _ if end.is_cancelled() => Err(UnfinishedReason::Bisect),
             _ => Err(unfinished),
         }
     }
@@ -220,24 +220,24 @@ impl RequestSender {
         request: &MergedRequest,
         options: &AttemptOptions,
         sub: &SubRequest,
-    ) -> Attempt {
+    ) -> AttemptResult {
         match self.body(request, options, sub).await {
             Ok(Ok(body)) => {
                 let retry = (sub.state.is_retry(), sub.retries);
-                Attempt::Sent(self.transmit(request, body, retry).await)
+                AttemptResult::Sent(self.transmit(request, body, retry).await)
             }
-            Ok(Err(boundaries)) => Attempt::TooLarge(boundaries),
-            Err(error) => Attempt::Unreadable(error),
+            Ok(Err(boundaries)) => AttemptResult::TooLarge(boundaries),
+            Err(error) => AttemptResult::Unreadable(error),
         }
     }
 
-    /// Sends a body with the headers of its request. `again` and `attempt` are those of [`Request`].
+    /// Sends a body with the headers of its request. `again` and `attempt` are those of [`ExportRequest`].
     pub(super) async fn transmit(
         &self,
         request: &MergedRequest,
-        body: Body,
+        body: RequestBody,
         (again, attempt): (bool, u32),
-    ) -> Response {
+    ) -> AttemptResponse {
         let first = request.first();
         let preceding_bytes = body.preceding.iter().map(Bytes::len).sum::<usize>();
         let plain_bytes = body.frame.plain_length + preceding_bytes as u64;
@@ -248,7 +248,7 @@ impl RequestSender {
             _ => first.metadata.clone(),
         };
         let transfer = self.link.start(plain_bytes);
-        let sent = self.destination.send(Request {
+        let sent = self.destination.send(ExportRequest {
             signal: self.key.signal,
             frame: body.frame,
             preceding: body.preceding,
@@ -267,7 +267,7 @@ impl RequestSender {
         } else {
             transfer.failed()
         };
-        Response {
+        AttemptResponse {
             verdict,
             plain_bytes,
             latency,
@@ -281,9 +281,9 @@ impl RequestSender {
         request: &MergedRequest,
         options: &AttemptOptions,
         sub: &SubRequest,
-    ) -> Result<Result<Body, Vec<u64>>, CodecError> {
+    ) -> Result<Result<RequestBody, Vec<u64>>, CodecError> {
         let body = |preceding, frame, items| {
-            Ok(Ok(Body {
+            Ok(Ok(RequestBody {
                 preceding,
                 frame,
                 items,
@@ -327,17 +327,17 @@ impl RequestSender {
 
     fn apply(
         &self,
-        attempt: Attempt,
+        attempt: AttemptResult,
         request: &MergedRequest,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
         sub: SubRequest,
-    ) -> Step {
+    ) -> NextStep {
         match attempt {
-            Attempt::Sent(response) => {
+            AttemptResult::Sent(response) => {
                 return self.handle_response(response, request, progress, sub);
             }
-            Attempt::TooLarge(boundaries) => progress.split(&sub, &boundaries),
-            Attempt::Unreadable(error) => {
+            AttemptResult::TooLarge(boundaries) => progress.split(&sub, &boundaries),
+            AttemptResult::Unreadable(error) => {
                 let order = request.ensure_order(progress, Some(&sub));
                 if let Some(boundary) = order.middle(&sub.range, SplitBoundary::Record) {
                     progress.split(&sub, &[boundary]);
@@ -348,6 +348,6 @@ impl RequestSender {
                 }
             }
         }
-        Step::Advanced
+        NextStep::Advanced
     }
 }

@@ -3,21 +3,21 @@
 use std::{collections::HashSet, num::NonZeroU64, sync::Arc, time::Duration};
 
 use super::{
-    decision::{Action, POISON, Situation, decide},
+    decision::{DecisionInput, POISON, SubRequestAction, decide},
     link,
     merged_request::MergedRequest,
     request_sender::RequestSender,
     retry::RetryableFailure,
 };
 use crate::delivery::{
-    Refused, Verdict,
+    DeliveryVerdict, Rejection,
     bisect::{
         error_parser::split_by_reason,
         item_order::SplitBoundary,
-        progress::{Progress, REPLAYED},
-        sub_request::{Isolation, Route, SubRequest},
+        progress::{REPLAYED, RequestProgress},
+        sub_request::{IsolationState, SendRoute, SubRequest},
     },
-    classify::refusals::{Fault, Rest},
+    classify::rejections::{RejectionCause, ValidItemsOutcome},
     dead_letter::words,
     payload_format::late_samples,
 };
@@ -30,15 +30,15 @@ const RETRIES_BEFORE_SHRINKING: u32 = 4;
 const FAILURES_BEFORE_PROBING: u32 = 2;
 
 /// The outcome of one attempt.
-pub(super) struct Response {
-    pub(super) verdict: Verdict,
+pub(super) struct AttemptResponse {
+    pub(super) verdict: DeliveryVerdict,
     pub(super) plain_bytes: u64,
     pub(super) latency: Duration,
     pub(super) timed_out: bool,
 }
 
 /// How sending continues after a response.
-pub(super) enum Step {
+pub(super) enum NextStep {
     Advanced,
     /// The search for poison data continues without a backoff.
     Poison(RetryableFailure),
@@ -51,11 +51,11 @@ pub(super) enum Step {
 impl RequestSender {
     pub(super) fn handle_response(
         &self,
-        response: Response,
+        response: AttemptResponse,
         request: &MergedRequest,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
         mut sub: SubRequest,
-    ) -> Step {
+    ) -> NextStep {
         let (component, verdict) = (&self.component, &response.verdict);
         let is_oversized =
             response.timed_out && response.plain_bytes > link::BYTES_MIN && sub.items() > 1;
@@ -79,22 +79,22 @@ impl RequestSender {
             ..RetryableFailure::default()
         };
         match action {
-            Action::Deliver => progress.delivered(&sub),
-            Action::ConfirmNewest => progress.verified(sub),
-            Action::Drop(items, reason) => {
+            SubRequestAction::Deliver => progress.delivered(&sub),
+            SubRequestAction::ConfirmNewest => progress.verified(sub),
+            SubRequestAction::Drop(items, reason) => {
                 let items = items.min(sub.items());
-                if matches!(verdict, Verdict::Partial { .. }) {
+                if matches!(verdict, DeliveryVerdict::Partial { .. }) {
                     tracing::warn!(%component, rejected = items, "backend rejected part of a request: {message}");
                 } else if !message.is_empty() {
                     tracing::error!(%component, items, reason, "data dropped: {message}");
                 }
                 progress.drop_some(&sub, items, reason);
             }
-            Action::DeadLetter(reason) => {
+            SubRequestAction::DeadLetter(reason) => {
                 if reason == POISON {
                     self.health.suspect_poison();
                 }
-                if matches!(verdict, Verdict::Refused(rejection) if rejection.rest == Rest::Unknown)
+                if matches!(verdict, DeliveryVerdict::Refused(rejection) if rejection.rest == ValidItemsOutcome::Unknown)
                     && progress.accepted_before_rejection == Some(accepted)
                     && let Some(item) = progress.items(&sub.range).first()
                 {
@@ -103,24 +103,24 @@ impl RequestSender {
                 }
                 progress.lose(&sub, reason, Some(failure.message));
             }
-            Action::Replayed => {
+            SubRequestAction::Replayed => {
                 tracing::debug!(%component, "backend rejected a possible duplicate: {message}");
                 progress.lose(&sub, REPLAYED, None);
             }
-            Action::Shrink => {
+            SubRequestAction::Shrink => {
                 let limit = progress.bytes_max.map_or(u64::MAX, NonZeroU64::get);
                 progress.bytes_max = NonZeroU64::new(smaller(limit.min(response.plain_bytes)));
                 progress.put_back(sub);
             }
-            Action::VerifyNewest => {
+            SubRequestAction::VerifyNewest => {
                 progress.put_back(sub);
                 progress.leave_main_path();
             }
-            Action::Bisect | Action::Narrow => {
-                if let Verdict::Refused(rejection) = response.verdict {
+            SubRequestAction::Bisect | SubRequestAction::Narrow => {
+                if let DeliveryVerdict::Refused(rejection) = response.verdict {
                     let (rejection, is_first) =
                         (Arc::new(rejection), !situation.state.is_verifying());
-                    if action == Action::Bisect {
+                    if action == SubRequestAction::Bisect {
                         progress.bisect(sub, &rejection);
                     } else {
                         if let Some(stored) = rejection.stored.filter(|_| is_first) {
@@ -130,29 +130,29 @@ impl RequestSender {
                     }
                 }
             }
-            Action::SearchPoison | Action::Isolate => {
+            SubRequestAction::SearchPoison | SubRequestAction::Isolate => {
                 self.health.record_failure(message);
                 if !situation.backend.has_poison {
                     self.health.suspect_poison();
                 }
-                if action == Action::Isolate {
+                if action == SubRequestAction::Isolate {
                     self.health.record_reordering();
                 }
                 search_poison(action, accepted, request, progress, sub);
-                return Step::Poison(failure);
+                return NextStep::Poison(failure);
             }
-            Action::Throttle => {
+            SubRequestAction::Throttle => {
                 self.health.record_failure(message);
                 // A smaller request fits into the stream's rate limit sooner.
                 shrink(progress, response.plain_bytes);
                 let route = sub.route;
                 put_back_for_retry(progress, sub);
                 progress.leave_main_path();
-                if route != Route::Main {
-                    return Step::Failed(failure);
+                if route != SendRoute::Main {
+                    return NextStep::Failed(failure);
                 }
             }
-            Action::Backoff => {
+            SubRequestAction::Backoff => {
                 self.health.record_failure(message);
                 let is_stuck = (sub.retries + 1).is_multiple_of(RETRIES_BEFORE_SHRINKING);
                 if (is_oversized || is_stuck) && response.plain_bytes > link::BYTES_MIN {
@@ -161,16 +161,16 @@ impl RequestSender {
                 let needs_probe = may_be_poison && sub.failures.own >= FAILURES_BEFORE_PROBING;
                 put_back_for_retry(progress, sub);
                 return if needs_probe {
-                    Step::Escalate(failure)
+                    NextStep::Escalate(failure)
                 } else {
-                    Step::Failed(failure)
+                    NextStep::Failed(failure)
                 };
             }
-            Action::Pause => {
+            SubRequestAction::Pause => {
                 self.health.record_failure(message);
                 progress.put_back(sub);
-                failure.is_unready = matches!(verdict, Verdict::Unready { .. });
-                failure.fault = Some(if let Verdict::Refused(rejection) = verdict {
+                failure.is_unready = matches!(verdict, DeliveryVerdict::Unready { .. });
+                failure.fault = Some(if let DeliveryVerdict::Refused(rejection) = verdict {
                     progress.revoke_rejections(rejection.reason);
                     failure.may_be_poison = true;
                     format!(
@@ -184,23 +184,23 @@ impl RequestSender {
                          credentials or the endpoint are fixed"
                     )
                 });
-                return Step::Escalate(failure);
+                return NextStep::Escalate(failure);
             }
         }
-        Step::Advanced
+        NextStep::Advanced
     }
 
     fn situation(
         &self,
-        verdict: &Verdict,
+        verdict: &DeliveryVerdict,
         is_oversized: bool,
         request: &MergedRequest,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
         sub: &SubRequest,
-    ) -> Situation {
+    ) -> DecisionInput {
         let (accepted, mut backend) = (self.health.accepted(), self.health.state());
         let mut has_several_origins = false;
-        if matches!(verdict, Verdict::Refused(_)) {
+        if matches!(verdict, DeliveryVerdict::Refused(_)) {
             // Rejections are about the data if the backend has accepted something since the first.
             let before = *progress.accepted_before_rejection.get_or_insert(accepted);
             backend.rejects_everything &= before == accepted;
@@ -209,7 +209,7 @@ impl RequestSender {
                 order.middle(&sub.range, SplitBoundary::Origin).is_some()
             };
         }
-        Situation {
+        DecisionInput {
             state: sub.state,
             route: sub.route,
             items: sub.items(),
@@ -232,9 +232,9 @@ impl RequestSender {
     /// within the request, and bisects if neither explains the rejection.
     fn narrow(
         &self,
-        rejection: &Arc<Refused>,
+        rejection: &Arc<Rejection>,
         request: &MergedRequest,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
         mut sub: SubRequest,
     ) {
         let mut order = request.ensure_order(progress, Some(&sub));
@@ -255,7 +255,7 @@ impl RequestSender {
             progress.lose_range(start..sub.range.end, reason, Some(message));
             sub.range.end = start;
         }
-        if has_named && rejection.rest == Rest::Refused {
+        if has_named && rejection.rest == ValidItemsOutcome::Refused {
             progress.cited = Some(rejection.clone());
         }
         let is_first_rejection = sub.rejection.is_none();
@@ -272,7 +272,8 @@ impl RequestSender {
         let has_late = start > sub.range.start && start < sub.range.end;
         let is_verifying = sub.state.is_verifying();
         // That a series was within the limits says nothing about its timestamps.
-        let is_limit = rejection.fault == Fault::Origin && self.payload_format.has_series();
+        let is_limit =
+            rejection.fault == RejectionCause::Origin && self.payload_format.has_series();
         if is_limit && is_verifying && is_first_rejection && !has_late {
             progress.skip_accepted_series(&mut sub, &self.suspects());
         }
@@ -299,10 +300,10 @@ impl RequestSender {
 
 /// Halves a failing sub-request, or schedules the retry of a single item.
 fn search_poison(
-    action: Action,
+    action: SubRequestAction,
     accepted: u64,
     request: &MergedRequest,
-    progress: &mut Progress,
+    progress: &mut RequestProgress,
     mut sub: SubRequest,
 ) {
     let order = request.ensure_order(progress, Some(&sub));
@@ -311,21 +312,21 @@ fn search_poison(
         sub.failures.accepted_before = Some(accepted);
         progress.halve(&sub, middle);
     } else {
-        if action == Action::Isolate {
-            sub.isolation = Isolation::Resting;
+        if action == SubRequestAction::Isolate {
+            sub.isolation = IsolationState::Resting;
         }
         put_back_for_retry(progress, sub);
     }
     progress.leave_main_path();
 }
 
-fn put_back_for_retry(progress: &mut Progress, mut sub: SubRequest) {
+fn put_back_for_retry(progress: &mut RequestProgress, mut sub: SubRequest) {
     sub.retries = sub.retries.saturating_add(1);
     progress.put_back(sub);
 }
 
 /// Limits the following sub-requests to about half the size of one that failed.
-fn shrink(progress: &mut Progress, plain_bytes: u64) {
+fn shrink(progress: &mut RequestProgress, plain_bytes: u64) {
     progress.bytes_max = NonZeroU64::new(smaller(plain_bytes).max(link::BYTES_MIN));
 }
 

@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 use super::concurrency::AdaptiveConcurrency;
 use crate::delivery::{
-    bisect::{progress::Progress, sub_request::SendState},
-    settings::Retry,
+    bisect::{progress::RequestProgress, sub_request::SendState},
+    settings::RetryPolicy,
 };
 
 /// The first and the longest backoff while the backend rejects the credentials or the path. An
@@ -46,7 +46,7 @@ pub(crate) struct RetryableFailure {
 #[derive(Debug)]
 pub(crate) struct RetryState {
     /// The requests to retry with unchanged bounds, by their first record.
-    saved: BTreeMap<wal::Position, Progress>,
+    saved: BTreeMap<wal::Position, RequestProgress>,
     /// An earlier consumer may have delivered the records before this position.
     inherited: wal::Position,
     /// No request from this position on has reached the backend.
@@ -71,7 +71,12 @@ impl RetryableFailure {
     }
 
     /// The backoff after this many consecutive failures.
-    pub(super) fn backoff(&self, retry: &Retry, failures: u32, is_draining: bool) -> Duration {
+    pub(super) fn backoff(
+        &self,
+        retry: &RetryPolicy,
+        failures: u32,
+        is_draining: bool,
+    ) -> Duration {
         // A delay of zero is ignored: all clients retrying at once would overload the backend.
         if let Some(after) = self.after.filter(|after| !after.is_zero()) {
             let jitter = 1.0 + RETRY_AFTER_JITTER * rand::random::<f64>();
@@ -108,12 +113,12 @@ impl RetryState {
     }
 
     /// Saves the progress of the request that starts at this record, for its retry.
-    pub(crate) fn save(&mut self, first: wal::Position, progress: Progress) {
+    pub(crate) fn save(&mut self, first: wal::Position, progress: RequestProgress) {
         self.saved.insert(first, progress);
     }
 
     /// The saved progress of the request that starts at this record.
-    pub(super) fn saved(&self, first: wal::Position) -> Option<&Progress> {
+    pub(super) fn saved(&self, first: wal::Position) -> Option<&RequestProgress> {
         self.saved.get(&first)
     }
 
@@ -127,7 +132,7 @@ impl RetryState {
 
     /// Returns the saved progress of the request that starts at this record, and discards that of
     /// earlier requests, which have been resumed or have left the queue.
-    pub(super) fn resume(&mut self, first: wal::Position) -> Option<Progress> {
+    pub(super) fn resume(&mut self, first: wal::Position) -> Option<RequestProgress> {
         self.saved = self.saved.split_off(&first);
         self.saved(first).cloned()
     }
@@ -198,9 +203,9 @@ impl RetryState {
     /// reason.
     pub(super) fn take_expired(
         &mut self,
-        retry: &Retry,
-    ) -> Vec<(wal::Position, Progress, &'static str)> {
-        let reason = |(first, progress): (&wal::Position, &Progress)| {
+        retry: &RetryPolicy,
+    ) -> Vec<(wal::Position, RequestProgress, &'static str)> {
+        let reason = |(first, progress): (&wal::Position, &RequestProgress)| {
             Some((*first, retry.gives_up(progress.since)?))
         };
         let expired: Vec<_> = self.saved.iter().filter_map(reason).collect();

@@ -15,17 +15,17 @@ use super::{
     decision::POISON,
     merged_request::{MergedRequest, interrupted, within},
     order::{InFlightOrder, OrderKeys},
-    request_sender::{RequestSender, Unfinished},
+    request_sender::{RequestSender, UnfinishedReason},
 };
 use crate::{
     batch::CodecError,
     delivery::{
         DeadLetter, DeadLetters,
         bisect::{
-            progress::{Loss, Progress, UNCONFIRMED},
-            queue::Interrupt,
+            progress::{RequestProgress, UNCONFIRMED, UndeliveredItems},
+            queue::BisectionInterrupt,
         },
-        classify::refusals::OUT_OF_ORDER,
+        classify::rejections::OUT_OF_ORDER,
         permits::RequestPermit,
     },
 };
@@ -37,9 +37,9 @@ const DEAD_LETTER_TIMEOUT: Duration = Duration::from_secs(30);
 const DEAD_LETTER_RETRY: Duration = Duration::from_secs(1);
 
 /// A request with its progress.
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingRequest {
     pub(crate) request: MergedRequest,
-    pub(crate) progress: Progress,
+    pub(crate) progress: RequestProgress,
     /// The series or streams of its pending items, apart from suspects.
     pub(super) keys: OrderKeys,
     /// The series of its suspects.
@@ -51,14 +51,14 @@ pub(crate) struct Outgoing {
     /// Bisection rounds that ended with failures.
     pub(crate) failed_rounds: u32,
     /// Ends its latest bisection.
-    pub(crate) interrupt: Option<Interrupt>,
+    pub(crate) interrupt: Option<BisectionInterrupt>,
 }
 
 /// What a task does with a request.
 pub(crate) enum TaskKind {
     /// Sends it on the main path.
     Send(RequestPermit),
-    Bisect(Interrupt),
+    Bisect(BisectionInterrupt),
     /// Accounts for an interrupted verification with what is known.
     Conclude,
     /// Dead-letters the rest of it with this error message.
@@ -66,15 +66,15 @@ pub(crate) enum TaskKind {
 }
 
 pub(crate) struct TaskResult {
-    pub(super) outgoing: Outgoing,
+    pub(super) outgoing: OutgoingRequest,
     /// `None` if the request is done.
-    pub(super) unfinished: Option<Unfinished>,
+    pub(super) unfinished: Option<UnfinishedReason>,
 }
 
 pub(crate) type RequestTask = BoxFuture<'static, TaskResult>;
 
-impl Outgoing {
-    pub(super) fn new(request: MergedRequest, progress: Progress) -> Self {
+impl OutgoingRequest {
+    pub(super) fn new(request: MergedRequest, progress: RequestProgress) -> Self {
         Self {
             keys: request.keys(),
             request,
@@ -155,7 +155,11 @@ impl Outgoing {
 
 impl QueueConsumer {
     /// Spawns the task, so that compression and TLS use all cores. Dropping the result aborts it.
-    pub(crate) fn spawn(self: &Arc<Self>, mut outgoing: Outgoing, kind: TaskKind) -> RequestTask {
+    pub(crate) fn spawn(
+        self: &Arc<Self>,
+        mut outgoing: OutgoingRequest,
+        kind: TaskKind,
+    ) -> RequestTask {
         let consumer = self.clone();
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let work = consumer.run_task(&outgoing.request, &mut outgoing.progress, kind);
@@ -176,9 +180,9 @@ impl QueueConsumer {
     async fn run_task(
         &self,
         request: &MergedRequest,
-        progress: &mut Progress,
+        progress: &mut RequestProgress,
         kind: TaskKind,
-    ) -> Result<(), Unfinished> {
+    ) -> Result<(), UnfinishedReason> {
         let sender = &self.context;
         progress.last = Some(request.last());
         progress.since.get_or_insert_with(Instant::now);
@@ -191,9 +195,9 @@ impl QueueConsumer {
                     .boxed()
                     .await
                 {
-                    Err(Unfinished::Bisect) if interrupt.is_final() => {
+                    Err(UnfinishedReason::Bisect) if interrupt.is_final() => {
                         self.learn(request, progress);
-                        return Err(Unfinished::Deferred);
+                        return Err(UnfinishedReason::Deferred);
                     }
                     result => result?,
                 }
@@ -201,7 +205,7 @@ impl QueueConsumer {
             TaskKind::Conclude => {
                 progress.abandon_verification(&sender.suspects());
                 if !progress.is_done() {
-                    return Err(Unfinished::Bisect);
+                    return Err(UnfinishedReason::Bisect);
                 }
             }
             TaskKind::DeadLetter(message) => progress.give_up(POISON, Some(&message)),
@@ -211,7 +215,7 @@ impl QueueConsumer {
     }
 
     /// Finalises the losses of a request that has nothing pending, and stores its dead letters.
-    pub(super) async fn complete(&self, request: &MergedRequest, progress: &mut Progress) {
+    pub(super) async fn complete(&self, request: &MergedRequest, progress: &mut RequestProgress) {
         let (health, first) = (&self.context.health, request.first_position());
         progress.finish_verification(|| request.samples(), health.was_delayed(first));
         // A clean stop waits for responses, so the requests that it leaves behind did not succeed.
@@ -225,12 +229,13 @@ impl QueueConsumer {
     }
 
     /// Remembers which origins the backend rejected.
-    fn learn(&self, request: &MergedRequest, progress: &Progress) {
+    fn learn(&self, request: &MergedRequest, progress: &RequestProgress) {
         if let Some(rejection) = &progress.cited {
             self.context.suspects().cite(&rejection.said);
         }
         let Some(order) = &progress.order else { return };
-        let is_rejected = |loss: &&Loss| loss.message.is_some() && loss.reason != UNCONFIRMED;
+        let is_rejected =
+            |loss: &&UndeliveredItems| loss.message.is_some() && loss.reason != UNCONFIRMED;
         let rejected = progress.losses().iter().filter(is_rejected);
         let rejected = rejected.map(|loss| (&loss.range, loss.reason == OUT_OF_ORDER));
         let unknown = progress.losses().iter().filter(|loss| !is_rejected(loss));
@@ -242,7 +247,7 @@ impl QueueConsumer {
     }
 
     /// Acknowledges the records of a completed request in the WAL.
-    pub(super) fn acknowledge(&self, request: &MergedRequest, progress: &Progress) {
+    pub(super) fn acknowledge(&self, request: &MergedRequest, progress: &RequestProgress) {
         let sender = &self.context;
         for loss in progress.losses() {
             let bytes = request.plain_bytes() / request.items().max(1) * loss.items();
@@ -269,7 +274,7 @@ impl QueueConsumer {
 
     /// Stores the dead letters of a request. If the WAL stays full they are dropped, because a queue
     /// must not stall for data that will never be delivered.
-    async fn write_dead_letters(&self, request: &MergedRequest, progress: &mut Progress) {
+    async fn write_dead_letters(&self, request: &MergedRequest, progress: &mut RequestProgress) {
         let component = &self.context.component;
         let letters = match self.dead_letters(request, progress).await {
             Ok(letters) if letters.is_empty() => return,
@@ -309,7 +314,7 @@ impl QueueConsumer {
     async fn dead_letters(
         &self,
         request: &MergedRequest,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Result<Vec<DeadLetter>, CodecError> {
         let mut groups: BTreeMap<(Option<u64>, &str, &str), Vec<u64>> = BTreeMap::new();
         for loss in progress.losses() {

@@ -16,7 +16,7 @@ use super::{
     eviction::{self, StoredSize},
 };
 use crate::{
-    batch::{QueueKey, QueuePlace, Signal, component_of, dead_letters_name, dead_letters_of},
+    batch::{QueueKey, QueueLocation, Signal, component_of, dead_letters_name, dead_letters_of},
     boxed,
 };
 
@@ -39,7 +39,7 @@ const REMOVED: &str = "removed";
 
 /// A filter for dead letters. Fields that are not set match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selection {
+pub struct DeadLetterSelection {
     /// A component ID, which includes all its endpoints, or one endpoint as `ID#NAME`.
     pub component: Option<String>,
     /// The signal.
@@ -52,7 +52,7 @@ pub struct Selection {
 
 /// The amount that was replayed or removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moved {
+pub struct MovedTotals {
     /// The number of letters.
     pub letters: u64,
     /// The number of items in them.
@@ -61,7 +61,7 @@ pub struct Moved {
 
 /// The letters of one destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct DeadLetterStats {
     /// The destination.
     pub component: String,
     /// The letters, in order of rejection.
@@ -81,7 +81,7 @@ enum DeadLetterAction {
     Remove,
 }
 
-impl Selection {
+impl DeadLetterSelection {
     /// Decodes a record of a selected destination if its letter matches. Letters that a newer
     /// version wrote never do.
     fn select(&self, entry: &wal::Entry) -> Option<DeadLetter> {
@@ -143,7 +143,7 @@ impl DeadLetters {
         if wanted == (0, 0) {
             return Ok(());
         }
-        let mut reading = Snapshot::new(queue)?;
+        let mut reading = QueueSnapshot::new(queue)?;
         let mut stored = Vec::new();
         while let Some(entry) = reading.next().await? {
             if let Ok(letter) = DeadLetter::decode(&entry.record) {
@@ -165,9 +165,9 @@ impl DeadLetters {
         } else {
             "budget_records"
         };
-        let (mut reading, target) = (Snapshot::new(queue)?, queue.unlimited());
+        let (mut reading, target) = (QueueSnapshot::new(queue)?, queue.unlimited());
         loop {
-            let (step, mut plan) = (reading.step(last).await?, Plan::default());
+            let (step, mut plan) = (reading.step(last).await?, MovePlan::default());
             if step.is_empty() {
                 return Ok(());
             }
@@ -178,7 +178,7 @@ impl DeadLetters {
                     plan.append(&target, entry, None);
                 }
             }
-            self.apply(queue, plan, &mut Moved::default()).await?;
+            self.apply(queue, plan, &mut MovedTotals::default()).await?;
             reading.settled();
         }
     }
@@ -188,10 +188,13 @@ impl DeadLetters {
     /// # Errors
     /// Fails if they cannot be read at the moment.
     #[boxed]
-    pub async fn list(&self, selection: &Selection) -> Result<Vec<Kept>, String> {
+    pub async fn list(
+        &self,
+        selection: &DeadLetterSelection,
+    ) -> Result<Vec<DeadLetterStats>, String> {
         let mut kept = Vec::new();
         for (component, queue) in self.queues(selection) {
-            let mut reading = Snapshot::new(&queue)?;
+            let mut reading = QueueSnapshot::new(&queue)?;
             let (mut letters, mut seen) = (Vec::new(), HashSet::new());
             while let Some(entry) = reading.next().await? {
                 // A crash can duplicate a letter.
@@ -203,7 +206,7 @@ impl DeadLetters {
             }
             letters.sort_by_key(|letter| letter.refused_at);
             if !letters.is_empty() {
-                kept.push(Kept { component, letters });
+                kept.push(DeadLetterStats { component, letters });
             }
         }
         Ok(kept)
@@ -222,7 +225,7 @@ impl DeadLetters {
     /// # Errors
     /// Fails if some cannot be moved at the moment; those remain dead letters.
     #[boxed]
-    pub async fn replay(&self, selection: &Selection) -> Result<Moved, String> {
+    pub async fn replay(&self, selection: &DeadLetterSelection) -> Result<MovedTotals, String> {
         self.sweep(selection, DeadLetterAction::Replay).await
     }
 
@@ -231,27 +234,27 @@ impl DeadLetters {
     /// # Errors
     /// Fails if some cannot be removed at the moment.
     #[boxed]
-    pub async fn remove(&self, selection: &Selection) -> Result<Moved, String> {
+    pub async fn remove(&self, selection: &DeadLetterSelection) -> Result<MovedTotals, String> {
         self.sweep(selection, DeadLetterAction::Remove).await
     }
 
     async fn sweep(
         &self,
-        selection: &Selection,
+        selection: &DeadLetterSelection,
         action: DeadLetterAction,
-    ) -> Result<Moved, String> {
-        let mut moved = Moved::default();
+    ) -> Result<MovedTotals, String> {
+        let mut moved = MovedTotals::default();
         for (component, queue) in self.queues(selection) {
             let last = last_selected(&queue, selection).await?;
             let Some(last) = last else { continue };
-            let mut reading = Snapshot::new(&queue)?;
+            let mut reading = QueueSnapshot::new(&queue)?;
             let mut seen = HashSet::new();
             loop {
                 let step = reading.step(last).await?;
                 if step.is_empty() {
                     break;
                 }
-                let mut plan = Plan::default();
+                let mut plan = MovePlan::default();
                 for entry in step {
                     let Some(letter) = selection.select(&entry) else {
                         plan.append(&queue, entry, None);
@@ -276,10 +279,15 @@ impl DeadLetters {
         Ok(moved)
     }
 
-    async fn apply(&self, queue: &wal::Queue, plan: Plan, moved: &mut Moved) -> Result<(), String> {
+    async fn apply(
+        &self,
+        queue: &wal::Queue,
+        plan: MovePlan,
+        moved: &mut MovedTotals,
+    ) -> Result<(), String> {
         let committed = self.log.commit(plan.appends).await;
         committed.map_err(|error| {
-            let Moved { letters, .. } = moved;
+            let MovedTotals { letters, .. } = moved;
             format!("{error}; {letters} dead letters were moved, and the others are unchanged")
         })?;
         for (position, reason) in plan.ends {
@@ -295,7 +303,7 @@ impl DeadLetters {
     }
 
     /// The dead letter queues of the selected destinations.
-    fn queues(&self, selection: &Selection) -> Vec<(String, wal::Queue)> {
+    fn queues(&self, selection: &DeadLetterSelection) -> Vec<(String, wal::Queue)> {
         let stats = self.log.queues().into_iter();
         let queue = |stats: wal::QueueStats| {
             let component = dead_letters_of(&stats.name)?;
@@ -322,7 +330,7 @@ impl DeadLetters {
 
     /// Opens the queue that a letter came from.
     async fn target(&self, component: &str, key: &QueueKey) -> Result<wal::Queue, String> {
-        let name = key.queue_name(component, QueuePlace::First);
+        let name = key.queue_name(component, QueueLocation::First);
         if let Some(queue) = self.log.find_queue(&name) {
             return Ok(queue);
         }
@@ -345,9 +353,9 @@ fn size(record: &wal::Record) -> u64 {
 /// The position of the last selected letter.
 async fn last_selected(
     queue: &wal::Queue,
-    selection: &Selection,
+    selection: &DeadLetterSelection,
 ) -> Result<Option<wal::Position>, String> {
-    let mut reading = Snapshot::new(queue)?;
+    let mut reading = QueueSnapshot::new(queue)?;
     let mut last = None;
     while let Some(entry) = reading.next().await? {
         if selection.select(&entry).is_some() {
@@ -359,14 +367,14 @@ async fn last_selected(
 
 /// The records to append and to acknowledge in one step.
 #[derive(Default)]
-struct Plan {
+struct MovePlan {
     appends: Vec<wal::Append>,
     /// The records to acknowledge, each with a reason if it is dropped and not moved.
     ends: Vec<(wal::Position, Option<&'static str>)>,
-    moved: Moved,
+    moved: MovedTotals,
 }
 
-impl Plan {
+impl MovePlan {
     /// Moves an entry to a queue, optionally as another record.
     fn append(&mut self, queue: &wal::Queue, entry: wal::Entry, other: Option<wal::Record>) {
         self.ends.push((entry.position, None));
@@ -378,7 +386,7 @@ impl Plan {
 }
 
 /// Reads the records that a queue holds when the reading starts.
-struct Snapshot {
+struct QueueSnapshot {
     reader: wal::Reader,
     /// Records that are not read yet.
     left: u64,
@@ -386,7 +394,7 @@ struct Snapshot {
     open: u64,
 }
 
-impl Snapshot {
+impl QueueSnapshot {
     fn new(queue: &wal::Queue) -> Result<Self, String> {
         let left = queue.stats().map_err(words)?.records;
         let reader = queue.reader().map_err(words)?;
@@ -449,7 +457,7 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::batch::{Codec, Frame, Metadata, Tenant};
+    use crate::batch::{Codec, OtlpFrame, RequestMetadata, Tenant};
 
     fn letter(origin: u64) -> DeadLetter {
         DeadLetter {
@@ -464,12 +472,12 @@ mod tests {
             words: "bad".to_owned(),
             refused_at: SystemTime::now(),
             accepted_at: SystemTime::now(),
-            frame: Frame {
+            frame: OtlpFrame {
                 codec: Codec::Identity,
                 bytes: "body".into(),
                 plain_length: 4,
             },
-            metadata: Metadata::default(),
+            metadata: RequestMetadata::default(),
             merging: None,
         }
     }
@@ -486,7 +494,7 @@ mod tests {
         let stats = log.queues().remove(0);
         let pushed_out = stats.dropped["budget_records"];
         assert!(pushed_out >= 3 && stats.records + pushed_out == LETTERS_MAX + 3);
-        let kept = letters.list(&Selection::default()).await.unwrap();
+        let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
         assert_eq!(kept[0].letters[0].origin, pushed_out);
         log.close();
     }
@@ -509,7 +517,7 @@ mod tests {
                 letters.write_dead_letters("x", some).await.unwrap();
             }
             let kept = letters
-                .list(&Selection::default())
+                .list(&DeadLetterSelection::default())
                 .await
                 .unwrap()
                 .remove(0)
@@ -530,9 +538,9 @@ mod tests {
             written.unwrap();
         }
         for (component, expected) in [("x", 2), ("x#a", 1), ("x#c", 0)] {
-            let selection = Selection {
+            let selection = DeadLetterSelection {
                 component: Some(component.to_owned()),
-                ..Selection::default()
+                ..DeadLetterSelection::default()
             };
             assert_eq!(letters.list(&selection).await.unwrap().len(), expected);
         }
@@ -549,15 +557,18 @@ mod tests {
             .await
             .unwrap();
         letters.write_dead_letters("x", &[letter(1)]).await.unwrap();
-        let kept = letters.list(&Selection::default()).await.unwrap();
+        let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
         assert_eq!(kept[0].letters.len(), 2);
-        let moved = letters.replay(&Selection::default()).await.unwrap();
+        let moved = letters
+            .replay(&DeadLetterSelection::default())
+            .await
+            .unwrap();
         assert_eq!(moved.letters, 2);
         let owed = log.find_queue("x/logs/").unwrap().stats().unwrap();
         assert_eq!(owed.records, 2);
         assert!(
             letters
-                .list(&Selection::default())
+                .list(&DeadLetterSelection::default())
                 .await
                 .unwrap()
                 .is_empty()

@@ -27,7 +27,7 @@ const POSITION_BITS: u32 = 16;
 
 /// An endpoint in a recorded list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct RecordedEndpoint {
     /// The name of its queues.
     pub(super) name: String,
     pub(super) fingerprint: u64,
@@ -35,7 +35,7 @@ pub(super) struct Listed {
 
 /// What the WAL knows about the endpoints of one component.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct EndpointHistory {
     component: Arc<str>,
     /// The names that have queues, and those that have pending data.
     pub(super) present: BTreeSet<String>,
@@ -44,7 +44,7 @@ pub(super) struct History {
     pub(super) default_key: Option<String>,
     default_value: u64,
     /// The latest list, if one was recorded.
-    pub(super) list: Option<Vec<Listed>>,
+    pub(super) list: Option<Vec<RecordedEndpoint>>,
     generation: u64,
     /// The last generation that listed each queue name.
     last_listed: HashMap<String, u64>,
@@ -52,7 +52,7 @@ pub(super) struct History {
     replacements: HashMap<(u64, u64), String>,
 }
 
-impl History {
+impl EndpointHistory {
     pub(super) fn load(log: &wal::Wal, component: &Arc<str>) -> Self {
         let is_ours = |name: &str| name.split('#').next() == Some(&**component);
         let mut history = Self {
@@ -82,7 +82,7 @@ impl History {
                     let last = history.last_listed.entry(name.to_owned()).or_default();
                     *last = (*last).max(value >> POSITION_BITS);
                     let name = name.to_owned();
-                    listed.push((value, Listed { name, fingerprint }));
+                    listed.push((value, RecordedEndpoint { name, fingerprint }));
                 }
                 Some((SUCCESSOR, old, new)) => {
                     history.replacements.insert((old, value), new.to_owned());
@@ -111,7 +111,7 @@ impl History {
     pub(super) fn record(
         &mut self,
         log: &wal::Wal,
-        list: Vec<Listed>,
+        list: Vec<RecordedEndpoint>,
         replaced: &[(String, usize)],
         default_key: Option<String>,
     ) {
@@ -137,7 +137,7 @@ impl History {
             self.replacements
                 .insert((old, self.generation), new.clone());
         }
-        for (position, Listed { name, fingerprint }) in (0..).zip(&list) {
+        for (position, RecordedEndpoint { name, fingerprint }) in (0..).zip(&list) {
             let value = self.generation << POSITION_BITS | position;
             set(format!("{LIST}/{fingerprint:016x}/{name}"), value);
             self.last_listed.insert(name.clone(), self.generation);

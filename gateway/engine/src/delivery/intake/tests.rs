@@ -8,14 +8,14 @@ use protos::Signal;
 
 use super::*;
 use crate::{
-    batch::{ConsumeFuture, Context, MemoryBudget, Otlp, Payload},
-    telemetry::Logs,
+    batch::{BatchContext, ConsumeFuture, MemoryBudget, OtlpPayload, Payload},
+    telemetry::LogHandle,
 };
 
 /// A destination that stages everything to one queue.
-struct Keeping(wal::Queue);
+struct StagingDestination(wal::Queue);
 
-impl Consumer for Keeping {
+impl Consumer for StagingDestination {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let otlp = batch.payload.otlp()?;
@@ -25,23 +25,23 @@ impl Consumer for Keeping {
                 items: otlp.items(),
                 accepted_at: std::time::SystemTime::now(),
             };
-            Ok(Staged::append(self.0.clone(), record))
+            Ok(StagedWrites::append(self.0.clone(), record))
         })
     }
 }
 
 fn batch(body: &'static str) -> Batch {
-    let otlp = Otlp::plain(Signal::Logs, 3, Bytes::from_static(body.as_bytes()));
+    let otlp = OtlpPayload::plain(Signal::Logs, 3, Bytes::from_static(body.as_bytes()));
     Batch {
-        context: Context::default(),
+        context: BatchContext::default(),
         payload: Payload::Otlp(otlp),
     }
 }
 
 /// A processor that drops and counts one item of each batch.
-struct Dropping(Keeping, Counter);
+struct DroppingProcessor(StagingDestination, Counter);
 
-impl Consumer for Dropping {
+impl Consumer for DroppingProcessor {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let (signal, tenant) = (batch.signal(), batch.context.tenant.clone());
@@ -55,10 +55,10 @@ impl Consumer for Dropping {
 }
 
 /// Opens the services of a process with a WAL in `folder`.
-fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, Keeping) {
+fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, StagingDestination) {
     let mut options = wal::Options::new(folder);
     options.request_age = window;
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     services.open(wal::Wal::open(options).unwrap());
     let queue = services
         .log()
@@ -68,7 +68,7 @@ fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, Keepin
         "otelcol.receiver.otlp.x",
         services.clone(),
     ));
-    (services, intake, Keeping(queue))
+    (services, intake, StagingDestination(queue))
 }
 
 #[tokio::test]
@@ -79,7 +79,7 @@ async fn repeated_request_is_stored_once_if_deduplication_is_enabled() {
             let (services, intake, to) = life(folder.path(), window);
             for body in ["one", "two"] {
                 let taken = intake.submit(&to, batch(body)).await;
-                assert_eq!(taken, Ok(Accepted::default()), "a success either way");
+                assert_eq!(taken, Ok(AcceptedBatch::default()), "a success either way");
             }
             let metrics = services.metrics().encode().unwrap();
             let row = |outcome: &str, items: u64| {
@@ -105,9 +105,9 @@ async fn repeated_request_is_stored_once_if_deduplication_is_enabled() {
 }
 
 /// A fan-out.
-struct Both(Keeping, Keeping);
+struct FanOut(StagingDestination, StagingDestination);
 
-impl Consumer for Both {
+impl Consumer for FanOut {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let mut staged = self.0.consume(batch.clone()).await?;
@@ -132,7 +132,10 @@ async fn full_queue_does_not_block_another_destination() {
         queue("a.b.well/logs/", Some(3)),
         queue("a.b.away/logs/", Some(1)),
     );
-    let both = Both(Keeping(well.clone()), Keeping(away.clone()));
+    let both = FanOut(
+        StagingDestination(well.clone()),
+        StagingDestination(away.clone()),
+    );
     for _ in 0..3 {
         intake.submit(&both, batch("one")).await.unwrap();
     }
@@ -146,7 +149,10 @@ async fn full_queue_does_not_block_another_destination() {
     let refusal = intake.submit(&both, batch("two")).await.unwrap_err();
     assert_eq!(refusal.reason, "queue_full");
     // A component's journal does not count as a destination.
-    let noting = Both(Keeping(queue("journal/a.b.c:", None)), Keeping(away));
+    let noting = FanOut(
+        StagingDestination(queue("journal/a.b.c:", None)),
+        StagingDestination(away),
+    );
     let refusal = intake.submit(&noting, batch("three")).await.unwrap_err();
     assert_eq!(refusal.reason, "queue_full");
     assert_eq!(
@@ -164,8 +170,8 @@ fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
     let (services, ..) = life(folder.path(), Duration::ZERO);
     let staged = |owner: &str| {
         let (name, limits) = (format!("{owner}/logs/"), wal::QueueLimits::default());
-        let record = super::super::record_of(&Context::default(), Bytes::new(), 1);
-        let staged = Staged::append(services.log().queue(&name, limits).unwrap(), record);
+        let record = super::super::record_of(&BatchContext::default(), Bytes::new(), 1);
+        let staged = StagedWrites::append(services.log().queue(&name, limits).unwrap(), record);
         match owner {
             "backlog" => staged.with_role(&Backlog),
             "rest" => staged.with_role(&Backlog).with_role(&Rest),
@@ -184,7 +190,7 @@ fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
         (&["rest", "whole"], false),
         (&["whole", "rest"], false),
     ] {
-        let mut all = Staged::nothing();
+        let mut all = StagedWrites::nothing();
         owners.iter().for_each(|owner| all.merge(staged(owner)));
         let full = format!("{}/logs/", owners[0]);
         assert_eq!(all.may_miss(&full), may_miss, "{owners:?}");
@@ -197,7 +203,7 @@ async fn processor_counts_apply_once_and_only_on_commit() {
     let folder = tempfile::tempdir().unwrap();
     let (services, intake, to) = life(folder.path(), Duration::from_secs(60));
     let queue = to.0.clone();
-    let component = Dropping(to, Counter::default());
+    let component = DroppingProcessor(to, Counter::default());
     for _ in 0..2 {
         intake.submit(&component, batch("one")).await.unwrap();
         assert_eq!(component.1.get(), 1, "the second request is a duplicate");
@@ -250,7 +256,7 @@ async fn source_that_cannot_wait_skips_only_the_destination_whose_share_is_full(
     let folder = tempfile::tempdir().unwrap();
     let mut options = wal::Options::new(folder.path());
     options.budget_bytes = Some(4096);
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     services.open(wal::Wal::open(options).unwrap());
     let [down, up] = ["a.b.down", "a.b.up"].map(|name| {
         let queue = services
@@ -264,13 +270,16 @@ async fn source_that_cannot_wait_skips_only_the_destination_whose_share_is_full(
     });
     let intake = Intake::new(&ComponentContext::alone("a.b.source", services.clone()));
     while intake
-        .submit(&Keeping(down.clone()), batch("one"))
+        .submit(&StagingDestination(down.clone()), batch("one"))
         .await
         .is_ok()
     {}
     let (full, both) = (
         down.pending_records(),
-        Both(Keeping(down.clone()), Keeping(up.clone())),
+        FanOut(
+            StagingDestination(down.clone()),
+            StagingDestination(up.clone()),
+        ),
     );
 
     let refusal = intake.submit(&both, batch("two")).await.unwrap_err();

@@ -16,9 +16,9 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Owned, RESCAN_INTERVAL, Sender, lock};
+use super::{Owned, QueueSender, RESCAN_INTERVAL, lock};
 use crate::{
-    batch::{QueueKey, QueuePlace},
+    batch::{QueueKey, QueueLocation},
     delivery::{
         QueueSettings,
         bisect::rate_limiter::BisectionRateLimiter,
@@ -56,31 +56,31 @@ impl OpenedQueues {
     }
 }
 
-/// The consumers of one [`Sender`].
-pub(super) struct Supervisor<'a> {
-    sender: &'a Sender,
+/// The consumers of one [`QueueSender`].
+pub(super) struct ConsumerSupervisor<'a> {
+    sender: &'a QueueSender,
     settings: QueueSettings,
     stop: CancellationToken,
     permits: Arc<DestinationPermits>,
     bisection: Arc<BisectionRateLimiter>,
     /// All queues of a signal and a tenant go to the same backend, so they share one limit.
     limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>>,
-    running: HashMap<Owned, Running>,
+    running: HashMap<Owned, RunningConsumers>,
     tasks: JoinSet<()>,
 }
 
 /// The consumers of one queue pair. Dropping it stops them.
-struct Running {
+struct RunningConsumers {
     pair: Arc<QueuePair>,
-    places: Vec<QueuePlace>,
+    places: Vec<QueueLocation>,
     stop: CancellationToken,
     _stop_on_drop: DropGuard,
     /// Items that the pair had accepted when it was last seen in use, and when that was.
     last_use: (u64, Instant),
 }
 
-impl<'a> Supervisor<'a> {
-    pub(super) fn new(sender: &'a Sender, stop: &CancellationToken) -> Self {
+impl<'a> ConsumerSupervisor<'a> {
+    pub(super) fn new(sender: &'a QueueSender, stop: &CancellationToken) -> Self {
         // An exporter without a queue may still have one that an earlier configuration filled.
         let settings = sender.settings.queue.clone().unwrap_or_default();
         Self {
@@ -132,7 +132,7 @@ impl<'a> Supervisor<'a> {
             };
             let running = self.running.entry(owned.clone()).or_insert_with(|| {
                 let stop = self.stop.child_token();
-                Running {
+                RunningConsumers {
                     pair: pair.clone(),
                     places: Vec::new(),
                     _stop_on_drop: stop.clone().drop_guard(),

@@ -24,17 +24,17 @@ use super::{outage::until, *};
 use crate::{
     batch::QueueKey,
     delivery::{
-        Family,
+        PayloadFamily,
         classify::{
             self,
-            remote_write::{Answer, Judgement},
+            remote_write::{ResponseClass, WriteResponse},
         },
     },
 };
 
 /// Backends, modelled on their source code.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Kind {
+enum BackendKind {
     /// Stores the valid samples and names the first one that is out of order.
     Mimir,
     /// Rolls back.
@@ -51,15 +51,15 @@ enum Kind {
 
 /// A sample, line or span with a unique number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Item {
+struct TestItem {
     number: u32,
     series: u32,
     time: i64,
-    fault: Fault,
+    fault: ItemFault,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fault {
+enum ItemFault {
     None,
     /// It is out of order.
     Late,
@@ -69,16 +69,16 @@ enum Fault {
     Own,
 }
 
-struct Model {
-    kind: Kind,
+struct BackendModel {
+    kind: BackendKind,
     /// One in this many responses is lost, and one in this many requests must be retried; 0 is
     /// none.
     failure_period: u32,
     latency: Duration,
-    state: Mutex<State>,
+    state: Mutex<BackendState>,
 }
 
-struct State {
+struct BackendState {
     random: StdRng,
     /// When each item was stored.
     arrived: BTreeMap<u32, Instant>,
@@ -87,7 +87,7 @@ struct State {
     requests: usize,
 }
 
-impl Kind {
+impl BackendKind {
     const ALL: [Self; 6] = [
         Self::Mimir,
         Self::Prometheus,
@@ -97,11 +97,11 @@ impl Kind {
         Self::Tempo,
     ];
 
-    fn family(self) -> Family {
+    fn family(self) -> PayloadFamily {
         match self {
-            Self::Loki => Family::Loki,
-            Self::Tempo => Family::Otlp,
-            _ => Family::Prometheus,
+            Self::Loki => PayloadFamily::Loki,
+            Self::Tempo => PayloadFamily::Otlp,
+            _ => PayloadFamily::Prometheus,
         }
     }
 
@@ -114,35 +114,35 @@ impl Kind {
     }
 
     /// The faults that this backend rejects.
-    fn faults(self) -> &'static [Fault] {
+    fn faults(self) -> &'static [ItemFault] {
         match self {
-            Self::Mimir => &[Fault::Late, Fault::Series],
-            Self::Prometheus | Self::Thanos | Self::RemoteWrite2 => &[Fault::Late],
-            Self::Loki => &[Fault::Series, Fault::Own],
-            Self::Tempo => &[Fault::Own],
+            Self::Mimir => &[ItemFault::Late, ItemFault::Series],
+            Self::Prometheus | Self::Thanos | Self::RemoteWrite2 => &[ItemFault::Late],
+            Self::Loki => &[ItemFault::Series, ItemFault::Own],
+            Self::Tempo => &[ItemFault::Own],
         }
     }
 
-    fn encode(self, items: &[Item]) -> Bytes {
+    fn encode(self, items: &[TestItem]) -> Bytes {
         match self {
             Self::Loki => {
                 let mut writer = loki::Writer::default();
                 for item in items {
                     let line = match item.fault {
-                        Fault::Own => format!("{} {}", item.number, "x".repeat(100)),
+                        ItemFault::Own => format!("{} {}", item.number, "x".repeat(100)),
                         _ => item.number.to_string(),
                     };
                     writer.entry(item.time, &line, std::iter::empty());
                     writer.end_stream(&match item.fault {
-                        Fault::Series => format!("{{a.b=\"{}\"}}", item.series),
+                        ItemFault::Series => format!("{{a.b=\"{}\"}}", item.series),
                         _ => format!("{{job=\"{}\"}}", item.series),
                     });
                 }
                 writer.finish().0.into()
             }
             Self::Tempo => {
-                let span = |item: &Item| Span {
-                    trace_id: vec![1; if item.fault == Fault::Own { 8 } else { 16 }],
+                let span = |item: &TestItem| Span {
+                    trace_id: vec![1; if item.fault == ItemFault::Own { 8 } else { 16 }],
                     span_id: vec![1; 8],
                     name: item.number.to_string(),
                     ..Span::default()
@@ -162,7 +162,7 @@ impl Kind {
                 let mut writer = SeriesWriter::new();
                 for item in items {
                     let mut labels = LabelSet::new();
-                    let name = if item.fault == Fault::Series {
+                    let name = if item.fault == ItemFault::Series {
                         "above"
                     } else {
                         "s"
@@ -204,13 +204,13 @@ impl Kind {
     }
 }
 
-impl Model {
+impl BackendModel {
     /// Processes a request, and returns the status, the error message and the number of written
     /// samples.
-    fn take(&self, state: &mut State, items: &[Item]) -> (u16, String, Option<usize>) {
+    fn ingest(&self, state: &mut BackendState, items: &[TestItem]) -> (u16, String, Option<usize>) {
         let (mut newest, mut stored) = (state.newest.clone(), Vec::new());
         let mut refused: Option<String> = None;
-        let late = |item: &Item, newest: &HashMap<u32, (i64, u32)>| {
+        let late = |item: &TestItem, newest: &HashMap<u32, (i64, u32)>| {
             let last = newest.get(&item.series);
             last.is_some_and(|(time, number)| {
                 item.time < *time || item.time == *time && item.number != *number
@@ -218,11 +218,11 @@ impl Model {
         };
         for item in items {
             let fault = match self.kind {
-                Kind::Mimir if item.fault == Fault::Series => Some(
+                BackendKind::Mimir if item.fault == ItemFault::Series => Some(
                     "user=a: per-user series limit of 9 exceeded (err-mimir-max-series-per-user)"
                         .to_owned(),
                 ),
-                Kind::Mimir if late(item, &newest) => Some(format!(
+                BackendKind::Mimir if late(item, &newest) => Some(format!(
                     "user=a: ... (err-mimir-sample-out-of-order). The affected sample has timestamp \
                      {} and is from series s{{n=\"{}\"}}",
                     humantime::format_rfc3339_millis(
@@ -230,20 +230,20 @@ impl Model {
                     ),
                     item.series
                 )),
-                Kind::Thanos if late(item, &newest) => Some("conflict".to_owned()),
-                Kind::RemoteWrite2 if late(item, &newest) => {
+                BackendKind::Thanos if late(item, &newest) => Some("conflict".to_owned()),
+                BackendKind::RemoteWrite2 if late(item, &newest) => {
                     Some("out of order sample for series ...".to_owned())
                 }
-                Kind::Prometheus if late(item, &newest) => {
+                BackendKind::Prometheus if late(item, &newest) => {
                     return (400, "out of order sample".to_owned(), None);
                 }
-                Kind::Loki if item.fault == Fault::Series => {
+                BackendKind::Loki if item.fault == ItemFault::Series => {
                     return (400, "couldn't parse labels: 1:2".to_owned(), None);
                 }
-                Kind::Loki if item.fault == Fault::Own => {
+                BackendKind::Loki if item.fault == ItemFault::Own => {
                     Some("max entry size '50' bytes exceeded for stream".to_owned())
                 }
-                Kind::Tempo if item.fault == Fault::Own => {
+                BackendKind::Tempo if item.fault == ItemFault::Own => {
                     return (
                         400,
                         "trace ids must be 128 bit, received 64 bits".to_owned(),
@@ -267,7 +267,11 @@ impl Model {
             .arrived
             .extend(stored.iter().map(|number| (*number, now)));
         state.stored.extend(stored);
-        let status = if self.kind == Kind::Thanos { 409 } else { 400 };
+        let status = if self.kind == BackendKind::Thanos {
+            409
+        } else {
+            400
+        };
         match refused {
             Some(words) => (status, words, Some(written)),
             None => (204, String::new(), Some(written)),
@@ -276,24 +280,24 @@ impl Model {
 
     fn verdict(
         &self,
-        items: &[Item],
+        items: &[TestItem],
         (status, words, written): (u16, String, Option<usize>),
-    ) -> Verdict {
+    ) -> DeliveryVerdict {
         let status = StatusCode::from_u16(status).unwrap();
         let mut headers = HeaderMap::new();
         let signal = match self.kind {
-            Kind::Loki => Signal::Logs,
-            Kind::Tempo => Signal::Traces,
+            BackendKind::Loki => Signal::Logs,
+            BackendKind::Tempo => Signal::Traces,
             _ => {
                 let sent = match self.kind {
-                    Kind::RemoteWrite2 => Version::V2,
+                    BackendKind::RemoteWrite2 => Version::V2,
                     _ => Version::V1,
                 };
                 if let Some(written) = written.filter(|_| sent == Version::V2) {
                     let name = "x-prometheus-remote-write-samples-written";
                     headers.insert(name, written.into());
                 }
-                let answer = Answer {
+                let answer = WriteResponse {
                     sent,
                     items: items.len() as u64,
                     status,
@@ -301,7 +305,7 @@ impl Model {
                     body: words.into(),
                     retries_429: true,
                 };
-                let Judgement::Known(verdict) = answer.judge() else {
+                let ResponseClass::Known(verdict) = answer.judge() else {
                     panic!("remote write 2.0 is supported");
                 };
                 return verdict;
@@ -326,20 +330,20 @@ pub(super) fn steady(step_milliseconds: u64) -> AbortOnDropHandle<()> {
 }
 
 /// All items by number.
-type All = Arc<BTreeMap<u32, Item>>;
+type All = Arc<BTreeMap<u32, TestItem>>;
 
 /// A backend with all items and the number of valid ones.
-struct RuleBackend(Model, All, usize);
+struct RuleBackend(BackendModel, All, usize);
 
 impl Destination for RuleBackend {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
             let Self(model, all, _) = self;
             tokio::time::sleep(model.latency).await;
             let codec = request.frame.codec;
             let plain = codec.decompress(&request.frame.bytes, 1 << 20).unwrap();
             let numbers = model.kind.numbers(&plain);
-            let items: Vec<Item> = numbers.iter().map(|number| all[number]).collect();
+            let items: Vec<TestItem> = numbers.iter().map(|number| all[number]).collect();
             assert_eq!(items.len() as u64, request.items);
             let mut state = model.state.lock().unwrap();
             state.requests += 1;
@@ -348,11 +352,11 @@ impl Destination for RuleBackend {
             let (is_put_off, is_lost) = (happens(), happens());
             let (after, message) = (None, "trouble".to_owned());
             if is_put_off {
-                return Verdict::Retry { after, message };
+                return DeliveryVerdict::Retry { after, message };
             }
-            let answer = model.take(&mut state, &items);
+            let answer = model.ingest(&mut state, &items);
             if is_lost {
-                Verdict::Unanswered { after, message }
+                DeliveryVerdict::Unanswered { after, message }
             } else {
                 model.verdict(&items, answer)
             }
@@ -361,7 +365,7 @@ impl Destination for RuleBackend {
 }
 
 /// Requests of several clients, each with its own series, including invalid items.
-fn requests(kind: Kind, random: &mut StdRng) -> Vec<Vec<Item>> {
+fn requests(kind: BackendKind, random: &mut StdRng) -> Vec<Vec<TestItem>> {
     let mut number = 0;
     let mut requests = Vec::new();
     let (clients, bad) = (random.random_range(1..6), random.random_range(0..8));
@@ -374,27 +378,27 @@ fn requests(kind: Kind, random: &mut StdRng) -> Vec<Vec<Item>> {
             let item = |series: u32| {
                 number += 1;
                 let fault = kind.faults().choose(random).copied().unwrap();
-                let is_bad = is_bad && series % 10 < bad && fault != Fault::Late;
-                Item {
+                let is_bad = is_bad && series % 10 < bad && fault != ItemFault::Late;
+                TestItem {
                     number,
                     series: if is_bad { series + 50 } else { series },
                     time: 1000 * i64::from(moment),
-                    fault: if is_bad { fault } else { Fault::None },
+                    fault: if is_bad { fault } else { ItemFault::None },
                 }
             };
             own.push(series.map(item).collect::<Vec<_>>());
         }
         // The last request holds samples that are older than the first.
-        if is_bad && kind.faults().contains(&Fault::Late) {
+        if is_bad && kind.faults().contains(&ItemFault::Late) {
             let late = (first..first + bad).filter(|series| {
                 let mut items = own.iter().flatten();
-                items.any(|item: &Item| item.series == *series)
+                items.any(|item: &TestItem| item.series == *series)
             });
-            let late: Vec<Item> = late
+            let late: Vec<TestItem> = late
                 .map(|series| {
                     number += 1;
-                    let (time, fault) = (1, Fault::Late);
-                    Item {
+                    let (time, fault) = (1, ItemFault::Late);
+                    TestItem {
                         number,
                         series,
                         time,
@@ -409,7 +413,7 @@ fn requests(kind: Kind, random: &mut StdRng) -> Vec<Vec<Item>> {
     // Each client's requests stay in order.
     let mut order: Vec<u32> = requests.iter().map(|items| items[0].series / 100).collect();
     order.shuffle(random);
-    let mut by_client: HashMap<u32, std::collections::VecDeque<Vec<Item>>> = HashMap::new();
+    let mut by_client: HashMap<u32, std::collections::VecDeque<Vec<TestItem>>> = HashMap::new();
     for items in requests {
         by_client
             .entry(items[0].series / 100)
@@ -426,21 +430,21 @@ fn requests(kind: Kind, random: &mut StdRng) -> Vec<Vec<Item>> {
 
 impl RuleBackend {
     fn new(
-        kind: Kind,
-        requests: &[Vec<Item>],
+        kind: BackendKind,
+        requests: &[Vec<TestItem>],
         failure_period: u32,
         latency: Duration,
     ) -> Arc<Self> {
         let items = requests.iter().flatten();
         let all: All = Arc::new(items.map(|item| (item.number, *item)).collect());
-        let state = State {
+        let state = BackendState {
             random: StdRng::seed_from_u64(u64::from(failure_period)),
             arrived: BTreeMap::new(),
             newest: HashMap::new(),
             stored: BTreeSet::new(),
             requests: 0,
         };
-        let model = Model {
+        let model = BackendModel {
             kind,
             failure_period,
             latency,
@@ -448,7 +452,7 @@ impl RuleBackend {
         };
         let good = all
             .values()
-            .filter(|item| item.fault == Fault::None)
+            .filter(|item| item.fault == ItemFault::None)
             .count();
         Arc::new(Self(model, all, good))
     }
@@ -462,19 +466,23 @@ impl RuleBackend {
 /// One run of a gateway with one sender.
 struct GatewayRun {
     services: Services,
-    sender: Arc<Sender>,
+    sender: Arc<QueueSender>,
     running: JoinHandle<Result<(), String>>,
-    kind: Kind,
+    kind: BackendKind,
 }
 
 impl GatewayRun {
-    fn begin(folder: &std::path::Path, backend: &Arc<RuleBackend>, settings: Settings) -> Self {
+    fn begin(
+        folder: &std::path::Path,
+        backend: &Arc<RuleBackend>,
+        settings: DeliverySettings,
+    ) -> Self {
         let kind = backend.0.kind;
-        let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
         let ctx = ComponentContext::alone("a.b.c", services.clone());
         let name = ctx.id().clone();
-        let sender = Sender::of(kind.family(), name, ctx, settings, backend.clone());
+        let sender = QueueSender::of(kind.family(), name, ctx, settings, backend.clone());
         let sender = Arc::new(sender);
         let running = {
             let (sender, stop) = (sender.clone(), CancellationToken::new());
@@ -489,7 +497,7 @@ impl GatewayRun {
     }
 
     /// Queues a client's request.
-    async fn take(&self, items: &[Item]) {
+    async fn ingest(&self, items: &[TestItem]) {
         let key = QueueKey {
             signal: self.kind.signal(),
             tenant: Tenant::default(),
@@ -523,7 +531,7 @@ impl GatewayRun {
 /// Delivers random requests with this many crashes. Returns the queue's counters, the items that
 /// were dead-lettered as rejected, the stored items and all items.
 async fn run(
-    kind: Kind,
+    kind: BackendKind,
     seed: u64,
     failure_period: u32,
     crashes: u32,
@@ -537,7 +545,7 @@ async fn run(
         let life = GatewayRun::begin(folder.path(), &backend, settings());
         let share = random.random_range(1..20);
         for items in waiting.by_ref().take(share) {
-            life.take(items).await;
+            life.ingest(items).await;
             if random.random_bool(0.3) {
                 tokio::time::sleep(Duration::from_millis(random.random_range(0..30))).await;
             }
@@ -546,11 +554,11 @@ async fn run(
     }
     let life = GatewayRun::begin(folder.path(), &backend, settings());
     for items in waiting {
-        life.take(items).await;
+        life.ingest(items).await;
     }
     until("the queue is empty", || life.stats().items == 0).await;
     let letters = DeadLetters::new(life.services.log().clone());
-    let kept = letters.list(&Selection::default()).await.unwrap();
+    let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
     let letters = kept.iter().flat_map(|kept| &kept.letters);
     let letters = letters.filter(|letter| letter.reason != "unconfirmed");
     let dead = letters.flat_map(|letter| kind.numbers(&letter.plain().unwrap()));
@@ -566,7 +574,7 @@ async fn run(
     (stats, dead, state.stored.clone(), all)
 }
 
-fn bad(all: &All, is_bad: impl Fn(Fault) -> bool) -> BTreeSet<u32> {
+fn bad(all: &All, is_bad: impl Fn(ItemFault) -> bool) -> BTreeSet<u32> {
     let items = all.values().filter(|item| is_bad(item.fault));
     items.map(|item| item.number).collect()
 }
@@ -575,11 +583,11 @@ fn bad(all: &All, is_bad: impl Fn(Fault) -> bool) -> BTreeSet<u32> {
 async fn valid_items_are_stored_and_invalid_ones_dead_lettered() {
     let _clock = steady(1);
     for seed in 0..6 {
-        for kind in Kind::ALL {
+        for kind in BackendKind::ALL {
             let (stats, dead, stored, all) = run(kind, seed, 0, 0).await;
-            let good = bad(&all, |fault| fault == Fault::None);
+            let good = bad(&all, |fault| fault == ItemFault::None);
             assert_eq!(stored, good, "{kind:?} {seed}");
-            let refused = bad(&all, |fault| fault != Fault::None);
+            let refused = bad(&all, |fault| fault != ItemFault::None);
             assert_eq!(dead, refused, "{kind:?} {seed}: {stats:?}");
             let dropped: u64 = stats.dropped.values().sum();
             let expected = (good.len() as u64, refused.len() as u64);
@@ -596,20 +604,22 @@ async fn valid_items_are_stored_and_invalid_ones_dead_lettered() {
 async fn valid_items_survive_lost_responses_and_crashes() {
     let _clock = steady(10);
     for seed in 100..103 {
-        for kind in Kind::ALL {
+        for kind in BackendKind::ALL {
             let (stats, dead, stored, all) = run(kind, seed, 12, seed as u32 % 3).await;
-            let good = bad(&all, |fault| fault == Fault::None);
+            let good = bad(&all, |fault| fault == ItemFault::None);
             assert!(
                 stored.is_superset(&good),
                 "{kind:?} {seed}: {:?}",
                 &good - &stored
             );
             // An out-of-order sample cannot be told from a duplicate.
-            let refused = bad(&all, |fault| matches!(fault, Fault::Own | Fault::Series));
+            let refused = bad(&all, |fault| {
+                matches!(fault, ItemFault::Own | ItemFault::Series)
+            });
             // Mimir's rejected items are unconfirmed if newer samples cannot wait for the
             // bisection.
             assert!(
-                kind == Kind::Mimir || dead.is_superset(&refused),
+                kind == BackendKind::Mimir || dead.is_superset(&refused),
                 "{kind:?} {seed}: {:?}",
                 &refused - &dead
             );
@@ -628,13 +638,13 @@ async fn valid_items_survive_lost_responses_and_crashes() {
 
 /// How long a backend with 30 ms latency takes to store the valid items of a backlog in which `bad`
 /// origins are always rejected.
-async fn backlog(kind: Kind, bad: u32) -> Duration {
+async fn backlog(kind: BackendKind, bad: u32) -> Duration {
     const REQUESTS: u32 = 130;
     const ITEMS: u32 = 200;
     let fault = *kind.faults().last().unwrap();
     let item = |request: u32, series: u32| {
         let is_bad = series < bad;
-        Item {
+        TestItem {
             number: request * ITEMS + series,
             series,
             // Out-of-order samples all have the same timestamp.
@@ -643,18 +653,18 @@ async fn backlog(kind: Kind, bad: u32) -> Duration {
             } else {
                 1000 * i64::from(request + 1)
             },
-            fault: if is_bad && (fault != Fault::Late || request > 0) {
+            fault: if is_bad && (fault != ItemFault::Late || request > 0) {
                 fault
             } else {
-                Fault::None
+                ItemFault::None
             },
         }
     };
     let request = |request: u32| (0..ITEMS).map(|series| item(request, series)).collect();
-    let requests: Vec<Vec<Item>> = (0..REQUESTS).map(request).collect();
+    let requests: Vec<Vec<TestItem>> = (0..REQUESTS).map(request).collect();
     let backend = RuleBackend::new(kind, &requests, 0, Duration::from_millis(30));
     let mut settings = settings();
-    settings.queue.as_mut().unwrap().merging = Some(Merging {
+    settings.queue.as_mut().unwrap().merging = Some(MergeSettings {
         items: u64::from(ITEMS),
         items_max: u64::from(ITEMS),
         wait_milliseconds: 0,
@@ -663,7 +673,7 @@ async fn backlog(kind: Kind, bad: u32) -> Duration {
     let life = GatewayRun::begin(folder.path(), &backend, settings);
     let began = Instant::now();
     for items in &requests {
-        life.take(items).await;
+        life.ingest(items).await;
     }
     until("all valid items are stored", || backend.has_all()).await;
     let took = began.elapsed();
@@ -674,7 +684,12 @@ async fn backlog(kind: Kind, bad: u32) -> Duration {
 #[tokio::test(start_paused = true)]
 async fn one_percent_rejected_items_barely_slow_delivery() {
     let _clock = steady(5);
-    for kind in [Kind::Mimir, Kind::Prometheus, Kind::Loki, Kind::Tempo] {
+    for kind in [
+        BackendKind::Mimir,
+        BackendKind::Prometheus,
+        BackendKind::Loki,
+        BackendKind::Tempo,
+    ] {
         let (without, with) = (backlog(kind, 0).await, backlog(kind, 2).await);
         println!("{kind:?}: {with:?}, and {without:?} without");
         // It usually takes a tenth longer. The margin allows for the WAL's real I/O time.
@@ -689,27 +704,27 @@ async fn one_percent_rejected_items_barely_slow_delivery() {
 async fn tenant_above_its_series_limit_does_not_lag() {
     const SERIES: u32 = 2000;
     let scrape = |scrape: u32| {
-        let item = |series: u32| Item {
+        let item = |series: u32| TestItem {
             number: scrape * SERIES + series,
             series,
             time: 1000 * i64::from(scrape + 1),
             fault: if series % 100 == 7 {
-                Fault::Series
+                ItemFault::Series
             } else {
-                Fault::None
+                ItemFault::None
             },
         };
         (0..SERIES).map(item).collect::<Vec<_>>()
     };
-    let scrapes: Vec<Vec<Item>> = (0..8).map(scrape).collect();
+    let scrapes: Vec<Vec<TestItem>> = (0..8).map(scrape).collect();
     let _clock = steady(5);
-    let backend = RuleBackend::new(Kind::Mimir, &scrapes, 0, Duration::from_millis(30));
+    let backend = RuleBackend::new(BackendKind::Mimir, &scrapes, 0, Duration::from_millis(30));
     let folder = tempfile::tempdir().unwrap();
     let life = GatewayRun::begin(folder.path(), &backend, settings());
     let mut taken = Vec::new();
     for items in &scrapes {
         taken.push(Instant::now());
-        life.take(items).await;
+        life.ingest(items).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     until("the queue is empty", || life.stats().items == 0).await;

@@ -4,10 +4,10 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn idle_tenant_queue_is_removed_and_its_counts_are_kept() {
-    let backend = Backend::answering([]);
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering([]);
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.run();
-    let has_queue = |rig: &Rig| {
+    let has_queue = |rig: &DeliveryFixture| {
         rig.services
             .log()
             .find_queue("otelcol.exporter.otlp.x/logs/a")

@@ -3,8 +3,10 @@
 use std::time::SystemTime;
 
 use crate::{
-    batch::{ConsumeFuture, Consumer, Metadata, Staged},
-    delivery::{Budget, CatchUp, OnFull, Refused, classify::refusals::Fault, record},
+    batch::{ConsumeFuture, Consumer, RequestMetadata, StagedWrites},
+    delivery::{
+        CatchUp, OnFull, QueueBudget, Rejection, classify::rejections::RejectionCause, record,
+    },
 };
 
 use super::*;
@@ -13,10 +15,10 @@ const NAME: &str = "otelcol.exporter.otlp.x/logs/a";
 const SECOND: &str = "second-queue/otelcol.exporter.otlp.x/logs/a";
 
 /// Sends each record as its own request.
-fn singly() -> Context {
-    Context {
-        merging: Some(Merging::NONE),
-        ..Context::default()
+fn singly() -> BatchContext {
+    BatchContext {
+        merging: Some(MergeSettings::NONE),
+        ..BatchContext::default()
     }
 }
 
@@ -25,8 +27,8 @@ async fn pile_up(log: &wal::Wal, queue: &str, numbers: std::ops::Range<u64>, age
     let found = log.find_queue(queue);
     let queue = found.unwrap_or_else(|| log.queue(queue, wal::QueueLimits::default()).unwrap());
     let append = |number| {
-        let otlp = Otlp::plain(Signal::Logs, 1, logs([number]));
-        let mut record = record::encode(otlp.frame(), 1, &Metadata::default(), &singly());
+        let otlp = OtlpPayload::plain(Signal::Logs, 1, logs([number]));
+        let mut record = record::encode(otlp.frame(), 1, &RequestMetadata::default(), &singly());
         record.accepted_at = SystemTime::now() - age;
         wal::Append {
             queues: (&queue).into(),
@@ -47,7 +49,7 @@ pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     panic!("timed out waiting until {what}");
 }
 
-fn in_order(consumers: usize) -> Settings {
+fn in_order(consumers: usize) -> DeliverySettings {
     let mut settings = settings();
     settings.queue = Some(QueueSettings {
         consumers,
@@ -58,12 +60,12 @@ fn in_order(consumers: usize) -> Settings {
 }
 
 /// A fan-out to two destinations.
-struct Both(Arc<Sender>, Arc<Sender>);
+struct FanOut(Arc<QueueSender>, Arc<QueueSender>);
 
-impl Consumer for Both {
+impl Consumer for FanOut {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let mut staged: Staged = self.0.consume(batch.clone()).await?;
+            let mut staged: StagedWrites = self.0.consume(batch.clone()).await?;
             staged.merge(self.1.consume(batch).await?);
             Ok(staged)
         })
@@ -73,24 +75,27 @@ impl Consumer for Both {
 #[tokio::test(start_paused = true)]
 async fn long_outage_loses_nothing_and_delays_no_other_destination() {
     const RECORDS: u64 = 360;
-    let (away, near) = (Backend::answering([]), Backend::answering([]));
+    let (away, near) = (
+        ScriptedBackend::answering([]),
+        ScriptedBackend::answering([]),
+    );
     away.down.store(true, Ordering::Relaxed);
     let mut options = wal::Options::new("");
     options.tail_bytes = 20_000;
-    let mut rig = Rig::with(options, &away, in_order(1));
+    let mut rig = DeliveryFixture::with(options, &away, in_order(1));
     let ctx = ComponentContext::alone("otelcol.exporter.otlp.near", rig.services.clone());
-    let other = Arc::new(Sender::new(ctx, settings(), near.clone()));
-    let both = Both(rig.sender.clone(), other.clone());
+    let other = Arc::new(QueueSender::new(ctx, settings(), near.clone()));
+    let both = FanOut(rig.sender.clone(), other.clone());
     let (running, stop) = (other.clone(), rig.stop.clone());
     let running = tokio::spawn(async move { running.run(stop).await });
     rig.run();
     let began = tokio::time::Instant::now();
     for number in 0..RECORDS {
-        let context = Context {
+        let context = BatchContext {
             tenant: Tenant::new("a").unwrap(),
-            ..Context::default()
+            ..BatchContext::default()
         };
-        let payload = Payload::Otlp(Otlp::plain(Signal::Logs, 1, logs([number])));
+        let payload = Payload::Otlp(OtlpPayload::plain(Signal::Logs, 1, logs([number])));
         let batch = Batch { context, payload };
         let intake = Intake::new(&rig.ctx);
         intake.submit(&both, batch).await.unwrap();
@@ -125,9 +130,9 @@ async fn long_outage_loses_nothing_and_delays_no_other_destination() {
 #[tokio::test(start_paused = true)]
 async fn new_data_passes_a_backlog_and_both_survive_a_restart() {
     const BACKLOG: u64 = 3000;
-    let backend = Backend::answering([]);
+    let backend = ScriptedBackend::answering([]);
     backend.down.store(true, Ordering::Relaxed);
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     let log = rig.services.log().clone();
     pile_up(&log, NAME, 0..BACKLOG, Duration::from_secs(300)).await;
     rig.run();
@@ -154,7 +159,7 @@ async fn new_data_passes_a_backlog_and_both_survive_a_restart() {
     // Restart while the backlog is being sent.
     drop(log);
     let folder = rig.end().await;
-    let mut rig = Rig::in_folder(folder, &backend, settings());
+    let mut rig = DeliveryFixture::in_folder(folder, &backend, settings());
     let left = rig.stats("a");
     assert!(left.items > BACKLOG / 4, "{left:?}");
     rig.run();
@@ -191,9 +196,9 @@ async fn manual_pause_survives_a_restart() {
     let destination = "otelcol.exporter.otlp.x";
     let mut settings = settings();
     settings.retry.max_elapsed = Some(HOUR / 2);
-    let backend = Backend::answering([]);
+    let backend = ScriptedBackend::answering([]);
     backend.down.store(true, Ordering::Relaxed);
-    let mut rig = Rig::new(&backend, settings.clone());
+    let mut rig = DeliveryFixture::new(&backend, settings.clone());
     rig.services.keep_in(rig.folder.path().to_owned());
     rig.submit("a", logs([1]), 1).await.unwrap();
     rig.run();
@@ -212,7 +217,7 @@ async fn manual_pause_survives_a_restart() {
     ledger.halt(destination).unwrap();
     backend.down.store(false, Ordering::Relaxed);
     drop(ledger);
-    let mut rig = Rig::in_folder(rig.end().await, &backend, settings);
+    let mut rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings);
     rig.services.keep_in(rig.folder.path().to_owned());
     let attempts = backend.attempts().len();
     rig.run();
@@ -235,8 +240,8 @@ async fn new_data_waits_when_order_is_required() {
     let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
     // Either the configuration requires order, or Loki would reject the backlog as too far behind.
     for (settings, age) in [(in_order(4), minutes(5)), (settings(), minutes(40))] {
-        let backend = Backend::answering([]);
-        let mut rig = Rig::new(&backend, settings);
+        let backend = ScriptedBackend::answering([]);
+        let mut rig = DeliveryFixture::new(&backend, settings);
         pile_up(rig.services.log(), NAME, 0..1100, age).await;
         rig.run();
         until("it flows", || backend.taken().len() > 20).await;
@@ -254,8 +259,8 @@ async fn new_data_waits_when_order_is_required() {
 
 #[tokio::test(start_paused = true)]
 async fn fresh_logs_wait_when_the_backlog_would_become_too_old() {
-    let backend = Backend::answering([]);
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering([]);
+    let mut rig = DeliveryFixture::new(&backend, settings());
     let log = rig.services.log().clone();
     pile_up(&log, NAME, 0..100, Duration::from_secs(50 * 60)).await;
     pile_up(&log, SECOND, 100..110, Duration::ZERO).await;
@@ -270,15 +275,15 @@ async fn fresh_logs_wait_when_the_backlog_would_become_too_old() {
 
 #[tokio::test]
 async fn drop_oldest_evicts_and_keeps_the_ledger_balanced() {
-    let backend = Backend::answering([]);
+    let backend = ScriptedBackend::answering([]);
     backend.down.store(true, Ordering::Relaxed);
     let mut settings = settings();
-    settings.queue.as_mut().unwrap().budget = Budget {
+    settings.queue.as_mut().unwrap().budget = QueueBudget {
         bytes: Some(20_000),
         age: Some(Duration::from_secs(60)),
         on_full: OnFull::DropOldest,
     };
-    let rig = Rig::new(&backend, settings.clone());
+    let rig = DeliveryFixture::new(&backend, settings.clone());
     pile_up(rig.services.log(), NAME, 0..3, Duration::from_secs(61)).await;
     rig.submit("a", logs([3]), 1).await.unwrap();
     until("the old ones are dropped", || {
@@ -293,7 +298,7 @@ async fn drop_oldest_evicts_and_keeps_the_ledger_balanced() {
     assert!(stats.dropped["budget_bytes"] > 100, "{stats:?}");
 
     let folder = rig.end().await;
-    let mut rig = Rig::in_folder(folder, &backend, settings);
+    let mut rig = DeliveryFixture::in_folder(folder, &backend, settings);
     let after = rig.stats("a");
     assert_eq!((after.items, &after.dropped), (stats.items, &stats.dropped));
     backend.down.store(false, Ordering::Relaxed);
@@ -313,14 +318,14 @@ async fn drop_oldest_evicts_and_keeps_the_ledger_balanced() {
 async fn full_budget_applies_backpressure_by_default() {
     let age = Duration::from_secs(60);
     for (bytes, age) in [(Some(2000), None), (None, Some(age))] {
-        let backend = Backend::answering([]);
+        let backend = ScriptedBackend::answering([]);
         let mut settings = settings();
-        settings.queue.as_mut().unwrap().budget = Budget {
+        settings.queue.as_mut().unwrap().budget = QueueBudget {
             bytes,
             age,
-            ..Budget::default()
+            ..QueueBudget::default()
         };
-        let mut rig = Rig::new(&backend, settings);
+        let mut rig = DeliveryFixture::new(&backend, settings);
         // Records that are already in the WAL are not subject to admission.
         let old = Duration::from_secs(61);
         pile_up(rig.services.log(), NAME, 0..20, old).await;
@@ -341,9 +346,9 @@ async fn full_budget_applies_backpressure_by_default() {
 #[tokio::test]
 async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
     const RECORDS: u64 = 40;
-    let backend = Backend::answering([]);
+    let backend = ScriptedBackend::answering([]);
     backend.stalls_from.store(21, Ordering::Relaxed);
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..RECORDS {
         rig.submit_with(singly(), "a", logs([number]), 1)
             .await
@@ -358,8 +363,8 @@ async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
     copy(rig.folder.path(), killed.path());
     let (taken, attempts) = (backend.taken(), backend.attempts());
 
-    let heir = Backend::answering([]);
-    let mut after = Rig::in_folder(killed, &heir, settings());
+    let heir = ScriptedBackend::answering([]);
+    let mut after = DeliveryFixture::in_folder(killed, &heir, settings());
     after.run();
     let stats = after.drained("a").await;
     assert_eq!((stats.accepted, stats.delivered), (RECORDS, RECORDS));
@@ -375,7 +380,7 @@ async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
         let was_sent = attempts.iter().any(|(_, sent)| sent.contains(&number));
         assert!(request.again || !was_sent, "{number}");
     }
-    let fresh = |request: &&Request| !request.again;
+    let fresh = |request: &&ExportRequest| !request.again;
     let fresh = heir.requests.lock().unwrap().iter().filter(fresh).count();
     assert!(fresh >= 10, "{fresh} were not sent before");
     after.end().await;
@@ -402,11 +407,11 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
 #[tokio::test(start_paused = true)]
 async fn request_that_keeps_failing_is_split() {
     // Like a rate limit's burst or a timeout, the error does not mention the size.
-    let backend = Arc::new(Backend {
+    let backend = Arc::new(ScriptedBackend {
         later_above: 300,
-        ..Backend::default()
+        ..ScriptedBackend::default()
     });
-    let mut rig = Rig::new(&backend, settings());
+    let mut rig = DeliveryFixture::new(&backend, settings());
     let record = |number| LogRecord {
         time_unix_nano: number,
         severity_text: "x".repeat(1000),
@@ -433,12 +438,12 @@ async fn request_that_keeps_failing_is_split() {
 
 #[tokio::test(start_paused = true)]
 async fn zero_retry_after_still_backs_off() {
-    let now = || Verdict::Retry {
+    let now = || DeliveryVerdict::Retry {
         after: Some(Duration::ZERO),
         message: "at once".into(),
     };
-    let backend = Backend::answering(std::iter::repeat_with(now).take(10));
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering(std::iter::repeat_with(now).take(10));
+    let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("a", logs([1]), 1).await.unwrap();
     let began = tokio::time::Instant::now();
     rig.run();
@@ -450,11 +455,11 @@ async fn zero_retry_after_still_backs_off() {
 #[tokio::test(start_paused = true)]
 async fn poison_item_is_dead_lettered_and_the_others_delivered() {
     for breaks in [vec![3], vec![2, 3], (0..4).collect()] {
-        let backend = Arc::new(Backend {
+        let backend = Arc::new(ScriptedBackend {
             breaks: breaks.clone(),
-            ..Backend::default()
+            ..ScriptedBackend::default()
         });
-        let mut rig = Rig::new(&backend, settings());
+        let mut rig = DeliveryFixture::new(&backend, settings());
         rig.submit("a", logs(0..4), 4).await.unwrap();
         for number in 4..400 {
             rig.submit_with(singly(), "a", logs([number]), 1)
@@ -480,12 +485,12 @@ async fn poison_item_is_dead_lettered_and_the_others_delivered() {
 
 #[tokio::test(start_paused = true)]
 async fn backend_that_fails_everything_loses_nothing() {
-    let failed = || Verdict::Failed {
+    let failed = || DeliveryVerdict::Failed {
         after: None,
         message: "HTTP status 500".into(),
     };
-    let backend = Backend::answering(std::iter::repeat_with(failed).take(40));
-    let mut rig = Rig::new(&backend, settings());
+    let backend = ScriptedBackend::answering(std::iter::repeat_with(failed).take(40));
+    let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..30 {
         rig.submit_with(singly(), "a", logs([number]), 1)
             .await
@@ -502,18 +507,18 @@ async fn backend_that_fails_everything_loses_nothing() {
 async fn duplicate_after_a_lost_response_is_counted_as_replayed() {
     // The classification that a metrics backend's message would get.
     let stale = |words: &str| {
-        Verdict::Refused(Refused {
+        DeliveryVerdict::Refused(Rejection {
             reason: "invalid",
             message: words.into(),
             fault: if words.contains("order") {
-                Fault::Stale
+                RejectionCause::Stale
             } else {
-                Fault::Item
+                RejectionCause::Item
             },
-            ..Refused::default()
+            ..Rejection::default()
         })
     };
-    let silence = || Verdict::Unanswered {
+    let silence = || DeliveryVerdict::Unanswered {
         after: None,
         message: "no answer".into(),
     };
@@ -521,12 +526,12 @@ async fn duplicate_after_a_lost_response_is_counted_as_replayed() {
         ("out of order sample", "replayed"),
         ("label name too long", "dead_lettered:invalid"),
     ] {
-        let backend = Arc::new(Backend {
+        let backend = Arc::new(ScriptedBackend {
             answers: Mutex::new([silence()].into()),
             to_repetitions: Some(stale(words)),
-            ..Backend::default()
+            ..ScriptedBackend::default()
         });
-        let mut rig = Rig::new(&backend, settings());
+        let mut rig = DeliveryFixture::new(&backend, settings());
         rig.submit("a", logs([1]), 1).await.unwrap();
         rig.run();
         let stats = rig.drained("a").await;

@@ -27,8 +27,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
 use self::{
-    backend::{Failure, ModelBackend},
-    gateway::Gateway,
+    backend::{FailureMode, ModelBackend},
+    gateway::SimulatedGateway,
     plan::{FaultKind, Plan},
 };
 
@@ -81,7 +81,7 @@ impl Simulation {
             .iter()
             .map(|one| one.settings.clone());
         let destinations = self.backends.iter().cloned().zip(settings).collect();
-        let mut gateway = Gateway::start(self.plan.pipeline, destinations);
+        let mut gateway = SimulatedGateway::start(self.plan.pipeline, destinations);
         for _ in 0..self.random.random_range(10..50) {
             self.step(&mut gateway).await;
             // Short pauses let the next fault hit requests in flight.
@@ -104,7 +104,7 @@ impl Simulation {
     }
 
     /// Submits a batch or injects a fault.
-    async fn step(&mut self, gateway: &mut Gateway) {
+    async fn step(&mut self, gateway: &mut SimulatedGateway) {
         let tenant = self.random.random_range(0..self.plan.tenants);
         match self.random.random_range(0..60) {
             0 => {
@@ -134,7 +134,7 @@ impl Simulation {
         }
     }
 
-    async fn submit(&mut self, gateway: &mut Gateway, tenant: usize, poison: f64) {
+    async fn submit(&mut self, gateway: &mut SimulatedGateway, tenant: usize, poison: f64) {
         let Plan {
             pipeline, series, ..
         } = self.plan;
@@ -163,13 +163,13 @@ impl Simulation {
         }
     }
 
-    async fn toggle_outage(&mut self, gateway: &mut Gateway, tenant: usize) {
+    async fn toggle_outage(&mut self, gateway: &mut SimulatedGateway, tenant: usize) {
         let index = self.random.random_range(0..self.backends.len());
         let is_down = self.backends[index].state().outage.is_some();
         let fault = self.plan.destinations[index].fault;
         let failure = match fault {
             FaultKind::Outages(failure) => failure,
-            FaultKind::Overtaken => Failure::ConnectionRefused,
+            FaultKind::Overtaken => FailureMode::ConnectionRefused,
             FaultKind::None | FaultKind::LostResponses => return,
         };
         if is_down && fault == FaultKind::Overtaken {
@@ -185,10 +185,12 @@ impl Simulation {
     }
 
     /// Shuts down as on SIGTERM, which must flush everything if the backends accept it.
-    async fn terminate(&mut self, gateway: &mut Gateway) {
+    async fn terminate(&mut self, gateway: &mut SimulatedGateway) {
         self.record("SIGTERM");
         gateway.services.shutdown().begin_drain();
-        let is_drained = gateway.wait(DRAIN_TIMEOUT, Gateway::is_drained).await;
+        let is_drained = gateway
+            .wait(DRAIN_TIMEOUT, SimulatedGateway::is_drained)
+            .await;
         let accepts = |backend: &Arc<ModelBackend>| backend.state().outage.is_none();
         let must_drain = self.backends.iter().all(accepts)
             && self.plan.poison == 0.0
@@ -197,14 +199,14 @@ impl Simulation {
         gateway.stop_components().await;
     }
 
-    fn restart(&mut self, gateway: &mut Gateway) {
+    fn restart(&mut self, gateway: &mut SimulatedGateway) {
         let is_disk_full = self.plan.has_full_disk && !gateway.is_disk_full();
         self.record(format!("start; the disk is full: {is_disk_full}"));
         gateway.restart(is_disk_full);
     }
 
     /// Ends all faults, and waits until all queues have drained.
-    async fn recover(&mut self, gateway: &mut Gateway) {
+    async fn recover(&mut self, gateway: &mut SimulatedGateway) {
         if gateway.is_disk_full() {
             gateway.stop_components().await;
             self.restart(gateway);
@@ -215,7 +217,7 @@ impl Simulation {
             backend.state().outage = None;
         }
         let deadline = Instant::now() + RECOVERY_MAX;
-        while !gateway.wait(MINUTE, Gateway::is_drained).await {
+        while !gateway.wait(MINUTE, SimulatedGateway::is_drained).await {
             let queues = gateway.services.log().queues();
             assert!(
                 Instant::now() < deadline,

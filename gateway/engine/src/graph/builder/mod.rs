@@ -28,7 +28,7 @@ use super::{
     scope::NodeScope,
     test_mode::TestMode,
 };
-use crate::{batch::MemoryBudget, services::Services, telemetry::Logs};
+use crate::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
 /// Maximum number of nodes, including arguments and exports. Nested custom components can otherwise
 /// grow exponentially.
@@ -84,7 +84,7 @@ struct ValidationServices {
 impl ValidationServices {
     fn new() -> Self {
         // Components that do not run reserve no memory and write no logs.
-        let services = Services::new(MemoryBudget::new(0), Logs::unstarted());
+        let services = Services::new(MemoryBudget::new(0), LogHandle::unstarted());
         let (publisher, _) = ExportPublisher::new(Arc::default());
         Self {
             services,

@@ -18,7 +18,7 @@ const PASSES_MAX: usize = 32;
 
 /// The changes made by a load.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Reloaded {
+pub struct ReloadSummary {
     /// Components that were added.
     pub started: Vec<Arc<str>>,
     /// Components whose arguments changed.
@@ -38,7 +38,7 @@ impl Engine {
     ///
     /// If the configuration is invalid. Nothing has changed in that case.
     #[boxed]
-    pub async fn load(&self, files: &[SourceFile]) -> Result<Reloaded, Diagnostics> {
+    pub async fn load(&self, files: &[SourceFile]) -> Result<ReloadSummary, Diagnostics> {
         let _changing = self.changing.lock().await;
         let reloaded = self.change(Some(files.into()), None).await?;
         // A pending change that failed before may succeed now.
@@ -52,20 +52,20 @@ impl Engine {
         &self,
         files: Option<Arc<[SourceFile]>>,
         waiting: Option<&Arc<str>>,
-    ) -> Result<Reloaded, Diagnostics> {
+    ) -> Result<ReloadSummary, Diagnostics> {
         let (mut fetched, mut ready) = (FetchedById::new(), Ready::new());
         for _ in 0..PASSES_MAX {
             let mut state = self.state.lock().await;
             if waiting.is_some_and(|id| !state.nodes.get(id).is_some_and(GraphNode::waits)) {
                 // The graph has stopped, or the pending change was reverted.
-                return Ok(Reloaded::default());
+                return Ok(ReloadSummary::default());
             }
             let files = files.clone().unwrap_or_else(|| state.files.clone());
             let drafted = self.draft(&state, &files, &fetched, ready, waiting)?;
             let (prepared, wanted, warnings) = drafted;
             if wanted.is_empty() {
                 state.files = files;
-                return Ok(Reloaded {
+                return Ok(ReloadSummary {
                     warnings,
                     ..self.swap(&mut state, prepared)
                 });
@@ -118,9 +118,9 @@ impl Engine {
     }
 
     /// Replaces the running graph. This cannot fail.
-    fn swap(&self, state: &mut EngineState, prepared: Vec<PreparedNode>) -> Reloaded {
+    fn swap(&self, state: &mut EngineState, prepared: Vec<PreparedNode>) -> ReloadSummary {
         let mut old = std::mem::take(&mut state.nodes);
-        let mut reloaded = Reloaded::default();
+        let mut reloaded = ReloadSummary::default();
         state.nodes.reserve(prepared.len());
         for prepared in prepared {
             let node = match prepared {

@@ -22,12 +22,12 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 pub use detail::NodeDetail;
-pub use load::Reloaded;
+pub use load::ReloadSummary;
 pub use values::{BlockSource, NodeValues};
 pub use view::{NodeKind, NodeView};
 
 use super::{
-    ComponentRegistry, Port, Stability, TestMode, TestRole,
+    ComponentPort, ComponentRegistry, Stability, TestMode, TestRole,
     builder::GraphBuilder,
     export::{ExportPublisher, PublishedExports},
     metrics::EngineMetrics,
@@ -128,7 +128,7 @@ impl Engine {
     /// `prefix` and a slash, which keeps its queues and metrics distinct. It does not allow
     /// configuration blocks, which apply to the whole process.
     #[must_use]
-    pub fn beside(&self, prefix: &str) -> Self {
+    pub fn sibling(&self, prefix: &str) -> Self {
         let (rules, services) = (self.rules.clone(), self.services.clone());
         let beside = Self::of(rules, self.meters.of(&prefix.into()), services);
         beside
@@ -296,7 +296,7 @@ impl Engine {
 
     /// The input of a component, if it exists.
     #[boxed]
-    pub async fn port(&self, id: &str) -> Option<Arc<Port>> {
+    pub async fn port(&self, id: &str) -> Option<Arc<ComponentPort>> {
         let state = self.state.lock().await;
         Some(state.nodes.get(id)?.work.as_ref()?.port.clone())
     }

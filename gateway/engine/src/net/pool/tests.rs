@@ -16,9 +16,9 @@ use crate::net::{
     tls::{ClientTls, PemSource, ServerTls, TlsSettings},
 };
 
-fn pool(dial: dial::Settings) -> ConnectionPool {
-    let settings = Settings {
-        dial: dial::Settings::default(),
+fn pool(dial: dial::DialSettings) -> ConnectionPool {
+    let settings = ClientSettings {
+        dial: dial::DialSettings::default(),
         idle_per_host: 10,
         idle_timeout: None,
         ping_interval: None,
@@ -93,7 +93,7 @@ async fn idempotent_requests_are_resent_after_a_stale_connection() {
         }
     })
     .await;
-    let pool = pool(dial::Settings::default());
+    let pool = pool(dial::DialSettings::default());
     let url = format!("http://{address}/");
     for _ in 0..3 {
         assert_eq!(
@@ -130,7 +130,7 @@ async fn failing_connection_is_replaced() {
             }
         })
         .await;
-        let pool = pool(dial::Settings::default());
+        let pool = pool(dial::DialSettings::default());
         let url = format!("http://{address}/");
         let mut statuses = Vec::new();
         for _ in 0..4 {
@@ -152,9 +152,9 @@ async fn requests_wait_at_the_connection_limit() {
         }
     })
     .await;
-    let pool = pool(dial::Settings {
+    let pool = pool(dial::DialSettings {
         connections_per_host: 1,
-        ..dial::Settings::default()
+        ..dial::DialSettings::default()
     });
     let url = format!("http://{address}/");
     let all = (0..20).map(|_| send_request(&pool, request(Method::POST, &url)));
@@ -197,9 +197,9 @@ async fn stream_limit_opens_another_connection() {
         ca: Some(certificate),
         ..TlsSettings::default()
     };
-    let pool = pool(dial::Settings {
+    let pool = pool(dial::DialSettings {
         tls: Some(Arc::new(ClientTls::new(settings, false, &["h2"]).unwrap())),
-        ..dial::Settings::default()
+        ..dial::DialSettings::default()
     });
     let url = format!("https://localhost:{}/", address.port());
     let mut bodies = Vec::new();
@@ -254,9 +254,9 @@ async fn certificate_change_replaces_connections() {
         reload_interval: Duration::from_nanos(1),
         ..TlsSettings::default()
     };
-    let pool = pool(dial::Settings {
+    let pool = pool(dial::DialSettings {
         tls: Some(Arc::new(ClientTls::new(settings, false, &[]).unwrap())),
-        ..dial::Settings::default()
+        ..dial::DialSettings::default()
     });
     let url = format!("https://localhost:{}/", address.port());
     for expected in [1, 1, 2, 2] {
@@ -283,7 +283,7 @@ async fn unusual_response_headers_are_accepted() {
         })
         .await;
         let request = request(Method::GET, &format!("http://{address}/"));
-        let status = send_request(&pool(dial::Settings::default()), request).await;
+        let status = send_request(&pool(dial::DialSettings::default()), request).await;
         assert_eq!(status.unwrap(), StatusCode::OK, "{headers}");
     }
 }

@@ -5,7 +5,7 @@ use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use engine::{
     boxed,
-    net::client::{Client, PooledBody, USER_AGENT},
+    net::client::{PooledBody, PooledClient, USER_AGENT},
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri};
 use http_body_util::{BodyExt, Full};
@@ -26,7 +26,7 @@ pub struct HttpClient {
 }
 
 struct HttpClientInner {
-    client: Client,
+    client: PooledClient,
     scheme: AuthorizationSource,
     headers: HeaderMap,
     follow_redirects: bool,
@@ -70,7 +70,7 @@ impl HttpClient {
             arguments.enable_http2.unwrap_or(true),
         )?;
         let shared = HttpClientInner {
-            client: Client::new(settings),
+            client: PooledClient::new(settings),
             scheme: AuthorizationSource::new(arguments)?,
             headers: headers("http_headers", &arguments.http_headers)?,
             follow_redirects: arguments.follow_redirects,

@@ -10,7 +10,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use engine::net::client::{BackendResponse, Client, USER_AGENT};
+use engine::net::client::{BackendResponse, PooledClient, USER_AGENT};
 use http::{HeaderValue, Request, Uri, header};
 use http_body_util::Full;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -124,7 +124,7 @@ impl OAuth2 {
 
 /// Fetches and caches a client's token.
 pub(super) struct OAuth2TokenSource {
-    client: Client,
+    client: PooledClient,
     url: Uri,
     id: String,
     secret: CredentialSource,
@@ -181,7 +181,7 @@ impl OAuth2TokenSource {
         }
         form.extend(block.endpoint_params.clone());
         Ok(Self {
-            client: Client::new(settings),
+            client: PooledClient::new(settings),
             url: url(&block.token_url).map_err(HttpClientError::TokenUrl)?,
             id: block.client_id.clone(),
             secret: CredentialSource::new(block.client_secret.as_ref(), &block.client_secret_file),

@@ -3,7 +3,7 @@
 //! Certain resource attributes become labels, the body becomes the line, and everything else
 //! becomes structured metadata.
 
-use engine::batch::{Entry, Labels, SERVICE_NAME, Stream};
+use engine::batch::{Labels, LokiEntry, LokiStream, SERVICE_NAME};
 use protos::{
     Accepted, Attribute, AttributeValue, Budget, FormatError, LogRecord, Resource, Scope, Signal,
     json, resources,
@@ -98,7 +98,7 @@ pub(super) fn read(body: &[u8], now: i64) -> DecodedPush {
                 metadata.extend_from_slice(&of_scope);
                 let times = [record.time_unix_nano(), record.observed_time_unix_nano()];
                 let time = times.into_iter().find(|time| *time != 0);
-                Entry {
+                LokiEntry {
                     timestamp_nanoseconds: time
                         .map_or(now, |time| i64::try_from(time).unwrap_or(i64::MAX)),
                     line: record.body().to_string(),
@@ -106,7 +106,7 @@ pub(super) fn read(body: &[u8], now: i64) -> DecodedPush {
                 }
             }));
         }
-        Stream { labels, entries }
+        LokiStream { labels, entries }
     });
     DecodedPush {
         streams: streams
@@ -294,7 +294,7 @@ mod tests {
             .map(|entry| (entry.timestamp_nanoseconds, entry.line.as_str()))
             .collect();
         assert_eq!(shown, [(5, "hello"), (7, "12"), (99, "")]);
-        let metadata = |entry: &Entry| {
+        let metadata = |entry: &LokiEntry| {
             let pairs = entry
                 .metadata
                 .iter()

@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, fmt};
 
-use engine::batch::{Entry, Labels, Stream};
+use engine::batch::{Labels, LokiEntry, LokiStream};
 use serde::{
     Deserialize, Deserializer,
     de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor},
@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 use crate::{labels, text};
 
 /// Memory per entry, without its strings.
-pub(super) const ENTRY_BYTES: u64 = std::mem::size_of::<Entry>() as u64;
+pub(super) const ENTRY_BYTES: u64 = std::mem::size_of::<LokiEntry>() as u64;
 
 /// Memory per name-value pair, without its strings.
 pub(super) const PAIR_BYTES: u64 = 48;
@@ -31,7 +31,7 @@ pub(super) struct JsonError(#[source] serde_json::Error);
 /// The contents of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct DecodedPush {
-    pub(super) streams: Vec<Stream>,
+    pub(super) streams: Vec<LokiStream>,
     /// The first reason for which a stream was refused.
     pub(super) fault: Option<String>,
     /// The number of entries in refused streams.
@@ -82,7 +82,7 @@ pub(super) fn weigh_raw(body: &[u8]) -> u64 {
 pub(super) fn read_protobuf(body: &[u8]) -> DecodedPush {
     let mut push = DecodedPush::default();
     for stream in protos::loki::streams(body) {
-        let entries = stream.entries().map(|entry| Entry {
+        let entries = stream.entries().map(|entry| LokiEntry {
             timestamp_nanoseconds: entry.timestamp_nanoseconds(),
             line: text(entry.line()),
             metadata: entry
@@ -120,7 +120,7 @@ pub(super) fn read_json(body: &[u8]) -> Result<DecodedPush, JsonError> {
 }
 
 impl DecodedPush {
-    fn add(&mut self, labels: Result<Labels, String>, entries: Vec<Entry>) {
+    fn add(&mut self, labels: Result<Labels, String>, entries: Vec<LokiEntry>) {
         let labels = labels.and_then(|labels| {
             for (name, _) in labels.iter() {
                 check_name(name)?;
@@ -128,7 +128,7 @@ impl DecodedPush {
             Ok(labels)
         });
         match labels {
-            Ok(labels) => self.streams.push(Stream { labels, entries }),
+            Ok(labels) => self.streams.push(LokiStream { labels, entries }),
             Err(fault) => self.refuse(entries.len(), fault),
         }
     }
@@ -234,19 +234,19 @@ fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(String, String)>,
 }
 
 /// `["<nanoseconds>", "<line>", {"<name>": "<value>"}]`
-struct JsonEntry(Entry);
+struct JsonEntry(LokiEntry);
 
 impl<'de> Deserialize<'de> for JsonEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct EntryParts;
         impl<'de> Visitor<'de> for EntryParts {
-            type Value = Entry;
+            type Value = LokiEntry;
 
             fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
                 formatter.write_str("[\"<nanoseconds since 1970>\", \"<line>\", {<metadata>}]")
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Entry, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<LokiEntry, A::Error> {
                 let time: Cow<'de, str> = parts
                     .next_element()?
                     .ok_or_else(|| A::Error::invalid_length(0, &self))?;
@@ -258,7 +258,7 @@ impl<'de> Deserialize<'de> for JsonEntry {
                         "timestamp {time:?} is not a number of Unix nanoseconds"
                     ))
                 })?;
-                Ok(Entry {
+                Ok(LokiEntry {
                     timestamp_nanoseconds,
                     line,
                     metadata: metadata.map(|pairs| pairs.0).unwrap_or_default(),
@@ -270,7 +270,7 @@ impl<'de> Deserialize<'de> for JsonEntry {
 }
 
 /// `{"ts": "<RFC 3339>", "line": "<line>"}`
-struct LegacyEntry(Entry);
+struct LegacyEntry(LokiEntry);
 
 impl<'de> Deserialize<'de> for LegacyEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -285,7 +285,7 @@ impl<'de> Deserialize<'de> for LegacyEntry {
         let timestamp_nanoseconds = common::time::parse_rfc3339(&ts).ok_or_else(|| {
             D::Error::custom(format!("timestamp {ts:?} is not in RFC 3339 format"))
         })?;
-        Ok(Self(Entry {
+        Ok(Self(LokiEntry {
             timestamp_nanoseconds,
             line,
             metadata: Vec::new(),
@@ -300,18 +300,18 @@ mod tests {
     /// A timestamp, a line, and structured metadata.
     type Shown<'a> = (i64, &'a str, &'a [(&'a str, &'a str)]);
 
-    fn stream(labels: &[(&str, &str)], lines: &[Shown<'_>]) -> Stream {
+    fn stream(labels: &[(&str, &str)], lines: &[Shown<'_>]) -> LokiStream {
         let owned = |pairs: &[(&str, &str)]| {
             let pairs = pairs.iter();
             pairs
                 .map(|(a, b)| ((*a).to_owned(), (*b).to_owned()))
                 .collect()
         };
-        Stream {
+        LokiStream {
             labels: labels.iter().copied().collect(),
             entries: lines
                 .iter()
-                .map(|(time, line, metadata)| Entry {
+                .map(|(time, line, metadata)| LokiEntry {
                     timestamp_nanoseconds: *time,
                     line: (*line).to_owned(),
                     metadata: owned(metadata),
@@ -334,7 +334,7 @@ mod tests {
         let expected = stream(&[("job", "a")], &[(1_500_000_000, "x", &[])]);
         assert_eq!(read_json(old.as_bytes()).unwrap().streams, [expected]);
         let empty = read_json(br#"{"streams": [{"stream": {}, "values": null}]}"#);
-        assert_eq!(empty.unwrap().streams, [Stream::default()]);
+        assert_eq!(empty.unwrap().streams, [LokiStream::default()]);
     }
 
     #[test]

@@ -8,10 +8,10 @@ use common::{
 };
 use engine::{
     batch::{
-        Batch, Codec, Context, Effects, Entry, Labels, Loki, MemoryBudget, Payload, Refusal,
-        Stream, Tenant, WithEffects,
+        Batch, BatchContext, Codec, CommitEffects, Labels, LokiEntry, LokiPayload, LokiStream,
+        MemoryBudget, Payload, Refusal, Tenant, WithEffects,
     },
-    delivery::{Accepted, Intake},
+    delivery::{AcceptedBatch, Intake},
     graph::Fanout,
     net::{
         body::{self, PacedBodyReader},
@@ -86,14 +86,14 @@ impl HttpRequestHandler for PushService {
         if head.method != Method::POST {
             return response::only_post();
         }
-        match self.take(form, &head.headers, body).await {
-            Ok(Accepted { message: None, .. }) => {
+        match self.ingest(form, &head.headers, body).await {
+            Ok(AcceptedBatch { message: None, .. }) => {
                 let mut answer = Response::new(Full::default());
                 *answer.status_mut() = StatusCode::NO_CONTENT;
                 answer
             }
             // As in Loki, the valid streams are accepted even though the response is an error.
-            Ok(Accepted {
+            Ok(AcceptedBatch {
                 message: Some(message),
                 ..
             }) => refuse(form, &Refusal::invalid("rejected", message)),
@@ -103,12 +103,12 @@ impl HttpRequestHandler for PushService {
 }
 
 impl PushService {
-    async fn take<B: Body<Data = Bytes> + Unpin>(
+    async fn ingest<B: Body<Data = Bytes> + Unpin>(
         &self,
         form: PushFormat,
         headers: &HeaderMap,
         body: B,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<AcceptedBatch, Refusal> {
         let sender = self.identification.identify_headers(headers).await;
         let sender = sender.map_err(|refusal| self.refuse(&Tenant::default(), refusal))?;
         let tenant = sender.tenant;
@@ -125,11 +125,11 @@ impl PushService {
             _ => "invalid_labels",
         };
         self.intake.refused(Signal::Logs, &tenant, reason, refused);
-        let loki = Loki::new(streams);
+        let loki = LokiPayload::new(streams);
         let entries = loki.entries();
-        let mut accepted = Accepted::default();
+        let mut accepted = AcceptedBatch::default();
         if entries + dropped > 0 {
-            let mut effects = Effects::default();
+            let mut effects = CommitEffects::default();
             effects.dropped(
                 self.intake.component(),
                 Signal::Logs,
@@ -137,10 +137,10 @@ impl PushService {
                 "relabel",
                 dropped,
             );
-            let context = Context {
+            let context = BatchContext {
                 tenant,
                 reservation: share.keep(),
-                ..Context::default()
+                ..BatchContext::default()
             };
             let payload = Payload::Loki(loki);
             let with = WithEffects {
@@ -246,7 +246,7 @@ impl PushService {
     ) -> DecodedPush {
         let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
         let streams = std::mem::take(&mut push.streams);
-        for Stream { labels, entries } in streams {
+        for LokiStream { labels, entries } in streams {
             let mut all = labels;
             for (name, value) in self.labels.iter() {
                 all.set(name, value);
@@ -263,7 +263,7 @@ impl PushService {
             if !tenant.as_str().is_empty() {
                 labels.set(TENANT, tenant.as_str());
             }
-            let mut stream = Stream { labels, entries };
+            let mut stream = LokiStream { labels, entries };
             if !self.keeps_time {
                 stamp(&mut stream.entries, &mut times);
             }
@@ -277,14 +277,14 @@ impl PushService {
         let text = String::from_utf8_lossy(text);
         let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
         let lines = lines.filter(|line| !line.is_empty());
-        let mut entries: Vec<Entry> = lines
-            .map(|line| Entry {
+        let mut entries: Vec<LokiEntry> = lines
+            .map(|line| LokiEntry {
                 line: line.to_owned(),
-                ..Entry::default()
+                ..LokiEntry::default()
             })
             .collect();
         stamp(&mut entries, &mut times);
-        let stream = Stream {
+        let stream = LokiStream {
             labels: self.labels.clone(),
             entries,
         };
@@ -304,7 +304,7 @@ fn without_internal_labels(labels: &Labels) -> Labels {
 }
 
 /// Gives each entry a distinct timestamp.
-fn stamp(entries: &mut [Entry], times: &mut UniqueTimestamps) {
+fn stamp(entries: &mut [LokiEntry], times: &mut UniqueTimestamps) {
     for entry in entries {
         entry.timestamp_nanoseconds = times.next();
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::sharding::{ShardFormat, ShardRouter};
 use engine::{
-    batch::{self, Batch, Consumer, Entry, Labels, Loki, Payload, Refusal, Stream},
+    batch::{self, Batch, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, Payload, Refusal},
     cluster::{Ring, RingKey, Workload},
-    delivery::{Accepted, Intake},
+    delivery::{AcceptedBatch, Intake},
 };
 use prost::Message;
 use protos::Signal;
@@ -58,14 +58,14 @@ pub(super) async fn submit(
     consumer: &dyn Consumer,
     batch: Batch,
     has_dropped: bool,
-) -> Result<Accepted, Refusal> {
+) -> Result<AcceptedBatch, Refusal> {
     let Some(router) = router.filter(|_| batch.items() > 0) else {
         return intake.submit(consumer, batch).await;
     };
     let context = batch.context.clone();
     let accepted = router.submit(batch).await?;
     if has_dropped {
-        let payload = Payload::Loki(Loki::new(Vec::new()));
+        let payload = Payload::Loki(LokiPayload::new(Vec::new()));
         intake.submit(consumer, Batch { context, payload }).await?;
     }
     Ok(accepted)
@@ -82,7 +82,7 @@ impl ShardFormat for StreamShards {
         ring: &Ring,
         workload: &Workload,
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
-        let mut shards: BTreeMap<usize, Vec<Stream>> = BTreeMap::new();
+        let mut shards: BTreeMap<usize, Vec<LokiStream>> = BTreeMap::new();
         let mut costs = Vec::new();
         let streams = payload.loki()?.streams().iter();
         for stream in streams.filter(|stream| !stream.entries.is_empty()) {
@@ -92,12 +92,12 @@ impl ShardFormat for StreamShards {
             shards.entry(owner).or_default().push(stream.clone());
         }
         workload.weigh(costs);
-        let shard = |(owner, streams)| (owner, Payload::Loki(Loki::new(streams)));
+        let shard = |(owner, streams)| (owner, Payload::Loki(LokiPayload::new(streams)));
         Ok(shards.into_iter().map(shard).collect())
     }
 
     fn size(&self, payload: &Payload) -> u64 {
-        let streams = payload.loki().map(Loki::streams).unwrap_or_default();
+        let streams = payload.loki().map(LokiPayload::streams).unwrap_or_default();
         streams.iter().map(line_bytes).sum()
     }
 
@@ -106,12 +106,12 @@ impl ShardFormat for StreamShards {
             name: name.to_owned(),
             value: value.to_owned(),
         };
-        let entry = |entry: &Entry| WireEntry {
+        let entry = |entry: &LokiEntry| WireEntry {
             timestamp_nanoseconds: entry.timestamp_nanoseconds,
             line: entry.line.clone(),
             metadata: entry.metadata.iter().map(|(k, v)| pair(k, v)).collect(),
         };
-        let stream = |stream: &Stream| WireStream {
+        let stream = |stream: &LokiStream| WireStream {
             labels: stream.labels.iter().map(|(k, v)| pair(k, v)).collect(),
             entries: stream.entries.iter().map(entry).collect(),
         };
@@ -122,17 +122,17 @@ impl ShardFormat for StreamShards {
     fn decode(&self, _: Signal, body: Bytes) -> Result<Payload, String> {
         let shard = WireShard::decode(body).map_err(|error| error.to_string())?;
         let pair = |pair: WirePair| (pair.name, pair.value);
-        let entry = |entry: WireEntry| Entry {
+        let entry = |entry: WireEntry| LokiEntry {
             timestamp_nanoseconds: entry.timestamp_nanoseconds,
             line: entry.line,
             metadata: entry.metadata.into_iter().map(pair).collect(),
         };
-        let stream = |stream: WireStream| Stream {
+        let stream = |stream: WireStream| LokiStream {
             labels: stream.labels.into_iter().map(pair).collect(),
             entries: stream.entries.into_iter().map(entry).collect(),
         };
         let streams = shard.streams.into_iter().map(stream).collect();
-        Ok(Payload::Loki(Loki::new(streams)))
+        Ok(Payload::Loki(LokiPayload::new(streams)))
     }
 }
 
@@ -148,7 +148,7 @@ fn stream_key(labels: &Labels) -> RingKey {
     RingKey::of(&identity)
 }
 
-fn line_bytes(stream: &Stream) -> u64 {
+fn line_bytes(stream: &LokiStream) -> u64 {
     stream
         .entries
         .iter()
@@ -160,10 +160,10 @@ fn line_bytes(stream: &Stream) -> u64 {
 mod tests {
     use super::*;
 
-    fn stream(pod: u8, timestamp_nanoseconds: i64) -> Stream {
-        Stream {
+    fn stream(pod: u8, timestamp_nanoseconds: i64) -> LokiStream {
+        LokiStream {
             labels: [("pod", pod.to_string())].into_iter().collect(),
-            entries: vec![Entry {
+            entries: vec![LokiEntry {
                 timestamp_nanoseconds,
                 line: format!("line \"{pod}\""),
                 metadata: vec![("trace_id".to_owned(), "abc".to_owned())],
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn split_keeps_each_stream_on_one_node_in_order() {
         let streams = [1, 2].map(|time| (0..30).map(move |pod| stream(pod, time)));
-        let request = Payload::Loki(Loki::new(streams.into_iter().flatten().collect()));
+        let request = Payload::Loki(LokiPayload::new(streams.into_iter().flatten().collect()));
         let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
         let shards = StreamShards.split(&request, &ring, &Workload::default());
         let shards = shards.unwrap();
@@ -193,7 +193,7 @@ mod tests {
             let (signal, body) = StreamShards.encode(&shard).unwrap();
             let received = StreamShards.decode(signal, body).unwrap();
             assert_eq!(received.loki().unwrap(), shard.loki().unwrap());
-            for Stream { labels, entries } in received.loki().unwrap().streams() {
+            for LokiStream { labels, entries } in received.loki().unwrap().streams() {
                 let times = times.entry((labels.clone(), owner)).or_default();
                 times.extend(entries.iter().map(|entry| entry.timestamp_nanoseconds));
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bollard::{errors::Error, query_parameters::InspectContainerOptions};
 use engine::{
-    batch::Entry,
+    batch::LokiEntry,
     discovery::Target,
     graph::ComponentError,
     net::{client::PooledBody, dial::sentence},
@@ -301,7 +301,7 @@ impl<'w> ContainerTailer<'w> {
             .seen
             .is_new(u64::try_from(time).unwrap_or_default());
         if is_new && !line.is_empty() {
-            let entry = Entry {
+            let entry = LokiEntry {
                 timestamp_nanoseconds: time,
                 line,
                 metadata: Vec::new(),

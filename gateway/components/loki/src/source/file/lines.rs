@@ -4,7 +4,7 @@ use common::{
     charset::Charset,
     files::{LineForwarder, numbers},
 };
-use engine::batch::Entry;
+use engine::batch::LokiEntry;
 use tail::TailedLine;
 
 use super::{
@@ -54,7 +54,7 @@ impl LineForwarder for FileLines {
     fn add(&mut self, lines: Vec<TailedLine>) {
         self.times.catch_up();
         for line in lines {
-            let entry = Entry {
+            let entry = LokiEntry {
                 timestamp_nanoseconds: self.times.next(),
                 line: self.charset.text(line.text),
                 metadata: Vec::new(),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use engine::{
-    batch::{Entry, Labels},
+    batch::{Labels, LokiEntry},
     graph::ComponentContext,
     relabel::RelabelRules,
 };
@@ -84,7 +84,7 @@ impl EntryConverter {
         &mut self,
         data: &[u8],
         known: &[(String, String)],
-    ) -> Result<Option<(Arc<Labels>, Entry)>, String> {
+    ) -> Result<Option<(Arc<Labels>, LokiEntry)>, String> {
         let entry: LogEntry = serde_json::from_slice(data).map_err(|error| error.to_string())?;
         let time = if self.keeps_time {
             time(&entry)?
@@ -111,7 +111,7 @@ impl EntryConverter {
             return Ok(None);
         };
         let has_text = !self.is_whole && !entry.text_payload.trim().is_empty();
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: time,
             line: if has_text {
                 entry.text_payload
@@ -164,7 +164,7 @@ pub(super) fn snake_case(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
     use super::*;
 
@@ -176,8 +176,8 @@ mod tests {
         "textPayload": "hello"
     }"#;
 
-    fn line(keeps_time: bool, is_whole: bool, data: &str) -> Result<Entry, String> {
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    fn line(keeps_time: bool, is_whole: bool, data: &str) -> Result<LokiEntry, String> {
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("loki.source.gcplog.x", services);
         let rules = RelabelRules::default();
         let mut lines = EntryConverter::new(&ctx, &BTreeMap::new(), &rules, keeps_time, is_whole);

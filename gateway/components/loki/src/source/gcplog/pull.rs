@@ -6,11 +6,11 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
+    component_metrics::counter,
     google::AccessTokens,
-    meters::counter,
 };
 use engine::{
-    batch::Loki,
+    batch::LokiPayload,
     graph::{ComponentContext, ComponentError, Health},
     relabel::RelabelRules,
 };
@@ -134,7 +134,7 @@ pub(super) async fn run(
             ..AttachedState::default()
         };
         if outlet
-            .forward(Loki::gather(converted), attached)
+            .forward(LokiPayload::gather(converted), attached)
             .await
             .is_err()
         {

@@ -7,11 +7,11 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use common::{
-    blocks::http_server::HttpRequestHandler, meters::counter, push_ingest::PushIngest,
+    blocks::http_server::HttpRequestHandler, component_metrics::counter, push_ingest::PushIngest,
     tenant::TenantBlock,
 };
 use engine::{
-    batch::{Batch, Context, Loki, Payload, Refusal, Signal},
+    batch::{Batch, BatchContext, LokiPayload, Payload, Refusal, Signal},
     graph::{ComponentContext, ComponentError},
     net::response::{Answer, only_post, plain, refuse},
     relabel::RelabelRules,
@@ -125,12 +125,12 @@ impl PushService {
             lines.line(&data, &known).map_err(malformed)?
         };
         if let Some(line) = line {
-            let context = Context {
+            let context = BatchContext {
                 tenant,
                 reservation: share.keep(),
-                ..Context::default()
+                ..BatchContext::default()
             };
-            let payload = Payload::Loki(Loki::gather([line]));
+            let payload = Payload::Loki(LokiPayload::gather([line]));
             self.entrance.submit(Batch { context, payload }).await?;
         }
         self.entries.inc();

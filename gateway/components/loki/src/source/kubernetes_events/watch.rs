@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use common::kubernetes::explain;
 use engine::{
-    batch::{self, Labels, Loki},
+    batch::{self, Labels, LokiPayload},
     cluster::LoadMeter,
 };
 use futures::StreamExt;
@@ -193,7 +193,7 @@ impl NamespaceEventWatch {
     async fn forward(&self, events: &[Event], end: Option<[u64; 2]>) {
         let lines = events.iter().filter_map(|event| self.line(event));
         let lines = lines.inspect(|(_, entry)| self.load.add(entry.line.len() as u64));
-        let loki = Loki::gather(lines);
+        let loki = LokiPayload::gather(lines);
         match loki.entries() {
             0 => end.into_iter().for_each(|end| self.position.set(end)),
             _ => {
@@ -210,7 +210,7 @@ impl NamespaceEventWatch {
         }
     }
 
-    fn line(&self, event: &Event) -> Option<(Arc<Labels>, batch::Entry)> {
+    fn line(&self, event: &Event) -> Option<(Arc<Labels>, batch::LokiEntry)> {
         let (object, arguments) = (&event.involved_object, &self.events.arguments);
         if object.name.as_deref().is_none_or(str::is_empty) {
             self.events.outlet.refused("malformed", 1);
@@ -222,7 +222,7 @@ impl NamespaceEventWatch {
             ("instance", &self.events.instance),
         ];
         let labels = labels.into_iter().filter(|(_, value)| !value.is_empty());
-        let entry = batch::Entry {
+        let entry = batch::LokiEntry {
             timestamp_nanoseconds: i64::try_from(line::time(event)).unwrap_or(i64::MAX),
             line: line::line(event, arguments.log_format),
             metadata: Vec::new(),

@@ -15,7 +15,7 @@ use common::kubernetes::{
     labels::text,
     lifecycle::{comes_back, status},
 };
-use engine::{batch::Entry, cluster::LoadMeter};
+use engine::{batch::LokiEntry, cluster::LoadMeter};
 use futures::{AsyncBufRead, AsyncBufReadExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -127,7 +127,7 @@ impl ContainerTailer {
             is_finished: false,
             status: TailerStatus::default(),
         });
-        pods.note(&container, rest.status.clone());
+        pods.record(&container, rest.status.clone());
         Self {
             pending: PendingEntries::new(pods.outlet.clone(), labels, position),
             pods,
@@ -287,11 +287,12 @@ impl ContainerTailer {
                 idle_timeout.record_line(Instant::now());
                 let time = Some(UNIX_EPOCH + Duration::from_nanos(time));
                 let status = TailerStatus { time, error: None };
-                self.pods.note(&self.container, status);
+                self.pods.record(&self.container, status);
             }
             if let Some(message) = log_stream.lines.messages.drain(..).next_back() {
                 let error = format!("kubelet error: {message}");
-                self.pods.note(&self.container, TailerStatus::failed(error));
+                self.pods
+                    .record(&self.container, TailerStatus::failed(error));
             }
         }
     }
@@ -310,7 +311,7 @@ impl ContainerTailer {
     fn report_error(&mut self, why: String) {
         let place = self.container.place();
         self.pods
-            .note(&self.container, TailerStatus::failed(why.clone()));
+            .record(&self.container, TailerStatus::failed(why.clone()));
         if why != self.last_error {
             tracing::warn!(place, "failed to read container logs: {why}");
             self.last_error = why;
@@ -370,7 +371,7 @@ impl LogStream {
         if !self.seen.is_new(time) {
             return;
         }
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: i64::try_from(time).unwrap_or(i64::MAX),
             line,
             metadata: Vec::new(),

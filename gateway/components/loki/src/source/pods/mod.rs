@@ -11,7 +11,9 @@ use std::{
     time::SystemTime,
 };
 
-use common::{clock, kubernetes::ServerArguments, scrape::status::moment, sharding::Clustering};
+use common::{
+    clock, kubernetes::ServerArguments, scrape::status::moment, sharding::ClusteringBlock,
+};
 use engine::{
     cluster::LoadMeter,
     discovery::Target,
@@ -42,7 +44,7 @@ pub(super) struct TailerOptions<'a> {
     pub(super) forward_to: &'a [LogsReceiver],
     /// Whether to start at the end of logs that have no saved position.
     pub(super) from_end: bool,
-    pub(super) clustering: Option<&'a Clustering>,
+    pub(super) clustering: Option<&'a ClusteringBlock>,
     pub(super) health: &'a Arc<HealthErrors>,
 }
 
@@ -162,7 +164,7 @@ impl PodLogSource {
         }
     }
 
-    fn note(&self, container: &Container, status: TailerStatus) {
+    fn record(&self, container: &Container, status: TailerStatus) {
         let mut statuses = lock(&self.statuses.0);
         match statuses.get_mut(container) {
             Some(known) => *known = status,

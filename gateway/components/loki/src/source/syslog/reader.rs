@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::batch::{Entry, Labels, Loki, Payload};
+use engine::batch::{Labels, LokiEntry, LokiPayload, Payload};
 use stanza::syslog::{FrameDecoder, SyslogMessage};
 
 use super::{
@@ -23,7 +23,7 @@ pub(super) struct SyslogReader {
     listener: Arc<ListenerState>,
     labeler: EntryLabeler,
     times: UniqueTimestamps,
-    lines: Vec<(Arc<Labels>, Entry)>,
+    lines: Vec<(Arc<Labels>, LokiEntry)>,
     drops: Drops,
 }
 
@@ -128,7 +128,7 @@ impl SyslogReader {
         let knows_year = block.rfc3164_default_to_current_year;
         let time = message.time.filter(|_| block.use_incoming_timestamp);
         let time = time.and_then(|time| time.time(knows_year.then(jiff::Timestamp::now)));
-        let entry = Entry {
+        let entry = LokiEntry {
             timestamp_nanoseconds: time.unwrap_or_else(|| self.times.next()),
             line: if block.use_rfc5424_message && block.syslog_format == SyslogFormat::Rfc5424 {
                 text.to_owned()
@@ -182,6 +182,9 @@ impl SyslogReader {
     /// Removes and returns the buffered entries and the drop counts.
     pub(super) fn take(&mut self) -> (Payload, Drops) {
         let lines = std::mem::take(&mut self.lines);
-        (Loki::gather(lines).into(), std::mem::take(&mut self.drops))
+        (
+            LokiPayload::gather(lines).into(),
+            std::mem::take(&mut self.drops),
+        )
     }
 }

@@ -162,10 +162,12 @@ async fn all_credential_types_yield_tokens() {
         let holder = TokenCache::new(decode(arguments).unwrap(), bank.unwrap());
         let mut headers = HeaderMap::new();
         holder
-            .apply(&Metadata::default(), &mut headers)
+            .apply(&RequestMetadata::default(), &mut headers)
             .unwrap_err();
         assert!(holder.renew().await > SystemTime::now());
-        holder.apply(&Metadata::default(), &mut headers).unwrap();
+        holder
+            .apply(&RequestMetadata::default(), &mut headers)
+            .unwrap();
         let text = |name: &str| {
             headers
                 .get(name)
@@ -201,7 +203,7 @@ async fn invalid_credentials_are_reported() {
         let holder = TokenCache::new(decode("").unwrap(), bank.unwrap());
         holder.renew().await;
         let wrong = holder
-            .apply(&Metadata::default(), &mut HeaderMap::new())
+            .apply(&RequestMetadata::default(), &mut HeaderMap::new())
             .unwrap_err();
         assert!(wrong.contains(expected), "{wrong}");
     }

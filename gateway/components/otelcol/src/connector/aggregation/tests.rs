@@ -9,7 +9,7 @@ use bytes::Bytes;
 use engine::{
     batch::{ConsumeFuture, MemoryBudget},
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use futures::FutureExt;
 use protos::otlp::{
@@ -106,7 +106,7 @@ impl Consumer for RecordingOutput {
             let (tenant, headers) = (&batch.context.tenant, headers.join(","));
             let taken = format!("{tenant}|{headers}|{}={count}", metric.name);
             self.taken.lock().unwrap().push(taken);
-            Ok(Staged::nothing())
+            Ok(StagedWrites::nothing())
         })
     }
 }
@@ -183,7 +183,7 @@ impl AggregationFixture {
 }
 
 fn ctx(folder: &tempfile::TempDir) -> ComponentContext {
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
     ComponentContext::alone("otelcol.connector.requests.x", services)
 }
@@ -206,11 +206,11 @@ struct TestInstance {
 fn batch(tenant: &str, headers: &[(&str, &str)]) -> Batch {
     let headers = headers.iter();
     let headers = headers.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    let otlp = Otlp::plain(Signal::Traces, 1, Bytes::from_static(b"\x0a\x00"));
-    let context = Context {
+    let otlp = OtlpPayload::plain(Signal::Traces, 1, Bytes::from_static(b"\x0a\x00"));
+    let context = BatchContext {
         tenant: Tenant::new(tenant).unwrap(),
-        metadata: Metadata::new(headers),
-        ..Context::default()
+        metadata: RequestMetadata::new(headers),
+        ..BatchContext::default()
     };
     let payload = Payload::Otlp(otlp);
     Batch { context, payload }

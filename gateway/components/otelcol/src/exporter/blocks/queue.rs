@@ -10,8 +10,8 @@ use std::{
 
 use common::ArgumentError;
 use engine::{
-    batch::Merging,
-    delivery::{Budget, CatchUp, OnFull, QueueSettings, QueueSize},
+    batch::MergeSettings,
+    delivery::{CatchUp, OnFull, QueueBudget, QueueSettings, QueueSize},
 };
 use syntax::ByteSize;
 
@@ -156,7 +156,7 @@ impl SendingQueue {
             });
         Some(QueueSettings {
             size,
-            budget: Budget {
+            budget: QueueBudget {
                 bytes: self.budget_bytes.map(|size| size.bytes()),
                 age: self.budget_age,
                 on_full: match self.on_full {
@@ -246,12 +246,12 @@ impl QueueBatch {
         self.max_size.unwrap_or_else(usual)
     }
 
-    fn merging(&self) -> Merging {
+    fn merging(&self) -> MergeSettings {
         let (items, items_max) = match self.sizer {
             QueueSizeUnit::Bytes => (u64::MAX, 0),
             _ => (self.min_size, self.max_size()),
         };
-        Merging {
+        MergeSettings {
             items,
             items_max,
             wait_milliseconds: u64::try_from(self.flush_timeout.as_millis()).unwrap_or(u64::MAX),

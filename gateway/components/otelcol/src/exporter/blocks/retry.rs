@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::ArgumentError;
-use engine::delivery::Retry;
+use engine::delivery::RetryPolicy;
 
 /// Configures retries of failed requests.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -32,8 +32,8 @@ pub struct RetryOnFailure {
 
 impl RetryOnFailure {
     /// Returns the retry policy.
-    pub fn settings(&self) -> Retry {
-        Retry {
+    pub fn settings(&self) -> RetryPolicy {
+        RetryPolicy {
             enabled: self.enabled,
             initial: self.initial_interval,
             max: self.max_interval,

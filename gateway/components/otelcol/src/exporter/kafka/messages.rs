@@ -5,10 +5,12 @@ use std::collections::HashMap;
 use ::kafka::producer::ProducerMessage;
 use bytes::Bytes;
 use engine::{
-    batch::Metadata,
-    delivery::{Request, Verdict},
+    batch::RequestMetadata,
+    delivery::{DeliveryVerdict, ExportRequest},
 };
-use protos::{AttributeValue, Grain, LogRecord, Resource, Signal, Span, resources, split};
+use protos::{
+    AttributeValue, LogRecord, Resource, Signal, Span, SplitGranularity, resources, split,
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// An encoding cannot be used. The message follows the name of the argument.
@@ -100,7 +102,7 @@ impl RecordEncoder {
     ///
     /// # Errors
     /// Returns the delivery result if the request is unreadable or a record is too large.
-    pub(super) fn record(&self, request: Request) -> Result<Records, Verdict> {
+    pub(super) fn record(&self, request: ExportRequest) -> Result<Records, DeliveryVerdict> {
         let signal = request.otlp()?;
         let route = match signal {
             Signal::Logs => &self.routes[0],
@@ -109,7 +111,8 @@ impl RecordEncoder {
         };
         let frame = request.frame;
         let body = frame.codec.decompress(&frame.bytes, frame.plain_length);
-        let body = body.map_err(|error| Verdict::refused("unreadable", error.to_string()))?;
+        let body =
+            body.map_err(|error| DeliveryVerdict::refused("unreadable", error.to_string()))?;
         let headers = route.headers.iter().flat_map(|name| {
             let values = request.metadata.values(name);
             values.map(|value| (name.clone(), Bytes::copy_from_slice(value.as_bytes())))
@@ -125,7 +128,7 @@ impl RecordEncoder {
                         let message = format!(
                             "a record of {length} bytes exceeds max_message_bytes ({most})"
                         );
-                        return Err(Verdict::TooLarge { message });
+                        return Err(DeliveryVerdict::TooLarge { message });
                     }
                     messages.push(ProducerMessage {
                         key: key.clone(),
@@ -141,7 +144,12 @@ impl RecordEncoder {
 }
 
 impl SignalRoute {
-    fn by_topic(&self, signal: Signal, metadata: &Metadata, body: Bytes) -> Vec<(String, Bytes)> {
+    fn by_topic(
+        &self,
+        signal: Signal,
+        metadata: &RequestMetadata,
+        body: Bytes,
+    ) -> Vec<(String, Bytes)> {
         let named = metadata.values(&self.topic_from_metadata).next();
         if let Some(topic) = named.filter(|topic| !topic.is_empty()) {
             return vec![(topic.to_owned(), body)];
@@ -150,7 +158,7 @@ impl SignalRoute {
             return vec![(self.topic.clone(), body)];
         }
         let mut topics = ValueInterner::default();
-        let parts = split(signal, &body, Grain::Resource, |resource| {
+        let parts = split(signal, &body, SplitGranularity::Resource, |resource| {
             let topic = Resource::new(resource).attribute(&self.topic_from_attribute);
             let topic = topic.and_then(|topic| topic.as_str());
             let topic = topic.filter(|topic| !topic.is_empty());
@@ -165,7 +173,7 @@ impl SignalRoute {
     fn by_key(
         &self,
         signal: Signal,
-        metadata: &Metadata,
+        metadata: &RequestMetadata,
         body: Bytes,
     ) -> Vec<(Option<Bytes>, Bytes)> {
         let Some(partition) = self.partition else {
@@ -176,17 +184,19 @@ impl SignalRoute {
         };
         let mut keys = ValueInterner::default();
         let parts = match partition {
-            PartitionKey::Resource => split(signal, &body, Grain::Resource, |resource| {
-                let mut attributes: Vec<_> = Resource::new(resource)
-                    .attributes()
-                    .map(|attribute| format!("{}={:?}", attribute.key, attribute.value))
-                    .collect();
-                attributes.sort_unstable();
-                keys.of(xxh3_128(attributes.join(",").as_bytes())
-                    .to_be_bytes()
-                    .to_vec())
-            }),
-            PartitionKey::Trace => split(signal, &body, Grain::Item, |item| {
+            PartitionKey::Resource => {
+                split(signal, &body, SplitGranularity::Resource, |resource| {
+                    let mut attributes: Vec<_> = Resource::new(resource)
+                        .attributes()
+                        .map(|attribute| format!("{}={:?}", attribute.key, attribute.value))
+                        .collect();
+                    attributes.sort_unstable();
+                    keys.of(xxh3_128(attributes.join(",").as_bytes())
+                        .to_be_bytes()
+                        .to_vec())
+                })
+            }
+            PartitionKey::Trace => split(signal, &body, SplitGranularity::Item, |item| {
                 let trace = match signal {
                     Signal::Logs => LogRecord::new(item).trace_id(),
                     _ => Span::new(item).trace_id(),
@@ -202,8 +212,8 @@ impl SignalRoute {
         parts.collect()
     }
 
-    fn encode(&self, signal: Signal, body: Bytes) -> Result<Vec<Bytes>, Verdict> {
-        let unreadable = |why: String| Verdict::refused("unreadable", why);
+    fn encode(&self, signal: Signal, body: Bytes) -> Result<Vec<Bytes>, DeliveryVerdict> {
+        let unreadable = |why: String| DeliveryVerdict::refused("unreadable", why);
         match self.encoding {
             MessageEncoding::Protobuf => Ok(vec![body]),
             MessageEncoding::Json => {
@@ -264,7 +274,7 @@ impl<T: Clone + Default + Eq + std::hash::Hash> ValueInterner<T> {
 mod tests {
     use std::time::SystemTime;
 
-    use engine::batch::{Codec, Frame, Tenant};
+    use engine::batch::{Codec, OtlpFrame, Tenant};
     use protos::Budget;
 
     use super::*;
@@ -285,7 +295,7 @@ mod tests {
         route: SignalRoute,
         metadata: &[(&str, &str)],
         bytes_max: usize,
-    ) -> Result<Records, Verdict> {
+    ) -> Result<Records, DeliveryVerdict> {
         let log = |trace: u8, body: &str| {
             format!(
                 r#"{{"traceId": "{}", "body": {body}}}"#,
@@ -312,9 +322,9 @@ mod tests {
         let body = Bytes::from(body.unwrap());
         let pairs = metadata.iter();
         let pairs = pairs.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let request = Request {
+        let request = ExportRequest {
             signal: Signal::Logs.into(),
-            frame: Frame {
+            frame: OtlpFrame {
                 codec: Codec::Identity,
                 plain_length: body.len() as u64,
                 bytes: body,
@@ -322,7 +332,7 @@ mod tests {
             preceding: Vec::new(),
             items: 3,
             tenant: Tenant::default(),
-            metadata: Metadata::new(pairs),
+            metadata: RequestMetadata::new(pairs),
             accepted_at: SystemTime::UNIX_EPOCH,
             again: false,
             attempt: 0,
@@ -392,6 +402,9 @@ mod tests {
     #[test]
     fn oversized_record_is_too_large() {
         let large = record(route(), &[], 100);
-        assert!(matches!(large, Err(Verdict::TooLarge { .. })), "{large:?}");
+        assert!(
+            matches!(large, Err(DeliveryVerdict::TooLarge { .. })),
+            "{large:?}"
+        );
     }
 }

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use protos::{
-    AttributeValue, Grain, LogRecord, Metric, Resource, Signal, Span, SplitPart, resources,
+    AttributeValue, LogRecord, Metric, Resource, Signal, Span, SplitGranularity, SplitPart,
+    resources,
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::placement::BackendRing;
-use crate::sharing;
+use crate::sharding;
 
 /// What to route by.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +50,7 @@ impl RoutingKey {
         let owner = |key: &[u8]| placement.owner(key).unwrap_or_default() as u64;
         let hashed = |key: u64| owner(&key.to_be_bytes());
         match self {
-            Self::Service => protos::split(signal, body, Grain::Resource, |resource| {
+            Self::Service => protos::split(signal, body, SplitGranularity::Resource, |resource| {
                 let name = Resource::new(resource).attribute("service.name");
                 owner(
                     name.and_then(|name| name.as_str())
@@ -57,10 +58,10 @@ impl RoutingKey {
                         .as_bytes(),
                 )
             }),
-            Self::Resource => protos::split(signal, body, Grain::Resource, |resource| {
-                hashed(sharing::resource(resource))
+            Self::Resource => protos::split(signal, body, SplitGranularity::Resource, |resource| {
+                hashed(sharding::resource(resource))
             }),
-            Self::TraceId => protos::split(signal, body, Grain::Entry, |entry| {
+            Self::TraceId => protos::split(signal, body, SplitGranularity::Entry, |entry| {
                 let trace = match signal {
                     Signal::Logs => LogRecord::new(entry).trace_id(),
                     _ => Span::new(entry).trace_id(),
@@ -71,14 +72,14 @@ impl RoutingKey {
                     trace => owner(trace),
                 }
             }),
-            Self::Metric => protos::split(signal, body, Grain::Entry, |metric| {
+            Self::Metric => protos::split(signal, body, SplitGranularity::Entry, |metric| {
                 owner(Metric::new(metric).name().as_bytes())
             }),
             Self::StreamId => {
                 // A data point does not identify its metric and resource, so compute the keys up
                 // front.
                 let mut keys = series(body).into_iter();
-                protos::split(signal, body, Grain::Item, |_| {
+                protos::split(signal, body, SplitGranularity::Item, |_| {
                     hashed(keys.next().unwrap_or_default())
                 })
             }
@@ -90,7 +91,7 @@ impl RoutingKey {
 fn series(body: &[u8]) -> Vec<u64> {
     let mut keys = Vec::new();
     for resource in resources(body) {
-        let of_resource = sharing::resource(resource.bytes());
+        let of_resource = sharding::resource(resource.bytes());
         for metric in resource
             .scopes()
             .flat_map(|scope| scope.entries())

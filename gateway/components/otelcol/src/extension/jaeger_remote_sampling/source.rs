@@ -9,7 +9,7 @@ use common::blocks::{
     polled_url::polls,
 };
 use engine::{
-    batch::{Codec, Metadata},
+    batch::{Codec, RequestMetadata},
     graph::{ComponentError, ErrorContext},
     net::grpc_client::CallError,
 };
@@ -173,7 +173,10 @@ impl RemoteStrategyClient {
             service: service.clone(),
         };
         let message = vec![self.codec.compress(&question.encode_to_vec())];
-        let (method, nobody) = (PathAndQuery::from_static(METHOD), Metadata::default());
+        let (method, nobody) = (
+            PathAndQuery::from_static(METHOD),
+            RequestMetadata::default(),
+        );
         let answer = self
             .backend
             .call(method, self.codec, message, &nobody)

@@ -1,7 +1,9 @@
 use std::{fs, time::Duration};
 
 use common::testing::decode;
-use engine::{batch::MemoryBudget, graph::Component as _, services::Services, telemetry::Logs};
+use engine::{
+    batch::MemoryBudget, graph::Component as _, services::Services, telemetry::LogHandle,
+};
 use http_body_util::BodyExt;
 use serde_json::{Value as Json, json};
 use tokio::net::TcpListener;
@@ -32,7 +34,7 @@ async fn proxies_remote_strategies() {
     let address = free.local_addr().unwrap();
     drop(free);
     let text = format!("grpc {{ endpoint = \"{address}\" }}\nsource {{ content = `{SHOP}` }}");
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("otelcol.extension.jaeger_remote_sampling.first", services);
     let first = Arc::new(Component::build(arguments(&text), ctx).unwrap());
     let stop = CancellationToken::new();

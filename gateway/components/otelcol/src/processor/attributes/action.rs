@@ -1,7 +1,7 @@
 //! The `action` block: one modification of an item's attributes.
 
 use common::ArgumentError;
-use engine::{batch::Context, relabel::search};
+use engine::{batch::BatchContext, relabel::search};
 use protos::{
     AttributeValue,
     edit::{AttributeList, Encoded},
@@ -210,7 +210,7 @@ enum TargetType {
 
 impl AttributeAction {
     /// Resolves the request context once for all items of a batch.
-    pub(super) fn bind(&self, context: &Context) -> BoundAction<'_> {
+    pub(super) fn bind(&self, context: &BatchContext) -> BoundAction<'_> {
         let (AttributeOperation::Insert(source)
         | AttributeOperation::Update(source)
         | AttributeOperation::Upsert(source)) = &self.operation

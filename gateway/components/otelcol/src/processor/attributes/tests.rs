@@ -1,5 +1,5 @@
 use common::testing::decode;
-use engine::batch::Metadata;
+use engine::batch::RequestMetadata;
 use protos::otlp::{
     ExportLogsServiceRequest, ExportMetricsServiceRequest, ExportTraceServiceRequest, Message as _,
     common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value},
@@ -74,7 +74,7 @@ fn logs(records: Vec<LogRecord>) -> ExportLogsServiceRequest {
 }
 
 /// Applies an action to a log record's attributes.
-fn acted(action: &str, attributes: Vec<KeyValue>, context: &Context) -> Vec<KeyValue> {
+fn acted(action: &str, attributes: Vec<KeyValue>, context: &BatchContext) -> Vec<KeyValue> {
     let editor = editor(Signal::Logs, &format!("action {{\n{action}\n}}"));
     let body = logs(vec![record(attributes.clone())]).encode_to_vec();
     match editor.edit(Signal::Logs, &body, context) {
@@ -219,7 +219,7 @@ fn actions_match_the_collector() {
             list.sort_by(|one, other| one.key.cmp(&other.key));
             list
         };
-        let after = acted(action, given, &Context::default());
+        let after = acted(action, given, &BatchContext::default());
         assert_eq!(sorted(after), sorted(expected), "{action}");
     }
 }
@@ -228,10 +228,10 @@ fn actions_match_the_collector() {
 fn from_context_reads_request_metadata() {
     let pairs = [("x-team", "a"), ("X-Team", "b"), (":auth.username", "bob")];
     let metadata = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let context = Context {
-        metadata: Metadata::new(metadata),
+    let context = BatchContext {
+        metadata: RequestMetadata::new(metadata),
         client: Some([192, 0, 2, 1].into()),
-        ..Context::default()
+        ..BatchContext::default()
     };
     for (from, expected) in [
         ("metadata.X-Team", Some("a;b")),
@@ -304,7 +304,7 @@ fn selected(block: &str, records: &[(&str, LogRecord)]) -> Vec<String> {
     );
     let all = records.iter().map(|(_, record)| record.clone()).collect();
     let body = logs(all).encode_to_vec();
-    let after = editor.edit(Signal::Logs, &body, &Context::default());
+    let after = editor.edit(Signal::Logs, &body, &BatchContext::default());
     let request = ExportLogsServiceRequest::decode(&after.unwrap_or(body)[..]).unwrap();
     let after = &request.resource_logs[0].scope_logs[0].log_records;
     let hit = |record: &LogRecord| record.attributes.iter().any(|pair| pair.key == "hit");
@@ -463,7 +463,7 @@ fn spans_are_selected_by_service_name_and_kind() {
              action {{\nkey = \"hit\"\naction = \"insert\"\nvalue = 1\n}}"
         );
         let after = editor(Signal::Traces, &arguments)
-            .edit(Signal::Traces, &body, &Context::default())
+            .edit(Signal::Traces, &body, &BatchContext::default())
             .unwrap();
         let after = ExportTraceServiceRequest::decode(&after[..]).unwrap();
         let scopes = after
@@ -522,7 +522,7 @@ fn only_selected_metrics_are_modified() {
     ] {
         let action = "action {\nkey = \"hit\"\naction = \"insert\"\nvalue = 1\n}";
         let after = editor(Signal::Metrics, &format!("{block}\n{action}"))
-            .edit(Signal::Metrics, &body, &Context::default())
+            .edit(Signal::Metrics, &body, &BatchContext::default())
             .unwrap();
         let hits = |entry: &[u8]| {
             let points = Metric::decode(entry).unwrap();
@@ -594,9 +594,12 @@ fn unchanged_request_is_not_reencoded() {
         "action {\nkey = \"absent\"\naction = \"delete\"\n}",
     );
     let body = logs(vec![record(vec![text("a", "b")])]).encode_to_vec();
-    assert_eq!(editor.edit(Signal::Logs, &body, &Context::default()), None);
     assert_eq!(
-        editor.edit(Signal::Traces, &body, &Context::default()),
+        editor.edit(Signal::Logs, &body, &BatchContext::default()),
+        None
+    );
+    assert_eq!(
+        editor.edit(Signal::Traces, &body, &BatchContext::default()),
         None
     );
 }

@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use common::clock;
 use engine::{
-    batch::{Context, QueueKey, Refusal, Signal, Staged, Tenant},
+    batch::{BatchContext, QueueKey, Refusal, Signal, StagedWrites, Tenant},
     delivery::{body_of, record_of},
     graph::ComponentContext,
 };
@@ -125,11 +125,11 @@ impl CumulativeJournal {
     }
 
     /// Stages the record that persists `totals`.
-    pub(super) fn stage(&self, tenant: &Tenant, totals: Bytes) -> Staged {
+    pub(super) fn stage(&self, tenant: &Tenant, totals: Bytes) -> StagedWrites {
         if totals.is_empty() {
-            return Staged::nothing();
+            return StagedWrites::nothing();
         }
-        Staged::append(self.queue.clone(), record(tenant, totals))
+        StagedWrites::append(self.queue.clone(), record(tenant, totals))
     }
 
     /// Returns the last data point of each series, and the positions of all records.
@@ -173,16 +173,16 @@ impl CumulativeJournal {
 
 /// The record has an item count of 0, because its data points are counted in the output.
 fn record(tenant: &Tenant, totals: Bytes) -> wal::Record {
-    let context = Context {
+    let context = BatchContext {
         tenant: tenant.clone(),
-        ..Context::default()
+        ..BatchContext::default()
     };
     record_of(&context, totals, 0)
 }
 
 #[cfg(test)]
 mod tests {
-    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
     use super::*;
     use crate::processor::points::{CUMULATIVE, metrics, point, shown, sum};
@@ -203,7 +203,7 @@ mod tests {
     #[tokio::test]
     async fn compaction_keeps_last_value_per_series() {
         let folder = tempfile::tempdir().unwrap();
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx =
             ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());

@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering;
 
 use common::{clock, testing::decode};
 use engine::{
-    batch::{Context, MemoryBudget, Tenant},
+    batch::{BatchContext, MemoryBudget, Tenant},
     delivery::Intake,
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 
 use super::{
@@ -29,7 +29,7 @@ impl Fixture {
     }
 
     fn over(folder: tempfile::TempDir, arguments: &str) -> Self {
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx = ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services);
         let output = Arc::<RecordingOutput>::default();
@@ -79,9 +79,9 @@ async fn refused_increase_is_included_in_next_delta() {
     assert_eq!(fixture.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
     // Tenants have separate baselines.
     let mut other = total("a", 20, 5);
-    other.context = Context {
+    other.context = BatchContext {
         tenant: Tenant::new("other").unwrap(),
-        ..Context::default()
+        ..BatchContext::default()
     };
     assert_eq!(fixture.send(other).await.unwrap(), "");
     // Baselines survive a reload, until they expire.

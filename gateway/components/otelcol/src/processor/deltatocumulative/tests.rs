@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use common::testing::decode;
-use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
 use super::{
     super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, sum},
@@ -12,7 +12,7 @@ use super::{
 
 #[tokio::test]
 async fn deltas_are_accumulated() {
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("otelcol.processor.deltatocumulative.x", services);
     let output = Arc::<RecordingOutput>::default();
     let component = |arguments: &str| {

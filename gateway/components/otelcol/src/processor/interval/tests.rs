@@ -3,7 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use common::testing::decode;
-use engine::{batch::MemoryBudget, graph::ComponentError, services::Services, telemetry::Logs};
+use engine::{
+    batch::MemoryBudget, graph::ComponentError, services::Services, telemetry::LogHandle,
+};
 
 use super::{
     super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, shown, sum},
@@ -58,7 +60,7 @@ impl Fixture {
 }
 
 fn services(folder: &tempfile::TempDir) -> Services {
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let log = wal::Wal::open(wal::Options::new(folder.path()));
     services.open(log.unwrap());
     services

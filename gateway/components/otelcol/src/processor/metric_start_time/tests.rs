@@ -4,7 +4,7 @@ use common::testing::decode;
 use engine::{
     batch::{MemoryBudget, Payload},
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 
 use super::{
@@ -34,13 +34,13 @@ impl Consumer for RecordingOutput {
                     .push((start, point.number().unwrap()));
             }
         }
-        Box::pin(async { Ok(Staged::nothing()) })
+        Box::pin(async { Ok(StagedWrites::nothing()) })
     }
 }
 
 /// Sends the values 10, 15 and 25 at 100, 200 and 300 seconds, along with a start time metric.
 async fn sent(arguments: &str, start: &str) -> Vec<(u64, f64)> {
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("otelcol.processor.metric_start_time.x", services);
     let output = Arc::<RecordingOutput>::default();
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();

@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use engine::trail::TraceId;
+use engine::trace_tracker::TraceId;
 use tokio::time::timeout;
 
 use super::traces::{Decisions, RecoveredDecisions};
@@ -142,7 +142,7 @@ impl DecisionJournal {
     ///
     /// # Errors
     /// Fails if the WAL is full.
-    pub(super) async fn note(
+    pub(super) async fn record(
         &mut self,
         read: wal::Position,
         decisions: &[(TraceId, bool)],
@@ -234,10 +234,10 @@ mod tests {
             assert_eq!(recovered.decisions.len(), expected, "run {run_number}");
             if run_number == 0 {
                 journal
-                    .note(at(10), &[(id(1), true), (id(2), false)])
+                    .record(at(10), &[(id(1), true), (id(2), false)])
                     .await
                     .unwrap();
-                journal.note(at(20), &[(id(3), true)]).await.unwrap();
+                journal.record(at(20), &[(id(3), true)]).await.unwrap();
             } else {
                 assert_eq!(recovered.decisions[1], (id(2), false));
                 assert_eq!((recovered.done, recovered.undone), (at(10), [id(3)].into()));
@@ -256,8 +256,13 @@ mod tests {
                 .await
                 .unwrap()
         };
-        open().await.0.note(at(10), &[(id(1), true)]).await.unwrap();
-        open().await.0.note(at(10), &[]).await.unwrap();
+        open()
+            .await
+            .0
+            .record(at(10), &[(id(1), true)])
+            .await
+            .unwrap();
+        open().await.0.record(at(10), &[]).await.unwrap();
         let (mut journal, recovered) = open().await;
         assert_eq!(
             (recovered.done, recovered.decisions),
@@ -265,7 +270,7 @@ mod tests {
         );
         // This run gets past its first page.
         for read in [10, 20] {
-            journal.note(at(read), &[]).await.unwrap();
+            journal.record(at(read), &[]).await.unwrap();
         }
         drop(journal);
         assert_eq!(open().await.1.done, at(10));
@@ -279,11 +284,11 @@ mod tests {
             let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             if run_number == 0 {
-                journal.note(at(10), &[(id(1), true)]).await.unwrap();
-                journal.note(at(20), &[(id(2), true)]).await.unwrap();
+                journal.record(at(10), &[(id(1), true)]).await.unwrap();
+                journal.record(at(20), &[(id(2), true)]).await.unwrap();
                 journal.mark += 1;
-                journal.note(at(990), &[(id(3), true)]).await.unwrap();
-                journal.note(at(999), &[(id(4), true)]).await.unwrap();
+                journal.record(at(990), &[(id(3), true)]).await.unwrap();
+                journal.record(at(999), &[(id(4), true)]).await.unwrap();
             } else {
                 assert_eq!(recovered.decisions.len(), 4);
                 assert_eq!((recovered.done, recovered.undone), (at(10), [id(2)].into()));
@@ -301,7 +306,7 @@ mod tests {
         let (mut journal, _) = opened.unwrap();
         for number in 1..=6 {
             journal
-                .note(at(number * 10), &[(id(1), true)])
+                .record(at(number * 10), &[(id(1), true)])
                 .await
                 .unwrap();
         }

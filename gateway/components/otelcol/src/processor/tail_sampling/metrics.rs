@@ -1,6 +1,6 @@
 //! The component's metrics. Names match the Collector's where it has an equivalent.
 
-use common::meters::{counter, gauge};
+use common::component_metrics::{counter, gauge};
 use engine::graph::ComponentContext;
 use prometheus_client::{
     encoding::EncodeLabelSet,

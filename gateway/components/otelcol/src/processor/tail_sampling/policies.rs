@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use engine::trail::TraceId;
+use engine::trace_tracker::TraceId;
 use tokio::time::Instant;
 
 use super::conditions::ConditionBits;

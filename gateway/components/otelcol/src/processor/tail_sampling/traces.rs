@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use engine::trail::{TraceId, trace_id};
+use engine::trace_tracker::{TraceId, trace_id};
 use protos::Span;
 use tokio::time::Instant;
 
@@ -181,7 +181,7 @@ impl TraceTable {
     }
 
     /// Tracks the spans of a record. Returns the record if it can be acknowledged immediately.
-    pub(super) fn take(
+    pub(super) fn ingest(
         &mut self,
         position: wal::Position,
         body: &[u8],

@@ -12,14 +12,14 @@ use std::{
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, Consumer, Context, Otlp, Payload, QueueKey, Refusal, RefusalKind},
-    cluster::Owners,
+    batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind},
+    cluster::OwnershipSnapshot,
     delivery::{Intake, batch_of},
     graph::ComponentContext,
-    trail::{SamplerQuery, SamplingDecision, TraceId, trace_id},
+    trace_tracker::{SamplerQuery, SamplingDecision, TraceId, trace_id},
 };
 use futures::{StreamExt, stream};
-use protos::{Grain, Signal, Span, SplitPart};
+use protos::{Signal, Span, SplitGranularity, SplitPart};
 use ring::RingKey;
 use tokio::{
     sync::watch,
@@ -36,7 +36,7 @@ use super::{
         TraceStatus, TraceTable,
     },
 };
-use crate::sharing::Sharing;
+use crate::sharding::Sharing;
 
 /// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
@@ -107,7 +107,7 @@ pub(super) struct SamplingWorker {
 /// Tracks when traces need to be handed off to other nodes.
 struct RebalanceTracker {
     sharing: Sharing,
-    owners: watch::Receiver<Arc<Owners>>,
+    owners: watch::Receiver<Arc<OwnershipSnapshot>>,
     /// The end of the current handoff period.
     until: Option<Instant>,
     /// The number of spans accepted on behalf of other nodes, as of the last check.
@@ -120,7 +120,7 @@ struct RebalanceTracker {
 /// A batch of spans with the same destination and context.
 struct SpanBatch {
     to: u64,
-    context: Context,
+    context: BatchContext,
     /// The encoded requests, with their total size and span count.
     bodies: Vec<Bytes>,
     bytes: usize,
@@ -254,7 +254,7 @@ impl SamplingWorker {
             body.map_err(|error| Refusal::invalid("malformed", error.to_string()))
         });
         let body = body.map_err(|refusal| refusal.to_string())?;
-        let settled = self.traces.take(entry.position, &body, Instant::now());
+        let settled = self.traces.ingest(entry.position, &body, Instant::now());
         self.read = entry.position;
         self.settle(settled);
         self.count();
@@ -297,7 +297,7 @@ impl SamplingWorker {
     async fn decide(&mut self, due: Vec<(TraceId, PendingTrace)>) -> Result<(), WorkerStopped> {
         let (ended, decisions, reasons) = self.evaluate(due);
         // Continue on failure: the only risk is a second decision on part of a trace after a crash.
-        if let Err(error) = self.journal.note(self.read, &decisions).await {
+        if let Err(error) = self.journal.record(self.read, &decisions).await {
             let component = self.common.ctx.id();
             tracing::warn!(%component, "failed to persist sampling decisions: {error}");
         }
@@ -434,7 +434,7 @@ impl SamplingWorker {
         let body = protos::merge(&span_batch.bodies);
         let batch = Batch {
             context: span_batch.context,
-            payload: Payload::Otlp(Otlp::plain(Signal::Traces, span_batch.spans, body)),
+            payload: Payload::Otlp(OtlpPayload::plain(Signal::Traces, span_batch.spans, body)),
         };
         if let SpanDestination::Members(members) = destination {
             let given = match (&self.common.sharing, members.get(to as usize)) {
@@ -577,7 +577,7 @@ impl SamplingWorker {
         // The worker is already stopping.
         let _ = self.hand_off().await;
         if self.carried_out {
-            let _ = self.journal.note(self.read, &[]).await;
+            let _ = self.journal.record(self.read, &[]).await;
         }
         self.set_count(0);
     }
@@ -585,7 +585,7 @@ impl SamplingWorker {
 
 impl RebalanceTracker {
     /// Returns the current ownership if this node may hold other nodes' traces.
-    fn active_owners(&mut self) -> Option<Arc<Owners>> {
+    fn active_owners(&mut self) -> Option<Arc<OwnershipSnapshot>> {
         let now = Instant::now();
         let taken = self.sharing.failover_items();
         let were_taken = std::mem::replace(&mut self.failover_items, taken) != taken;
@@ -685,7 +685,7 @@ fn gather(
             .otlp()
             .map_err(|refusal| refusal.to_string())?;
         let body = otlp.bytes().map_err(|error| error.to_string())?;
-        let parts = protos::split(Signal::Traces, &body, Grain::Entry, |span| {
+        let parts = protos::split(Signal::Traces, &body, SplitGranularity::Entry, |span| {
             let to = wanted.get(&trace_id(Span::new(span)));
             to.copied().unwrap_or(NO_DESTINATION)
         });
@@ -705,7 +705,7 @@ fn gather(
 }
 
 /// Appends part of a record to the last compatible batch, or starts a new batch.
-fn add(span_batches: &mut Vec<SpanBatch>, context: &Context, record: u32, part: SplitPart) {
+fn add(span_batches: &mut Vec<SpanBatch>, context: &BatchContext, record: u32, part: SplitPart) {
     let bytes = part.body.len();
     let fits = |span_batch: &&mut SpanBatch| {
         span_batch.to == part.bucket

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{ArgumentError, blocks::http_client::HttpClientArguments};
 use engine::net::{
-    client::Client,
+    client::PooledClient,
     response::{Answer, plain, refuse},
 };
 use http::{HeaderValue, Request, StatusCode, Uri, header, request::Parts};
@@ -114,7 +114,7 @@ impl ApiBlock {
 /// Forwards requests to Datadog.
 pub(super) struct IntakeForwarder {
     api: ApiBlock,
-    client: Result<Client, String>,
+    client: Result<PooledClient, String>,
 }
 
 impl IntakeForwarder {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use engine::{
     batch::{Codec, Refusal, RefusalKind, Tenant},
     graph::{ComponentContext, ComponentError},
-    net::Address,
+    net::ListenAddress,
 };
 use protos::{
     Budget, Signal,
@@ -77,7 +77,7 @@ impl UdpAgentServer {
         endpoint: &str,
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
-        let place = Address::Udp(endpoint.to_owned());
+        let place = ListenAddress::Udp(endpoint.to_owned());
         let listener = ctx.services().listeners().open(&place).await?;
         let Some(socket) = listener.datagrams() else {
             return Err(format!("{endpoint} is not a UDP endpoint").into());

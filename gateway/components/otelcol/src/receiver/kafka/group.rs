@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use engine::batch::{
-    Batch, ConsumeFuture, Consumer, Context, Metadata, Otlp, Payload, Refusal, Staged, Tenant,
+    Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, RequestMetadata,
+    StagedWrites, Tenant,
 };
 use kafka::{cluster::PartitionId, records::ConsumedRecord};
 
@@ -21,7 +22,7 @@ pub(super) fn tenant(record: &ConsumedRecord, header: &str) -> Tenant {
 }
 
 /// Returns a record's headers and position as metadata.
-pub(super) fn metadata(partition: &PartitionId, record: &ConsumedRecord) -> Metadata {
+pub(super) fn metadata(partition: &PartitionId, record: &ConsumedRecord) -> RequestMetadata {
     // Kafka allows any header name, so a producer could otherwise forge the position, or a login
     // (`:auth.username`).
     let is_reserved = |name: &str| {
@@ -38,7 +39,7 @@ pub(super) fn metadata(partition: &PartitionId, record: &ConsumedRecord) -> Meta
         partition.number.to_string(),
         record.offset.to_string(),
     ];
-    Metadata::new(headers.chain(POSITION_KEYS.map(str::to_owned).into_iter().zip(position)))
+    RequestMetadata::new(headers.chain(POSITION_KEYS.map(str::to_owned).into_iter().zip(position)))
 }
 
 /// Records of one tenant, in the order in which they were read.
@@ -54,13 +55,13 @@ pub(super) struct RecordGroup {
 pub(super) struct GroupedRecord {
     bytes: usize,
     items: u64,
-    metadata: Metadata,
+    metadata: RequestMetadata,
 }
 
 impl RecordGroup {
     /// Appends a request that has passed `protos::accept`, so that admission leaves the group's
     /// body unchanged.
-    pub(super) fn push(&mut self, request: &[u8], items: u64, metadata: Metadata) {
+    pub(super) fn push(&mut self, request: &[u8], items: u64, metadata: RequestMetadata) {
         self.body.extend_from_slice(request);
         self.parts.push(GroupedRecord {
             bytes: request.len(),
@@ -83,10 +84,11 @@ impl<C: Consumer> Consumer for PerRecord<C> {
             let body = otlp.bytes();
             let mut rest: Bytes =
                 body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-            let mut staged = Staged::nothing();
+            let mut staged = StagedWrites::nothing();
             for part in &self.parts {
-                let request = Otlp::plain(otlp.signal(), part.items, rest.split_to(part.bytes));
-                let context = Context {
+                let request =
+                    OtlpPayload::plain(otlp.signal(), part.items, rest.split_to(part.bytes));
+                let context = BatchContext {
                     metadata: part.metadata.clone(),
                     ..batch.context.clone()
                 };
@@ -172,7 +174,7 @@ mod tests {
                 }
                 let offset = batch.context.metadata.values("kafka.offset").collect();
                 self.0.lock().unwrap().push((offset, body));
-                Ok(Staged::nothing())
+                Ok(StagedWrites::nothing())
             })
         }
     }
@@ -188,8 +190,8 @@ mod tests {
             );
         }
         let batch = Batch {
-            context: Context::default(),
-            payload: Otlp::plain(Signal::Logs, 3, group.body.into()).into(),
+            context: BatchContext::default(),
+            payload: OtlpPayload::plain(Signal::Logs, 3, group.body.into()).into(),
         };
         let consumer = PerRecord {
             parts: group.parts,

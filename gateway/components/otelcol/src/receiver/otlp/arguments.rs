@@ -3,12 +3,12 @@
 use std::{net::SocketAddr, str::FromStr};
 
 use common::{ArgumentError, tenant::TenantBlock};
-use engine::{graph::ComponentError, net::Address};
+use engine::{graph::ComponentError, net::ListenAddress};
 
 use super::super::{
     super::{
         DebugMetrics, OutputBlock,
-        sharing::{Key, Keys},
+        sharding::{ShardingKey, ShardingKeys},
     },
     settings::{GrpcSettings, HttpSettings},
 };
@@ -48,20 +48,20 @@ pub struct ClusteringBlock {
     #[attr]
     enabled: bool,
     /// The routing key for log records: `resource` or `service`.
-    #[attr(default = Key::Resource)]
-    logs_by: Key,
+    #[attr(default = ShardingKey::Resource)]
+    logs_by: ShardingKey,
     /// The routing key for data points: `resource` or `service`.
-    #[attr(default = Key::Resource)]
-    metrics_by: Key,
+    #[attr(default = ShardingKey::Resource)]
+    metrics_by: ShardingKey,
     /// The routing key for spans: `trace_id`, `resource` or `service`.
-    #[attr(default = Key::TraceId)]
-    traces_by: Key,
+    #[attr(default = ShardingKey::TraceId)]
+    traces_by: ShardingKey,
 }
 
 impl ClusteringBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         for (argument, key) in [("logs_by", self.logs_by), ("metrics_by", self.metrics_by)] {
-            if key == Key::TraceId {
+            if key == ShardingKey::TraceId {
                 let why = "must be \"resource\" or \"service\", because only spans always have a \
                      trace ID";
                 return Err(ArgumentError::new(argument, why));
@@ -71,8 +71,8 @@ impl ClusteringBlock {
     }
 
     /// Returns the routing keys, if clustering is enabled.
-    pub(super) fn keys(&self) -> Option<Keys> {
-        self.enabled.then_some(Keys {
+    pub(super) fn keys(&self) -> Option<ShardingKeys> {
+        self.enabled.then_some(ShardingKeys {
             logs: self.logs_by,
             metrics: self.metrics_by,
             traces: self.traces_by,
@@ -136,7 +136,7 @@ impl GrpcServerBlock {
     }
 
     /// Returns the listen address.
-    pub fn address(&self) -> Result<Address, ComponentError> {
+    pub fn address(&self) -> Result<ListenAddress, ComponentError> {
         self.settings.address(&self.endpoint)
     }
 }
@@ -175,7 +175,7 @@ impl HttpServerBlock {
     }
 
     /// Returns the listen address.
-    pub fn address(&self) -> Result<Address, ComponentError> {
-        Ok(Address::new("tcp", &self.endpoint)?)
+    pub fn address(&self) -> Result<ListenAddress, ComponentError> {
+        Ok(ListenAddress::new("tcp", &self.endpoint)?)
     }
 }

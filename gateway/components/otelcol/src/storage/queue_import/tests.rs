@@ -6,9 +6,9 @@ use std::{
 };
 
 use engine::{
-    batch::{ConsumeFuture, MemoryBudget, Refusal, Staged},
+    batch::{ConsumeFuture, MemoryBudget, Refusal, StagedWrites},
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use protos::otlp::{ExportLogsServiceRequest, common::v1::any_value::Value};
 use tokio::time::timeout;
@@ -47,7 +47,7 @@ impl Consumer for RecordingOutput {
             }
             let body = batch.payload.otlp()?.bytes().unwrap();
             taken.push(number(&body));
-            Ok(Staged::nothing())
+            Ok(StagedWrites::nothing())
         })
     }
 }
@@ -70,7 +70,7 @@ fn unpack(packed: &[u8]) -> Vec<u8> {
 }
 
 fn ctx(folder: &Path) -> ComponentContext {
-    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
     ComponentContext::alone("otelcol.exporter.otlp.default", services)
 }

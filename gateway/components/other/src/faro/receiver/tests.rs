@@ -10,7 +10,7 @@ fn share() -> RequestReservation {
     RequestReservation::new(engine::batch::MemoryBudget::new(1 << 30))
 }
 
-fn lines(arguments: &Arguments, item: OrderedPairs) -> Vec<(Arc<Labels>, Entry)> {
+fn lines(arguments: &Arguments, item: OrderedPairs) -> Vec<(Arc<Labels>, LokiEntry)> {
     let meta = payload::FaroMeta::default().pairs();
     let mut share = share();
     let mut lines = LabeledLines::new(arguments, &meta, &mut share);

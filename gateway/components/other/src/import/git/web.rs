@@ -15,7 +15,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{Bytes, BytesMut};
 use common::blocks::http_client::resolve;
 use engine::net::{
-    client::{Client, Settings},
+    client::{ClientSettings, PooledClient},
     dial,
     proxy::ProxyConfig,
     tls::{self, ClientTls},
@@ -54,7 +54,7 @@ pub(super) struct GitHttpTransport {
 /// Sends requests from a blocking thread.
 #[derive(Clone)]
 struct BlockingSender {
-    client: Client,
+    client: PooledClient,
     runtime: Handle,
     authorization: Option<HeaderValue>,
     stop: CancellationToken,
@@ -74,11 +74,11 @@ impl GitHttpTransport {
     ) -> Result<Self, String> {
         // A host without CA certificates can still pull over plain HTTP.
         let tls = ClientTls::new(tls::TlsSettings::default(), false, &["http/1.1"]);
-        let settings = Settings {
-            dial: dial::Settings {
+        let settings = ClientSettings {
+            dial: dial::DialSettings {
                 tls: tls.ok().map(Arc::new),
                 proxy: Some(ProxyConfig::from_environment()),
-                ..dial::Settings::default()
+                ..dial::DialSettings::default()
             },
             idle_per_host: 1,
             idle_timeout: Some(IDLE_TIMEOUT),
@@ -87,7 +87,7 @@ impl GitHttpTransport {
             cookies: false,
         };
         let sender = BlockingSender {
-            client: Client::new(settings),
+            client: PooledClient::new(settings),
             runtime: Handle::current(),
             authorization: account.map(authorization).transpose()?,
             stop: stop.clone(),
@@ -194,7 +194,10 @@ impl BlockingSender {
     }
 }
 
-async fn send_request(client: &Client, request: Request<Full<Bytes>>) -> Result<Answer, String> {
+async fn send_request(
+    client: &PooledClient,
+    request: Request<Full<Bytes>>,
+) -> Result<Answer, String> {
     let response = client.open(request).await;
     let (head, mut body) = response.map_err(|error| error.to_string())?.into_parts();
     let mut bytes = BytesMut::new();

@@ -27,15 +27,15 @@ use bytes::Bytes;
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
+    component_metrics::counter,
     kubernetes::{
         ApiServerConfig, ApiServerConnection, RejectedResource, RejectionReporter, SelectorBlock,
         labels::namespace,
         references::{ObjectReference, ReferenceCache},
         watch::{WatchEventCounters, WatchFactory, WatchSelector, WatchStatus, join},
     },
-    meters::counter,
     ruler,
-    sharding::Shard,
+    sharding::LocalShard,
 };
 use engine::graph::{self, ComponentContext, ComponentError, Health};
 use k8s_openapi::api::core::v1::Namespace;
@@ -206,7 +206,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let access = ApiServerConfig::usual();
         let elsewhere = "another cluster node is syncing the configuration";
-        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        LocalShard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 

@@ -15,7 +15,7 @@ use common::{
 };
 use engine::{
     graph::ComponentError,
-    net::client::{Client, USER_AGENT},
+    net::client::{PooledClient, USER_AGENT},
 };
 use http::{HeaderName, HeaderValue, Request, Response, Uri, header};
 use http_body_util::Full;
@@ -28,7 +28,7 @@ const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 
 /// The HTTP client, endpoints, and a signer for each role.
 struct SignedAwsTransport {
-    client: Client,
+    client: PooledClient,
     signers: BTreeMap<AssumedRole, Sigv4Signer>,
     endpoints: AwsEndpoints,
 }

@@ -12,7 +12,7 @@ use std::{
 use collectors::statsd::{RelayBuffer, StatsdAggregator};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    net::{Address, Listener, listener::AcceptedStream},
+    net::{ListenAddress, Listener, listener::AcceptedStream},
 };
 use futures::future::{OptionFuture, try_join4};
 use socket2::SockRef;
@@ -51,8 +51,8 @@ pub(super) async fn run(
     statsd: &Arc<StatsdAggregator>,
     ctx: &ComponentContext,
 ) -> Result<(), ComponentError> {
-    let udp = open(ctx, &arguments.listen_udp, Address::Udp).await?;
-    let tcp = open(ctx, &arguments.listen_tcp, Address::Tcp).await?;
+    let udp = open(ctx, &arguments.listen_udp, ListenAddress::Udp).await?;
+    let tcp = open(ctx, &arguments.listen_tcp, ListenAddress::Tcp).await?;
     let unixgram = Some(&arguments.listen_unixgram).filter(|path| !path.is_empty());
     let mode = arguments.mode().unwrap_or_default();
     let unixgram = unixgram
@@ -90,7 +90,7 @@ pub(super) async fn run(
 async fn open(
     ctx: &ComponentContext,
     place: &str,
-    address: fn(String) -> Address,
+    address: fn(String) -> ListenAddress,
 ) -> Result<Option<Listener>, ComponentError> {
     if place.is_empty() {
         return Ok(None);

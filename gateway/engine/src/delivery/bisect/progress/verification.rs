@@ -6,13 +6,13 @@
 
 use std::{collections::HashSet, ops::Range, sync::Arc};
 
-use super::{Loss, Progress, REPLAYED, UNCONFIRMED};
+use super::{REPLAYED, RequestProgress, UNCONFIRMED, UndeliveredItems};
 use crate::delivery::{
     bisect::{
         recently_rejected::RecentlyRejected,
         sub_request::{SendState, SubRequest},
     },
-    classify::refusals::{Fault, OUT_OF_ORDER},
+    classify::rejections::{OUT_OF_ORDER, RejectionCause},
     payload_format::{Sample, late_samples},
 };
 
@@ -20,7 +20,7 @@ use crate::delivery::{
 const PARTLY_REJECTED: &str = "the backend rejected an unknown part of the request";
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Verification {
+pub(super) struct VerificationState {
     /// Sub-requests whose newest samples the backend accepted.
     verified: Vec<SubRequest>,
     /// Series that were not verified because they were accepted recently.
@@ -29,7 +29,7 @@ pub(super) struct Verification {
     reported: Option<u64>,
 }
 
-impl Progress {
+impl RequestProgress {
     /// Records that the backend reported this many rejected items.
     pub(crate) fn report_rejected(&mut self, items: u64) {
         *self.verification.reported.get_or_insert(0) += items;
@@ -83,7 +83,7 @@ impl Progress {
                 if sub.is_late || known.is_refused(series) {
                     let message = Some(rejection.message.clone());
                     self.lose_range(index..index + 1, rejection.reason, message);
-                } else if rejection.fault != Fault::Origin || !known.was_accepted(series) {
+                } else if rejection.fault != RejectionCause::Origin || !known.was_accepted(series) {
                     self.lose_unconfirmed(&sub, index..index + 1);
                 }
             }
@@ -137,7 +137,7 @@ impl Progress {
         }
         let is_incomplete = self.losses.iter().any(|loss| loss.reason == UNCONFIRMED);
         let is_unexplained = |sub: &SubRequest| {
-            sub.has_rejected || is_incomplete && sub.is_rejected_for(Fault::Stale)
+            sub.has_rejected || is_incomplete && sub.is_rejected_for(RejectionCause::Stale)
         };
         if !self.has_dead_letters() || verified.iter().any(is_unexplained) {
             return true;
@@ -197,12 +197,12 @@ impl Progress {
     }
 
     fn lost_items(&self) -> u64 {
-        self.losses.iter().map(Loss::items).sum()
+        self.losses.iter().map(UndeliveredItems::items).sum()
     }
 }
 
 /// Whether the rejection is explained by an earlier attempt having stored the samples.
 fn is_replay(sub: &SubRequest) -> bool {
     sub.state == SendState::VerifyingRetry
-        && (sub.rejection.is_none() || sub.is_rejected_for(Fault::Stale))
+        && (sub.rejection.is_none() || sub.is_rejected_for(RejectionCause::Stale))
 }

@@ -18,17 +18,17 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::Instant;
 
 use crate::delivery::{
-    Destination, Family, Request, SendFuture, Verdict,
+    DeliveryVerdict, Destination, ExportRequest, PayloadFamily, SendFuture,
     classify::{
         self,
-        remote_write::{Answer, Judgement},
+        remote_write::{ResponseClass, WriteResponse},
     },
     otlp_series,
 };
 
 /// A sample, line or span. Its ID is unique and is the only thing that a backend decodes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Item {
+pub(super) struct SimulatedItem {
     pub(super) id: u32,
     pub(super) tenant: usize,
     pub(super) series: u32,
@@ -37,7 +37,7 @@ pub(super) struct Item {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(super) enum BackendProtocol {
     RemoteWrite,
     OtlpMetrics,
     Loki,
@@ -46,18 +46,18 @@ pub(super) enum Protocol {
 
 /// How a backend fails a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum FailureMode {
     ConnectionRefused,
     ConnectionReset,
     Status(u16),
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Behaviour {
+pub(super) struct BackendBehaviour {
     /// Whether an out-of-order sample fails the whole request, as in Prometheus. Mimir stores the
     /// other samples.
     pub(super) rolls_back: bool,
-    pub(super) on_poison: Failure,
+    pub(super) on_poison: FailureMode,
     /// The share of responses that are lost after the request was stored.
     pub(super) lost_responses: f64,
     pub(super) latency: Duration,
@@ -69,25 +69,25 @@ pub(super) struct Behaviour {
 }
 
 pub(super) struct ModelBackend {
-    protocol: Protocol,
-    behaviour: Behaviour,
-    state: Mutex<State>,
+    protocol: BackendProtocol,
+    behaviour: BackendBehaviour,
+    state: Mutex<BackendState>,
 }
 
-pub(super) struct State {
+pub(super) struct BackendState {
     /// Every item that was generated, by ID.
-    pub(super) items: Vec<Item>,
-    pub(super) outage: Option<Failure>,
+    pub(super) items: Vec<SimulatedItem>,
+    pub(super) outage: Option<FailureMode>,
     /// The newest timestamp of each tenant's series.
     pub(super) newest: HashMap<(usize, u32), i64>,
     /// When each item was first stored.
     pub(super) stored: BTreeMap<u32, Instant>,
     /// The time, items and result of every request.
-    pub(super) requests: Vec<(Instant, Vec<u32>, Verdict)>,
+    pub(super) requests: Vec<(Instant, Vec<u32>, DeliveryVerdict)>,
     random: StdRng,
 }
 
-impl Protocol {
+impl BackendProtocol {
     pub(super) const ALL: [Self; 4] = [
         Self::RemoteWrite,
         Self::OtlpMetrics,
@@ -95,11 +95,11 @@ impl Protocol {
         Self::OtlpTraces,
     ];
 
-    pub(super) fn family(self) -> Family {
+    pub(super) fn family(self) -> PayloadFamily {
         match self {
-            Self::RemoteWrite => Family::Prometheus,
-            Self::Loki => Family::Loki,
-            Self::OtlpMetrics | Self::OtlpTraces => Family::Otlp,
+            Self::RemoteWrite => PayloadFamily::Prometheus,
+            Self::Loki => PayloadFamily::Loki,
+            Self::OtlpMetrics | Self::OtlpTraces => PayloadFamily::Otlp,
         }
     }
 
@@ -111,7 +111,7 @@ impl Protocol {
         }
     }
 
-    pub(super) fn encode(self, items: &[Item]) -> Bytes {
+    pub(super) fn encode(self, items: &[SimulatedItem]) -> Bytes {
         match self {
             Self::RemoteWrite => {
                 let mut writer = SeriesWriter::new();
@@ -124,7 +124,7 @@ impl Protocol {
                 writer.take().0.into()
             }
             Self::OtlpMetrics => {
-                let point = |item: &Item| {
+                let point = |item: &SimulatedItem| {
                     let (series, time) = (item.series.to_string(), item.time as u64 * 1_000_000);
                     otlp_series::tests::gauge(&[], &[("s", &series)], time, f64::from(item.id))
                 };
@@ -143,7 +143,7 @@ impl Protocol {
                 writer.finish().0.into()
             }
             Self::OtlpTraces => {
-                let span = |item: &Item| trace::Span {
+                let span = |item: &SimulatedItem| trace::Span {
                     trace_id: vec![1; 16],
                     span_id: u64::from(item.id).to_le_bytes().to_vec(),
                     ..Default::default()
@@ -188,8 +188,8 @@ impl Protocol {
 }
 
 impl ModelBackend {
-    pub(super) fn new(protocol: Protocol, behaviour: Behaviour, seed: u64) -> Self {
-        let state = State {
+    pub(super) fn new(protocol: BackendProtocol, behaviour: BackendBehaviour, seed: u64) -> Self {
+        let state = BackendState {
             items: Vec::new(),
             outage: None,
             newest: HashMap::new(),
@@ -204,34 +204,38 @@ impl ModelBackend {
         }
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, BackendState> {
         // The requests are printed after a failure, which may have poisoned the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The status and message with which a limit rejects this item, if one does.
-    pub(super) fn limit(&self, item: &Item) -> Option<(u16, &'static str)> {
+    pub(super) fn limit(&self, item: &SimulatedItem) -> Option<(u16, &'static str)> {
         let series_max = self.behaviour.series_max?;
         match self.protocol {
             _ if item.series < series_max => None,
-            Protocol::OtlpTraces => Some((400, "trace ids must be 128 bit")),
-            Protocol::Loki => Some((429, "Maximum active stream limit exceeded")),
+            BackendProtocol::OtlpTraces => Some((400, "trace ids must be 128 bit")),
+            BackendProtocol::Loki => Some((429, "Maximum active stream limit exceeded")),
             _ if self.behaviour.rolls_back => None,
             _ => Some((400, "limit exceeded (err-mimir-max-series-per-user)")),
         }
     }
 
-    fn receive(&self, ids: &[u32]) -> Verdict {
+    fn receive(&self, ids: &[u32]) -> DeliveryVerdict {
         let mut state = self.state();
-        let items: Vec<Item> = ids.iter().map(|id| state.items[*id as usize]).collect();
+        let items: Vec<SimulatedItem> = ids.iter().map(|id| state.items[*id as usize]).collect();
         let has_poison = items.iter().any(|item| item.is_poison);
         match state
             .outage
             .or(has_poison.then_some(self.behaviour.on_poison))
         {
-            Some(Failure::ConnectionRefused) => return Verdict::no_answer("cannot connect to it"),
-            Some(Failure::ConnectionReset) => return Verdict::no_answer("connection reset"),
-            Some(Failure::Status(status)) => return self.respond(status, "no", items.len()),
+            Some(FailureMode::ConnectionRefused) => {
+                return DeliveryVerdict::no_answer("cannot connect to it");
+            }
+            Some(FailureMode::ConnectionReset) => {
+                return DeliveryVerdict::no_answer("connection reset");
+            }
+            Some(FailureMode::Status(status)) => return self.respond(status, "no", items.len()),
             None => {}
         }
         if self
@@ -243,8 +247,8 @@ impl ModelBackend {
         }
         // How far an item may be behind its series. A repeat of the newest one is always accepted.
         let (window, too_old, rolls_back) = match self.protocol {
-            Protocol::OtlpTraces => (i64::MAX, "", true),
-            Protocol::Loki => (3_600_000, "entry too far behind", false),
+            BackendProtocol::OtlpTraces => (i64::MAX, "", true),
+            BackendProtocol::Loki => (3_600_000, "entry too far behind", false),
             _ if self.behaviour.rolls_back => (0, "out of order sample", true),
             _ => (0, "rejected (err-mimir-sample-out-of-order)", false),
         };
@@ -274,19 +278,19 @@ impl ModelBackend {
             }
         }
         if state.random.random_bool(self.behaviour.lost_responses) {
-            return Verdict::no_answer("connection reset");
+            return DeliveryVerdict::no_answer("connection reset");
         }
         let (status, message) = error.unwrap_or((200, ""));
         self.respond(status, message, items.len())
     }
 
     /// Classifies a response as the protocol's exporter does.
-    fn respond(&self, status: u16, body: &'static str, items: usize) -> Verdict {
+    fn respond(&self, status: u16, body: &'static str, items: usize) -> DeliveryVerdict {
         let (status, headers) = (StatusCode::from_u16(status).unwrap(), HeaderMap::new());
-        if self.protocol != Protocol::RemoteWrite {
+        if self.protocol != BackendProtocol::RemoteWrite {
             return classify::http(self.protocol.signal(), status, &headers, body.as_bytes());
         }
-        let response = Answer {
+        let response = WriteResponse {
             sent: Version::V1,
             items: items as u64,
             status,
@@ -295,14 +299,14 @@ impl ModelBackend {
             retries_429: true,
         };
         match response.judge() {
-            Judgement::Known(verdict) => verdict,
+            ResponseClass::Known(verdict) => verdict,
             other => panic!("{other:?} for remote write 1.0"),
         }
     }
 }
 
 impl Destination for ModelBackend {
-    fn send(&self, request: Request) -> SendFuture<'_> {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
             let frame = request.frame;
             let plain = frame.codec.decompress(&frame.bytes, frame.plain_length);

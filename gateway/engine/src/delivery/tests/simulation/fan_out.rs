@@ -8,13 +8,14 @@ use std::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::backend::Protocol;
+use super::backend::BackendProtocol;
 use crate::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Context, Otlp, Payload, QueueKey, Refusal, Staged, Tenant,
+        Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, Refusal,
+        StagedWrites, Tenant,
     },
-    delivery::{Intake, Sender},
-    ledger::Outcome,
+    delivery::{Intake, QueueSender},
+    ledger::ItemOutcome,
     services::Services,
 };
 
@@ -22,8 +23,8 @@ use crate::{
 const MISS_REASONS: [&str; 2] = ["queue_full", "log_full"];
 
 pub(super) struct FanOut {
-    pub(super) protocol: Protocol,
-    pub(super) senders: Vec<Arc<Sender>>,
+    pub(super) protocol: BackendProtocol,
+    pub(super) senders: Vec<Arc<QueueSender>>,
     pub(super) services: Services,
     pub(super) history: SharedHistory,
 }
@@ -40,13 +41,13 @@ pub(super) struct History {
 pub(super) type SharedHistory = Arc<Mutex<History>>;
 
 /// Wraps a request of any protocol. Nothing between the source and the senders decodes it.
-pub(super) fn batch(protocol: Protocol, tenant: Tenant, items: u64, body: Bytes) -> Batch {
+pub(super) fn batch(protocol: BackendProtocol, tenant: Tenant, items: u64, body: Bytes) -> Batch {
     Batch {
-        context: Context {
+        context: BatchContext {
             tenant,
-            ..Context::default()
+            ..BatchContext::default()
         },
-        payload: Payload::Otlp(Otlp::plain(protocol.signal(), items, body)),
+        payload: Payload::Otlp(OtlpPayload::plain(protocol.signal(), items, body)),
     }
 }
 
@@ -77,9 +78,9 @@ impl FanOut {
     /// The ledger's count of missed items for each destination.
     fn missed_items(&self, tenant: &Tenant) -> Vec<u64> {
         let (ledger, signal) = (self.services.ledger(), self.protocol.signal());
-        let missed = |sender: &Arc<Sender>| {
+        let missed = |sender: &Arc<QueueSender>| {
             let counter =
-                |reason| ledger.tally(&sender.name(), signal, tenant, Outcome::Dropped(reason));
+                |reason| ledger.tally(&sender.name(), signal, tenant, ItemOutcome::Dropped(reason));
             MISS_REASONS
                 .map(|reason| counter(reason).unwrap().get())
                 .iter()
@@ -96,7 +97,7 @@ impl Consumer for FanOut {
                 signal: batch.signal(),
                 tenant: batch.context.tenant.clone(),
             };
-            let (body, mut staged) = (body(&batch), Staged::nothing());
+            let (body, mut staged) = (body(&batch), StagedWrites::nothing());
             for sender in &self.senders {
                 staged.merge(
                     sender

@@ -13,17 +13,19 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    backend::{Item, ModelBackend, Protocol},
+    backend::{BackendProtocol, ModelBackend, SimulatedItem},
     clock,
     fan_out::{FanOut, SharedHistory, batch},
     stage::{Holding, Stage},
 };
 use crate::{
     batch::{MemoryBudget, QueueKey, Tenant},
-    delivery::{DeadLetters, Intake, Pauses, Selection, Sender, Settings},
+    delivery::{
+        BlockedQueues, DeadLetterSelection, DeadLetters, DeliverySettings, Intake, QueueSender,
+    },
     graph::ComponentContext,
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 
 /// The queue that stands for other data in the WAL.
@@ -32,21 +34,21 @@ const BALLAST: &str = "ballast";
 /// Everything in front of the destinations.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pipeline {
-    pub(super) protocol: Protocol,
+    pub(super) protocol: BackendProtocol,
     /// Whether the source cannot wait, like a scrape.
     pub(super) is_scraped: bool,
     pub(super) stage: Option<Holding>,
     pub(super) wal_budget: Option<u64>,
 }
 
-pub(super) struct Gateway {
+pub(super) struct SimulatedGateway {
     pub(super) pipeline: Pipeline,
-    pub(super) destinations: Vec<(Arc<ModelBackend>, Settings)>,
+    pub(super) destinations: Vec<(Arc<ModelBackend>, DeliverySettings)>,
     /// The IDs of the items that were acknowledged to their client.
     pub(super) acknowledged: BTreeSet<u32>,
     pub(super) history: SharedHistory,
     pub(super) services: Services,
-    pub(super) pauses: Arc<Pauses>,
+    pub(super) pauses: Arc<BlockedQueues>,
     options: wal::Options,
     running: Option<Running>,
     /// The timestamp of the latest batch, in milliseconds.
@@ -71,7 +73,7 @@ struct Tasks {
 
 /// The totals of one destination's queues.
 #[derive(Debug, Default)]
-pub(super) struct Totals {
+pub(super) struct QueueTotals {
     pub(super) accepted: u64,
     pub(super) delivered: u64,
     pub(super) queued: u64,
@@ -80,7 +82,7 @@ pub(super) struct Totals {
 
 impl Pipeline {
     /// A receiver that feeds the destinations directly.
-    pub(super) fn direct(protocol: Protocol) -> Self {
+    pub(super) fn direct(protocol: BackendProtocol) -> Self {
         Self {
             protocol,
             is_scraped: false,
@@ -90,7 +92,7 @@ impl Pipeline {
     }
 }
 
-impl Totals {
+impl QueueTotals {
     /// The dropped items whose reason contains this text.
     pub(super) fn dropped_for(&self, reason: &str) -> u64 {
         let matching = self
@@ -105,7 +107,7 @@ fn open(options: &wal::Options) -> Services {
     let wal = wal::Wal::open(options.clone()).unwrap();
     assert!(wal.recovery().damage.is_empty(), "{:?}", wal.recovery());
     clock::wait_for(&wal);
-    let services = Services::new(MemoryBudget::new(1 << 30), Logs::unstarted());
+    let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::unstarted());
     services.open(wal);
     services
 }
@@ -114,10 +116,10 @@ fn name(destination: usize) -> String {
     format!("exporter.d{destination}")
 }
 
-impl Gateway {
+impl SimulatedGateway {
     pub(super) fn start(
         pipeline: Pipeline,
-        destinations: Vec<(Arc<ModelBackend>, Settings)>,
+        destinations: Vec<(Arc<ModelBackend>, DeliverySettings)>,
     ) -> Self {
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
         let directory = directory.unwrap();
@@ -151,7 +153,7 @@ impl Gateway {
         for (index, (backend, settings)) in self.destinations.iter().enumerate() {
             let ctx = ctx(&name(index));
             let (family, name) = (protocol.family(), ctx.id().clone());
-            let sender = Sender::of(family, name, ctx, settings.clone(), backend.clone());
+            let sender = QueueSender::of(family, name, ctx, settings.clone(), backend.clone());
             let (sender, stop) = (
                 Arc::new(sender.sharing(&self.pauses)),
                 tasks[1].stop.clone(),
@@ -238,7 +240,7 @@ impl Gateway {
         );
     }
 
-    /// Undoes [`Gateway::fill_wal`].
+    /// Undoes [`SimulatedGateway::fill_wal`].
     pub(super) fn free_wal(&self) {
         let wal = self.services.log();
         if wal.find_queue(BALLAST).is_some() && !self.is_disk_full() {
@@ -261,14 +263,14 @@ impl Gateway {
     ) -> Option<Vec<u32>> {
         self.time += 1000;
         let first = self.destinations[0].0.state().items.len() as u32;
-        let item = |(id, series)| Item {
+        let item = |(id, series)| SimulatedItem {
             id,
             tenant,
             series,
             time: self.time,
             is_poison: is_poison(series),
         };
-        let items: Vec<Item> = (first..).zip(series).map(item).collect();
+        let items: Vec<SimulatedItem> = (first..).zip(series).map(item).collect();
         for (backend, _) in &self.destinations {
             backend.state().items.extend(&items);
         }
@@ -308,8 +310,8 @@ impl Gateway {
             .extend(newer);
     }
 
-    pub(super) fn totals(&self, destination: usize) -> Totals {
-        let mut totals = Totals::default();
+    pub(super) fn totals(&self, destination: usize) -> QueueTotals {
+        let mut totals = QueueTotals::default();
         for queue in self.services.log().queues() {
             assert!(queue.balances(), "{queue:?}");
             if QueueKey::parse(&queue.name).is_some_and(|(owner, _)| owner == name(destination)) {
@@ -332,9 +334,9 @@ impl Gateway {
 
     /// The IDs of the items in a destination's dead letters.
     pub(super) async fn dead_letters(&self, destination: usize) -> BTreeSet<u32> {
-        let selection = Selection {
+        let selection = DeadLetterSelection {
             component: Some(name(destination)),
-            ..Selection::default()
+            ..DeadLetterSelection::default()
         };
         let kept = DeadLetters::new(self.services.log().clone())
             .list(&selection)

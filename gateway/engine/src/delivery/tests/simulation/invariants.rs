@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    backend::Failure,
-    gateway::Gateway,
+    backend::FailureMode,
+    gateway::SimulatedGateway,
     plan::{FaultKind, Plan},
 };
 use crate::delivery::OnFull;
@@ -13,7 +13,7 @@ use crate::delivery::OnFull;
 /// a reload, which waits for the requests of the other destinations.
 const LAG_MAX: Duration = Duration::from_secs(15);
 
-pub(super) async fn check(plan: &Plan, gateway: &Gateway, index: usize) {
+pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize) {
     let destination = &plan.destinations[index];
     let (totals, dead_letters) = (gateway.totals(index), gateway.dead_letters(index).await);
     let stored_at = gateway.destinations[index].0.state().stored.clone();
@@ -63,8 +63,8 @@ pub(super) async fn check(plan: &Plan, gateway: &Gateway, index: usize) {
     // These faults cost nothing. The others may turn valid items into dead letters.
     let is_harmless = match destination.fault {
         FaultKind::None | FaultKind::LostResponses => true,
-        FaultKind::Outages(Failure::ConnectionRefused | Failure::Status(429)) => true,
-        FaultKind::Outages(Failure::Status(400)) | FaultKind::Overtaken => false,
+        FaultKind::Outages(FailureMode::ConnectionRefused | FailureMode::Status(429)) => true,
+        FaultKind::Outages(FailureMode::Status(400)) | FaultKind::Overtaken => false,
         FaultKind::Outages(_) => plan.pipeline.protocol.signal() != protos::Signal::Metrics,
     };
     if is_harmless && (plan.poison == 0.0 || destination.fault == FaultKind::None) {

@@ -5,29 +5,29 @@ use std::time::Duration;
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 
 use super::{
-    backend::{Behaviour, Failure, Protocol},
+    backend::{BackendBehaviour, BackendProtocol, FailureMode},
     gateway::Pipeline,
     stage::Holding,
 };
 use crate::{
-    batch::Merging,
-    delivery::{OnFull, QueueSettings, QueueSize, Settings, tests::settings},
+    batch::MergeSettings,
+    delivery::{DeliverySettings, OnFull, QueueSettings, QueueSize, tests::settings},
 };
 
 /// Failures that do not tell poison data from an outage.
-pub(super) const AMBIGUOUS: [Failure; 5] = [
-    Failure::Status(403),
-    Failure::Status(500),
-    Failure::Status(502),
-    Failure::Status(503),
-    Failure::ConnectionReset,
+pub(super) const AMBIGUOUS: [FailureMode; 5] = [
+    FailureMode::Status(403),
+    FailureMode::Status(500),
+    FailureMode::Status(502),
+    FailureMode::Status(503),
+    FailureMode::ConnectionReset,
 ];
 
 /// The kind of fault that one destination has during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultKind {
     None,
-    Outages(Failure),
+    Outages(FailureMode),
     LostResponses,
     /// Outages, during which another writer sends newer samples.
     Overtaken,
@@ -49,8 +49,8 @@ pub(super) struct Plan {
 #[derive(Debug)]
 pub(super) struct DestinationPlan {
     pub(super) fault: FaultKind,
-    pub(super) behaviour: Behaviour,
-    pub(super) settings: Settings,
+    pub(super) behaviour: BackendBehaviour,
+    pub(super) settings: DeliverySettings,
 }
 
 fn one_of<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
@@ -60,7 +60,7 @@ fn one_of<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
 impl Plan {
     pub(super) fn new(random: &mut StdRng) -> Self {
         let pipeline = Pipeline {
-            protocol: one_of(random, &Protocol::ALL),
+            protocol: one_of(random, &BackendProtocol::ALL),
             is_scraped: random.random_bool(0.25),
             stage: random.random_bool(0.35).then(|| Holding {
                 interval: Duration::from_millis(one_of(random, &[300, 3000, 30_000])),
@@ -108,14 +108,14 @@ impl DestinationPlan {
             0 | 1 => FaultKind::None,
             2 => FaultKind::LostResponses,
             3 | 4 if may_overtake => FaultKind::Overtaken,
-            3 => FaultKind::Outages(Failure::ConnectionRefused),
-            4 => FaultKind::Outages(Failure::Status(one_of(random, &[400, 429]))),
-            5 => FaultKind::Outages(Failure::ConnectionRefused),
+            3 => FaultKind::Outages(FailureMode::ConnectionRefused),
+            4 => FaultKind::Outages(FailureMode::Status(one_of(random, &[400, 429]))),
+            5 => FaultKind::Outages(FailureMode::ConnectionRefused),
             _ => FaultKind::Outages(one_of(random, &AMBIGUOUS)),
         };
         // Mimir reports only its first error, so a limit would hide that it was overtaken.
         let has_limit = random.random_bool(0.15) && fault != FaultKind::Overtaken;
-        let behaviour = Behaviour {
+        let behaviour = BackendBehaviour {
             rolls_back: random.random_bool(0.5),
             on_poison: one_of(random, &AMBIGUOUS),
             lost_responses: if fault == FaultKind::LostResponses {
@@ -132,7 +132,7 @@ impl DestinationPlan {
         settings.retry.max = Duration::from_secs(one_of(random, &[5, 300]));
         let mut queue = QueueSettings {
             consumers: random.random_range(1..=10),
-            merging: random.random_bool(0.5).then_some(Merging::NONE),
+            merging: random.random_bool(0.5).then_some(MergeSettings::NONE),
             ..QueueSettings::default()
         };
         if random.random_bool(0.2) {

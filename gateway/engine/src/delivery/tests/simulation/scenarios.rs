@@ -6,21 +6,21 @@ use tokio::time::sleep;
 
 use super::{
     MINUTE,
-    backend::{Behaviour, Failure, ModelBackend, Protocol},
+    backend::{BackendBehaviour, BackendProtocol, FailureMode, ModelBackend},
     clock,
-    gateway::{Gateway, Pipeline},
+    gateway::{Pipeline, SimulatedGateway},
     plan::AMBIGUOUS,
 };
 use crate::{
-    batch::Merging,
+    batch::MergeSettings,
     delivery::{QueueSettings, QueueSize, tests::settings},
 };
 
-const METRICS: [Protocol; 2] = [Protocol::RemoteWrite, Protocol::OtlpMetrics];
+const METRICS: [BackendProtocol; 2] = [BackendProtocol::RemoteWrite, BackendProtocol::OtlpMetrics];
 
-const MIMIR: Behaviour = Behaviour {
+const MIMIR: BackendBehaviour = BackendBehaviour {
     rolls_back: false,
-    on_poison: Failure::Status(500),
+    on_poison: FailureMode::Status(500),
     lost_responses: 0.0,
     latency: Duration::from_millis(40),
     items_max: None,
@@ -28,16 +28,20 @@ const MIMIR: Behaviour = Behaviour {
 };
 
 /// A gateway with one destination, which sends each batch as a request unless it `merges`.
-fn start(protocol: Protocol, behaviour: Behaviour, merges: bool) -> (Gateway, Arc<ModelBackend>) {
+fn start(
+    protocol: BackendProtocol,
+    behaviour: BackendBehaviour,
+    merges: bool,
+) -> (SimulatedGateway, Arc<ModelBackend>) {
     let backend = Arc::new(ModelBackend::new(protocol, behaviour, 0));
     let mut settings = settings();
     settings.retry.initial = Duration::from_millis(500);
     settings.queue = Some(QueueSettings {
-        merging: (!merges).then_some(Merging::NONE),
+        merging: (!merges).then_some(MergeSettings::NONE),
         ..QueueSettings::default()
     });
     (
-        Gateway::start(
+        SimulatedGateway::start(
             Pipeline::direct(protocol),
             vec![(backend.clone(), settings)],
         ),
@@ -45,7 +49,7 @@ fn start(protocol: Protocol, behaviour: Behaviour, merges: bool) -> (Gateway, Ar
     )
 }
 
-async fn drain(gateway: &Gateway) {
+async fn drain(gateway: &SimulatedGateway) {
     let is_drained = gateway
         .wait(5 * MINUTE, |gateway| gateway.totals(0).queued == 0)
         .await;
@@ -57,7 +61,7 @@ async fn drain(gateway: &Gateway) {
     );
 }
 
-fn is_unhealthy(gateway: &Gateway, message: &str) -> bool {
+fn is_unhealthy(gateway: &SimulatedGateway, message: &str) -> bool {
     format!("{:?}", gateway.pauses).contains(message)
 }
 
@@ -65,7 +69,7 @@ fn is_unhealthy(gateway: &Gateway, message: &str) -> bool {
 fn metric_backlog_is_stored_in_order() {
     clock::run(async {
         for protocol in METRICS {
-            for failure in [Failure::ConnectionRefused, Failure::Status(503)] {
+            for failure in [FailureMode::ConnectionRefused, FailureMode::Status(503)] {
                 let (mut gateway, backend) = start(protocol, MIMIR, false);
                 backend.state().outage = Some(failure);
                 for _ in 0..40 {
@@ -85,9 +89,9 @@ fn metric_backlog_is_stored_in_order() {
 #[test]
 fn poison_requests_block_nothing_else() {
     clock::run(async {
-        for protocol in Protocol::ALL {
+        for protocol in BackendProtocol::ALL {
             for (number, on_poison) in AMBIGUOUS.into_iter().enumerate() {
-                let behaviour = Behaviour { on_poison, ..MIMIR };
+                let behaviour = BackendBehaviour { on_poison, ..MIMIR };
                 let (mut gateway, _) = start(protocol, behaviour, number % 2 == 0);
                 for _ in 0..12 {
                     gateway.submit(0, [9], |_| true).await;
@@ -121,7 +125,7 @@ fn poison_requests_block_nothing_else() {
 #[test]
 fn poison_sample_does_not_block_its_own_series() {
     clock::run(async {
-        let (mut gateway, _) = start(Protocol::RemoteWrite, MIMIR, false);
+        let (mut gateway, _) = start(BackendProtocol::RemoteWrite, MIMIR, false);
         for batch in 0..10 {
             gateway.submit(0, [0], |_| batch == 0).await;
         }
@@ -135,8 +139,8 @@ fn poison_sample_does_not_block_its_own_series() {
 #[test]
 fn backend_that_rejects_everything_pauses_the_queue() {
     clock::run(async {
-        let (mut gateway, backend) = start(Protocol::OtlpTraces, MIMIR, true);
-        backend.state().outage = Some(Failure::Status(400));
+        let (mut gateway, backend) = start(BackendProtocol::OtlpTraces, MIMIR, true);
+        backend.state().outage = Some(FailureMode::Status(400));
         for _ in 0..4 {
             gateway.submit(0, 0..500, |_| false).await;
         }
@@ -162,10 +166,11 @@ fn backend_that_rejects_everything_pauses_the_queue() {
 #[test]
 fn stalled_queue_is_unhealthy_until_it_delivers() {
     clock::run(async {
-        let (mut gateway, backend) = start(Protocol::Loki, MIMIR, true);
-        backend.state().outage = Some(Failure::ConnectionRefused);
+        let (mut gateway, backend) = start(BackendProtocol::Loki, MIMIR, true);
+        backend.state().outage = Some(FailureMode::ConnectionRefused);
         gateway.submit(0, [0], |_| false).await;
-        let is_stalled = |gateway: &Gateway| is_unhealthy(gateway, "has delivered nothing");
+        let is_stalled =
+            |gateway: &SimulatedGateway| is_unhealthy(gateway, "has delivered nothing");
         assert!(!gateway.wait(4 * MINUTE, is_stalled).await);
         assert!(gateway.wait(2 * MINUTE, is_stalled).await);
         backend.state().outage = None;
@@ -187,13 +192,13 @@ fn overtaken_backlog_becomes_dead_letters_and_is_not_counted_as_delivered() {
         {
             let (mut gateway, backend) = start(
                 protocol,
-                Behaviour {
+                BackendBehaviour {
                     rolls_back,
                     ..MIMIR
                 },
                 true,
             );
-            backend.state().outage = Some(Failure::ConnectionRefused);
+            backend.state().outage = Some(FailureMode::ConnectionRefused);
             for batch in 0..6 {
                 gateway.submit(0, 0..4, |_| false).await;
                 if batch == 2 {
@@ -231,17 +236,17 @@ fn overtaken_backlog_becomes_dead_letters_and_is_not_counted_as_delivered() {
 fn drain_cancels_backoff_and_batch_wait() {
     clock::run(async {
         for is_down in [true, false] {
-            let backend = Arc::new(ModelBackend::new(Protocol::Loki, MIMIR, 0));
-            backend.state().outage = is_down.then_some(Failure::ConnectionRefused);
+            let backend = Arc::new(ModelBackend::new(BackendProtocol::Loki, MIMIR, 0));
+            backend.state().outage = is_down.then_some(FailureMode::ConnectionRefused);
             let mut settings = settings();
             (settings.retry.initial, settings.retry.max) = (60 * MINUTE, 60 * MINUTE);
-            settings.queue.as_mut().unwrap().merging = Some(Merging {
+            settings.queue.as_mut().unwrap().merging = Some(MergeSettings {
                 items: 100,
                 items_max: 0,
                 wait_milliseconds: if is_down { 0 } else { 3_600_000 },
             });
-            let mut gateway = Gateway::start(
-                Pipeline::direct(Protocol::Loki),
+            let mut gateway = SimulatedGateway::start(
+                Pipeline::direct(BackendProtocol::Loki),
                 vec![(backend.clone(), settings)],
             );
             gateway.submit(0, [0], |_| false).await;
@@ -261,7 +266,7 @@ fn partly_rejected_series_is_not_delivered_when_an_older_series_explains_the_err
         for (protocol, restarts) in METRICS.into_iter().zip([false, true]) {
             let (mut gateway, backend) = start(protocol, MIMIR, true);
             // This request fails, so that the following ones are merged.
-            backend.state().outage = Some(Failure::ConnectionRefused);
+            backend.state().outage = Some(FailureMode::ConnectionRefused);
             gateway.submit(0, [2], |_| false).await;
             sleep(Duration::from_millis(100)).await;
             gateway.submit(0, [0], |_| false).await;
@@ -286,12 +291,12 @@ fn partly_rejected_series_is_not_delivered_when_an_older_series_explains_the_err
 fn older_samples_are_not_merged_behind_newer_ones() {
     clock::run(async {
         for protocol in METRICS {
-            let prometheus = Behaviour {
+            let prometheus = BackendBehaviour {
                 rolls_back: true,
                 ..MIMIR
             };
             let (mut gateway, backend) = start(protocol, prometheus, true);
-            backend.state().outage = Some(Failure::ConnectionRefused);
+            backend.state().outage = Some(FailureMode::ConnectionRefused);
             gateway.submit(0, [1], |_| false).await;
             sleep(Duration::from_millis(100)).await;
             for time in [20_000, 10_000] {
@@ -311,12 +316,12 @@ fn older_samples_are_not_merged_behind_newer_ones() {
 fn samples_overtaken_during_an_ambiguous_outage_become_dead_letters() {
     clock::run(async {
         for rolls_back in [false, true] {
-            let behaviour = Behaviour {
+            let behaviour = BackendBehaviour {
                 rolls_back,
                 ..MIMIR
             };
-            let (mut gateway, backend) = start(Protocol::RemoteWrite, behaviour, true);
-            backend.state().outage = Some(Failure::Status(502));
+            let (mut gateway, backend) = start(BackendProtocol::RemoteWrite, behaviour, true);
+            backend.state().outage = Some(FailureMode::Status(502));
             for _ in 0..3 {
                 gateway.submit(0, 0..4, |_| false).await;
             }
@@ -333,8 +338,12 @@ fn samples_overtaken_during_an_ambiguous_outage_become_dead_letters() {
 #[test]
 fn shard_that_is_unavailable_for_a_minute_causes_no_dead_letters() {
     clock::run(async {
-        let on_poison = Failure::Status(503);
-        let (mut gateway, backend) = start(Protocol::Loki, Behaviour { on_poison, ..MIMIR }, true);
+        let on_poison = FailureMode::Status(503);
+        let (mut gateway, backend) = start(
+            BackendProtocol::Loki,
+            BackendBehaviour { on_poison, ..MIMIR },
+            true,
+        );
         for _ in 0..30 {
             gateway.submit(0, 0..2, |series| series == 0).await;
             sleep(Duration::from_secs(2)).await;
@@ -351,7 +360,7 @@ fn shard_that_is_unavailable_for_a_minute_causes_no_dead_letters() {
 #[test]
 fn overtaken_samples_become_dead_letters_if_a_reload_interrupts_their_verification() {
     clock::run(async {
-        let (mut gateway, backend) = start(Protocol::RemoteWrite, MIMIR, true);
+        let (mut gateway, backend) = start(BackendProtocol::RemoteWrite, MIMIR, true);
         gateway.time = 60_000;
         gateway.overtake(0, 0, 8);
         gateway.time = 0;
@@ -371,14 +380,16 @@ fn overtaken_samples_become_dead_letters_if_a_reload_interrupts_their_verificati
 #[test]
 fn poison_item_does_not_keep_a_bounded_queue_full() {
     clock::run(async {
-        for protocol in Protocol::ALL {
+        for protocol in BackendProtocol::ALL {
             let (mut gateway, _) = start(protocol, MIMIR, true);
             gateway.stop_components().await;
             gateway.destinations[0].1.queue.as_mut().unwrap().size = QueueSize::Requests(1);
             gateway.start_components();
             gateway.submit(0, 0..8, |series| series >= 4).await;
             assert!(
-                gateway.wait(15 * MINUTE, Gateway::is_drained).await,
+                gateway
+                    .wait(15 * MINUTE, SimulatedGateway::is_drained)
+                    .await,
                 "{protocol:?}"
             );
             assert_eq!(gateway.dead_letters(0).await, (4..8).collect());
@@ -391,16 +402,20 @@ fn poison_item_does_not_keep_a_bounded_queue_full() {
 #[test]
 fn poison_item_does_not_block_a_queue_that_holds_only_invalid_items() {
     clock::run(async {
-        let behaviour = Behaviour {
+        let behaviour = BackendBehaviour {
             series_max: Some(1),
             ..MIMIR
         };
-        let (mut gateway, _) = start(Protocol::RemoteWrite, behaviour, false);
+        let (mut gateway, _) = start(BackendProtocol::RemoteWrite, behaviour, false);
         gateway.submit(0, 0..2, |_| false).await;
         drain(&gateway).await;
         gateway.submit(0, 0..2, |series| series == 1).await;
         gateway.submit(0, [1], |_| false).await;
-        assert!(gateway.wait(30 * MINUTE, Gateway::is_drained).await);
+        assert!(
+            gateway
+                .wait(30 * MINUTE, SimulatedGateway::is_drained)
+                .await
+        );
         assert_eq!(gateway.dead_letters(0).await, [1, 3, 4].into());
         gateway.stop().await;
     });

@@ -1,5 +1,5 @@
 //! A stateful processor that changes nothing. Like tail sampling and `otelcol.processor.interval`,
-//! it keeps its input in a [`Backlog`], and acknowledges a record once the output is committed.
+//! it keeps its input in a [`InputBacklog`], and acknowledges a record once the output is committed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::fan_out::{FanOut, batch};
 use crate::{
     batch::{QueueKey, Refusal},
-    delivery::{Backlog, Intake, body_of},
+    delivery::{InputBacklog, Intake, body_of},
     graph::ComponentContext,
 };
 
@@ -22,7 +22,7 @@ pub(super) struct Holding {
 }
 
 pub(super) struct Stage {
-    pub(super) backlog: Backlog,
+    pub(super) backlog: InputBacklog,
     ctx: ComponentContext,
     holding: Holding,
     intake: Intake,
@@ -32,7 +32,7 @@ pub(super) struct Stage {
 impl Stage {
     pub(super) fn new(ctx: ComponentContext, holding: Holding, output: Arc<FanOut>) -> Self {
         Self {
-            backlog: Backlog::new(ctx.clone()),
+            backlog: InputBacklog::new(ctx.clone()),
             intake: Intake::behind_backlog(&ctx),
             ctx,
             holding,

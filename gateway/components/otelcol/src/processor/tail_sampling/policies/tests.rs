@@ -96,7 +96,7 @@ fn summary(
     let position = wal::Position::from_sequence(1);
     assert!(
         traces
-            .take(position, &request.encode_to_vec(), now)
+            .ingest(position, &request.encode_to_vec(), now)
             .is_none()
     );
     let mut due = traces.due(now + Duration::from_secs(60));

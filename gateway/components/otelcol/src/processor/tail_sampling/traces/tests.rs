@@ -70,11 +70,11 @@ impl Fixture {
     }
 
     /// Adds a record. Returns its spans' outcomes if it needs no decision.
-    fn take(&mut self, traces: &[i64]) -> Option<Vec<(SpanOutcome, u64)>> {
+    fn ingest(&mut self, traces: &[i64]) -> Option<Vec<(SpanOutcome, u64)>> {
         self.last += 1;
         let settled = self
             .traces
-            .take(at(self.last), &request(traces), self.now)?;
+            .ingest(at(self.last), &request(traces), self.now)?;
         assert_eq!(settled.position, at(self.last));
         Some(settled.lost)
     }
@@ -123,9 +123,9 @@ impl Fixture {
 #[test]
 fn wait_starts_at_first_span() {
     let mut fixture = Fixture::new(RULES);
-    assert_eq!(fixture.take(&[1, 1, 2]), None);
+    assert_eq!(fixture.ingest(&[1, 1, 2]), None);
     assert!(fixture.due(10).is_empty());
-    fixture.take(&[2, 3]);
+    fixture.ingest(&[2, 3]);
     assert!(fixture.due(19).is_empty());
     let due = fixture.due(1);
     let found: Vec<_> = due
@@ -140,9 +140,9 @@ fn wait_starts_at_first_span() {
 #[test]
 fn record_is_acknowledged_when_all_its_traces_are_decided() {
     let mut fixture = Fixture::new(RULES);
-    fixture.take(&[1, 1, 2]);
+    fixture.ingest(&[1, 1, 2]);
     fixture.due(10);
-    fixture.take(&[2, 3]);
+    fixture.ingest(&[2, 3]);
     let mut due = fixture.due(20);
     let second = due.pop().unwrap();
     assert_eq!(fixture.end(due, SpanOutcome::Forwarded), []);
@@ -168,10 +168,10 @@ fn root_span_can_shorten_the_wait() {
         ..RULES
     };
     let mut fixture = Fixture::new(rules);
-    fixture.take(&[1, -2, 3]);
+    fixture.ingest(&[1, -2, 3]);
     assert_eq!(fixture.numbers(5), [2]);
     fixture.due(22);
-    fixture.take(&[-1, 3]);
+    fixture.ingest(&[-1, 3]);
     // The remaining wait is already shorter.
     assert_eq!(fixture.numbers(3), [1, 3]);
     assert!(fixture.due(60).is_empty());
@@ -180,16 +180,16 @@ fn root_span_can_shorten_the_wait() {
 #[test]
 fn late_spans_follow_the_decision() {
     let mut fixture = Fixture::new(RULES);
-    fixture.take(&[1, 2]);
+    fixture.ingest(&[1, 2]);
     let mut due = fixture.due(30);
     let second = due.pop().unwrap();
     fixture.end(due, SpanOutcome::Forwarded);
     fixture.end(vec![second], SpanOutcome::NotSampled);
     assert_eq!(
-        fixture.take(&[2, 2]),
+        fixture.ingest(&[2, 2]),
         Some(vec![(SpanOutcome::NotSampled, 2)])
     );
-    assert_eq!(fixture.take(&[1, 2]), None);
+    assert_eq!(fixture.ingest(&[1, 2]), None);
     let due = fixture.due(0);
     assert_eq!(
         (due.len(), due[0].0, due[0].1.end),
@@ -205,13 +205,13 @@ fn late_spans_follow_the_decision() {
 fn decision_cache_is_bounded() {
     let mut fixture = Fixture::new(RULES);
     for number in 1..=100 {
-        fixture.take(&[number]);
+        fixture.ingest(&[number]);
     }
     let due = fixture.due(30);
     fixture.end(due, SpanOutcome::NotSampled);
-    assert!(fixture.take(&[100]).is_some() && fixture.take(&[91]).is_some());
+    assert!(fixture.ingest(&[100]).is_some() && fixture.ingest(&[91]).is_some());
     assert!(
-        fixture.take(&[50]).is_none(),
+        fixture.ingest(&[50]).is_none(),
         "evicted, so it is decided again"
     );
     assert_eq!(fixture.numbers(30), [50]);
@@ -226,11 +226,11 @@ fn spans_forwarded_before_restart_are_not_repeated() {
     };
     let mut fixture = Fixture::after(RULES, recovered());
     assert_eq!(
-        fixture.take(&[1, 2, 1]),
+        fixture.ingest(&[1, 2, 1]),
         Some(vec![(SpanOutcome::NotSampled, 1)])
     );
     // The last decisions may not have been carried out.
-    assert_eq!(fixture.take(&[1, 3]), None);
+    assert_eq!(fixture.ingest(&[1, 3]), None);
     let due = fixture.due(0);
     assert_eq!(
         (due.len(), due[0].0, due[0].1.end),
@@ -238,7 +238,7 @@ fn spans_forwarded_before_restart_are_not_repeated() {
     );
     assert_eq!(fixture.end(due, SpanOutcome::Forwarded), [(2, vec![])]);
     // Later records were not forwarded.
-    assert_eq!(fixture.take(&[1]), None);
+    assert_eq!(fixture.ingest(&[1]), None);
     assert_eq!(fixture.numbers(0), [1]);
 }
 
@@ -249,21 +249,24 @@ fn oversized_trace_is_decided_immediately() {
         ..RULES
     };
     let mut fixture = Fixture::new(rules);
-    fixture.take(&[1, 1, 2, 1, 1, 1, 1]);
+    fixture.ingest(&[1, 1, 2, 1, 1, 1, 1]);
     let due = fixture.due(0);
     assert_eq!(
         (due.len(), due[0].0, due[0].1.end),
         (1, 1, Some(SpanOutcome::TooLarge))
     );
     assert_eq!(fixture.end(due, SpanOutcome::TooLarge), []);
-    assert_eq!(fixture.take(&[1]), Some(vec![(SpanOutcome::NotSampled, 1)]));
+    assert_eq!(
+        fixture.ingest(&[1]),
+        Some(vec![(SpanOutcome::NotSampled, 1)])
+    );
 }
 
 #[test]
 fn oldest_traces_are_decided_early() {
     let mut fixture = Fixture::new(RULES);
     for number in 1..=5 {
-        fixture.take(&[number]);
+        fixture.ingest(&[number]);
         fixture.due(1);
     }
     fixture.traces.expedite(2);
@@ -276,7 +279,7 @@ fn oldest_traces_are_decided_early() {
 #[test]
 fn traces_can_be_removed_and_reinserted() {
     let mut fixture = Fixture::new(RULES);
-    fixture.take(&[1, 2, 3]);
+    fixture.ingest(&[1, 2, 3]);
     let mut leaving = fixture.traces.leaving(|trace| *trace != id(1));
     assert_eq!((leaving.len(), fixture.traces.len()), (2, 1));
     let (back, trace) = leaving.pop().unwrap();

@@ -7,10 +7,10 @@ use std::{
 
 use common::testing::decode;
 use engine::{
-    batch::{ConsumeFuture, MemoryBudget, Staged},
+    batch::{ConsumeFuture, MemoryBudget, StagedWrites},
     graph::{Component as _, ComponentError},
     services::Services,
-    telemetry::Logs,
+    telemetry::LogHandle,
 };
 use protos::{
     Signal,
@@ -51,7 +51,7 @@ impl Consumer for CountingOutput {
                 let trace = u64::from_be_bytes(span.trace_id()[8..].try_into().unwrap());
                 *spans.entry(trace).or_default() += 1;
             }
-            Ok(Staged::nothing())
+            Ok(StagedWrites::nothing())
         })
     }
 }
@@ -69,7 +69,7 @@ struct Fixture {
 
 impl Fixture {
     fn new(folder: &tempfile::TempDir, blocks: &str) -> Self {
-        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx = ComponentContext::alone("otelcol.processor.tail_sampling.x", services.clone());
         let output = Arc::new(CountingOutput::default());
@@ -121,11 +121,15 @@ impl Fixture {
         let request = ExportTraceServiceRequest { resource_spans };
         let body = request.encode_to_vec().into();
         let batch = Batch {
-            context: Context {
+            context: BatchContext {
                 tenant: engine::batch::Tenant::new(tenant).unwrap(),
-                ..Context::default()
+                ..BatchContext::default()
             },
-            payload: Payload::Otlp(Otlp::plain(Signal::Traces, traces.len() as u64, body)),
+            payload: Payload::Otlp(OtlpPayload::plain(
+                Signal::Traces,
+                traces.len() as u64,
+                body,
+            )),
         };
         let intake = Intake::new(&ComponentContext::alone(
             "otelcol.receiver.otlp.x",

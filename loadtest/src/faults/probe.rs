@@ -4,14 +4,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::rig::Rig;
-use crate::{Error, Signal, client::Answer, fetch};
+use super::harness::FaultHarness;
+use crate::{Error, Signal, client::SendOutcome, fetch};
 
 /// The polling interval while waiting for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sends one item, and returns the response and its latency.
-pub(super) async fn answer(rig: &Rig, turn: usize) -> Result<(Answer, Duration), Error> {
+pub(super) async fn answer(
+    rig: &FaultHarness,
+    turn: usize,
+) -> Result<(SendOutcome, Duration), Error> {
     let senders = &rig.scenario.traffic.senders;
     let signal = Signal::ALL[turn % Signal::ALL.len()];
     let start = Instant::now();
@@ -25,7 +28,7 @@ pub(super) async fn answer(rig: &Rig, turn: usize) -> Result<(Answer, Duration),
 /// Sends items until one is accepted (`wanted`) or refused. Returns the time until that request was
 /// sent, or `None` on timeout.
 pub(super) async fn until_taken(
-    rig: &mut Rig,
+    rig: &mut FaultHarness,
     wanted: bool,
     limit: Duration,
 ) -> Result<Option<Duration>, Error> {
@@ -37,7 +40,7 @@ pub(super) async fn until_taken(
             break;
         }
         let (answer, _) = self::answer(rig, turn).await?;
-        if matches!(answer, Answer::Acked { .. }) == wanted {
+        if matches!(answer, SendOutcome::Acked { .. }) == wanted {
             return Ok(Some(asked));
         }
         sleep(POLL_INTERVAL).await;
@@ -47,9 +50,9 @@ pub(super) async fn until_taken(
 
 /// Describes the problem if a response is not a retryable error with a delay, as OTLP requires for
 /// backpressure.
-pub(super) fn fault_of_refusal(answer: &Answer) -> Option<String> {
+pub(super) fn fault_of_refusal(answer: &SendOutcome) -> Option<String> {
     match answer {
-        Answer::Retryable {
+        SendOutcome::Retryable {
             delay: Some(_),
             sent: true,
             ..
@@ -59,13 +62,13 @@ pub(super) fn fault_of_refusal(answer: &Answer) -> Option<String> {
 }
 
 /// The status and body of `/-/healthy`.
-pub(super) async fn health(rig: &Rig) -> Result<(u16, String), Error> {
+pub(super) async fn health(rig: &FaultHarness) -> Result<(u16, String), Error> {
     let admin = rig.test_bed.wiring().admin.to_string();
     fetch::get(&admin, "/-/healthy").await
 }
 
 /// The items that the gateway reports as redelivered since it started.
-pub(super) async fn replayed(rig: &Rig) -> Result<u64, Error> {
+pub(super) async fn replayed(rig: &FaultHarness) -> Result<u64, Error> {
     let admin = rig.test_bed.wiring().admin.to_string();
     let (_, text) = fetch::get(&admin, "/metrics").await?;
     Ok(sum(&text, "corten_redelivered_items_total"))

@@ -9,7 +9,7 @@ use super::segments::frames;
 use super::{append, copy, drain, fill, folder, open, options, queue, store_files};
 use crate::format::frame::Changes;
 use crate::format::metadata::{FORMAT, MetadataKey};
-use crate::store::{RecoveryMode, Store};
+use crate::store::{RecoveryMode, RocksStore};
 use crate::{OpenError, Outcome, Wal, recovery};
 
 /// Flips one bit of a file.
@@ -321,7 +321,7 @@ async fn newer_format_is_refused_and_unchanged() {
     let folder = folder();
     drop(open(folder.path()));
     let options = options(folder.path());
-    let store = Store::open(
+    let store = RocksStore::open(
         &recovery::store_path(folder.path()),
         &options,
         RecoveryMode::Strict,

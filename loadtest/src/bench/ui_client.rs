@@ -8,7 +8,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{Error, error::Context, fetch};
+use crate::{Error, error::ErrorContext, fetch};
 
 /// The overview page's refresh interval.
 const REFRESH: Duration = Duration::from_secs(5);
@@ -19,20 +19,20 @@ const WATCH: &str =
 
 /// The open page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Visitor {
+pub enum UiClient {
     /// The overview page.
     Overview,
     /// The live view of all incoming data.
     Live,
 }
 
-impl Visitor {
+impl UiClient {
     /// Requests the page as a browser would, until the future is dropped.
     ///
     /// # Errors
     /// Fails if the page is unavailable or the stream ends, because the measurement would then be
     /// invalid.
-    pub(super) async fn look(self, admin: &str) -> Result<Infallible, Error> {
+    pub(super) async fn browse(self, admin: &str) -> Result<Infallible, Error> {
         let doing = || format!("open the web UI at {admin}");
         if self == Self::Live {
             let mut stream = TcpStream::connect(admin).await.context(doing)?;

@@ -4,14 +4,14 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use crate::{
     Error,
-    backend::{Counts, Fault},
-    client::Protocol,
+    backend::{BackendFault, Counts},
+    client::OtlpProtocol,
     units,
 };
 
 /// An action on the system under test or one of its backends.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Act {
+pub enum ScenarioAction {
     /// Kills it with SIGKILL and restarts it.
     Kill,
     /// Kills another cluster node with SIGKILL and restarts it.
@@ -23,12 +23,12 @@ pub enum Act {
     /// Suspends it with SIGSTOP for this long.
     Pause(Duration),
     /// Changes the behaviour of the backend for this protocol.
-    Fault(Protocol, Fault),
+    Fault(OtlpProtocol, BackendFault),
 }
 
 /// Counts of the actions that were carried out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Done {
+pub struct ActionCounts {
     /// Kills of any node.
     pub kills: u64,
     /// Nodes that joined.
@@ -39,30 +39,32 @@ pub struct Done {
     pub pauses: u64,
 }
 
-impl Act {
+impl ScenarioAction {
     /// Whether the action had an observable effect. If it had none, a passing test proves nothing.
-    pub fn happened(&self, done: &Done, counts: &Counts) -> bool {
+    pub fn happened(&self, done: &ActionCounts, counts: &Counts) -> bool {
         let count = match self {
             Self::Kill | Self::KillPeer => done.kills,
             Self::Join => done.joins,
             Self::Restart => done.restarts,
             Self::Pause(_) => done.pauses,
             Self::Fault(_, fault) => match fault {
-                Fault::Healthy => return true,
-                Fault::Down | Fault::Reset => counts.connections_reset,
-                Fault::RefuseConnections => counts.connections_refused,
-                Fault::Hang => counts.hung,
-                Fault::Slow(_) => counts.slowed,
-                Fault::Refuse(_) => counts.refused,
-                Fault::LoseResponse | Fault::ResetMidResponse => counts.responses_lost,
-                Fault::PartialSuccess { .. } => counts.partial,
+                BackendFault::Healthy => return true,
+                BackendFault::Down | BackendFault::Reset => counts.connections_reset,
+                BackendFault::RefuseConnections => counts.connections_refused,
+                BackendFault::Hang => counts.hung,
+                BackendFault::Slow(_) => counts.slowed,
+                BackendFault::Refuse(_) => counts.refused,
+                BackendFault::LoseResponse | BackendFault::ResetMidResponse => {
+                    counts.responses_lost
+                }
+                BackendFault::PartialSuccess { .. } => counts.partial,
             },
         };
         count > 0
     }
 }
 
-impl fmt::Display for Act {
+impl fmt::Display for ScenarioAction {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill => out.write_str("kill"),
@@ -77,18 +79,18 @@ impl fmt::Display for Act {
 
 /// An action and its scheduled time.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Due {
+pub struct ScheduledAction {
     /// The time since the start.
     pub at: Duration,
     /// The action.
-    pub act: Act,
+    pub act: ScenarioAction,
 }
 
-impl FromStr for Due {
+impl FromStr for ScheduledAction {
     type Err = Error;
 
     /// Parses `5s=kill`, `5s=restart`, `5s=pause:2s` or `5s=http=down`. The last form has a
-    /// backend's protocol and a [`Fault`].
+    /// backend's protocol and a [`BackendFault`].
     fn from_str(text: &str) -> Result<Self, Error> {
         let unknown = || {
             Error::new(format!(
@@ -98,11 +100,11 @@ impl FromStr for Due {
         };
         let (at, act) = text.split_once('=').ok_or_else(unknown)?;
         let act = match act.split_once('=') {
-            Some((protocol, fault)) => Act::Fault(protocol.parse()?, fault.parse()?),
+            Some((protocol, fault)) => ScenarioAction::Fault(protocol.parse()?, fault.parse()?),
             None => match act.split_once(':') {
-                Some(("pause", time)) => Act::Pause(units::duration(time)?),
-                None if act == "kill" => Act::Kill,
-                None if act == "restart" => Act::Restart,
+                Some(("pause", time)) => ScenarioAction::Pause(units::duration(time)?),
+                None if act == "kill" => ScenarioAction::Kill,
+                None if act == "restart" => ScenarioAction::Restart,
                 _ => return Err(unknown()),
             },
         };
@@ -119,11 +121,14 @@ mod tests {
 
     #[test]
     fn parses_acts() {
-        let down = Act::Fault(Protocol::Http, Fault::Down);
+        let down = ScenarioAction::Fault(OtlpProtocol::Http, BackendFault::Down);
         let cases = [
-            ("5s=kill", Some((5, Act::Kill))),
-            ("1m=restart", Some((60, Act::Restart))),
-            ("2s=pause:3s", Some((2, Act::Pause(Duration::from_secs(3))))),
+            ("5s=kill", Some((5, ScenarioAction::Kill))),
+            ("1m=restart", Some((60, ScenarioAction::Restart))),
+            (
+                "2s=pause:3s",
+                Some((2, ScenarioAction::Pause(Duration::from_secs(3)))),
+            ),
             ("7s=http=down", Some((7, down))),
             ("7s=smtp=down", None),
             ("7s=http=sideways", None),
@@ -131,7 +136,7 @@ mod tests {
             ("5s=kill:2s", None),
         ];
         for (text, expected) in cases {
-            let expected = expected.map(|(at, act)| Due {
+            let expected = expected.map(|(at, act)| ScheduledAction {
                 at: Duration::from_secs(at),
                 act,
             });
@@ -141,20 +146,20 @@ mod tests {
 
     #[test]
     fn an_act_without_effect_did_not_happen() {
-        let act = Act::Fault(Protocol::Grpc, "503".parse().unwrap());
+        let act = ScenarioAction::Fault(OtlpProtocol::Grpc, "503".parse().unwrap());
         let nothing = Counts::default();
-        assert!(!act.happened(&Done::default(), &nothing));
+        assert!(!act.happened(&ActionCounts::default(), &nothing));
         assert!(act.happened(
-            &Done::default(),
+            &ActionCounts::default(),
             &Counts {
                 refused: 1,
                 ..nothing
             }
         ));
-        assert!(!Act::Kill.happened(
-            &Done {
+        assert!(!ScenarioAction::Kill.happened(
+            &ActionCounts {
                 restarts: 1,
-                ..Done::default()
+                ..ActionCounts::default()
             },
             &nothing
         ));

@@ -8,23 +8,23 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Options, Outcome, disk::Disk};
+use super::{FaultOptions, ScenarioOutcome, disk::TestDisk};
 use crate::{
-    Check, Encoding, Error, Signal,
-    backend::Fault,
-    client::Protocol,
+    BodyEncoding, CheckLevel, Error, Signal,
+    backend::BackendFault,
+    client::OtlpProtocol,
     demo::{
         self,
         config::{self, GRPC_EXPORTER, HTTP_EXPORTER},
     },
-    error::Context,
-    generate::{Generator, Profile},
-    process::{Command, Ready},
-    report::Report,
+    error::ErrorContext,
+    generate::{RequestGenerator, RequestProfile},
+    process::{ProcessCommand, ReadinessCheck},
+    report::TestReport,
     scenario::Scenario,
-    sut::Wiring,
+    sut::SutAddresses,
     test_bed::TestBed,
-    traffic::{Sender, Traffic},
+    traffic::{ClientProfile, TrafficMix},
 };
 
 /// Items per request.
@@ -37,7 +37,7 @@ const IN_FLIGHT: usize = 2;
 const BURST_ITEMS: usize = 512;
 
 /// The backends, in the order that the arrays in this module use.
-pub(super) const DESTINATIONS: [Protocol; 2] = [Protocol::Grpc, Protocol::Http];
+pub(super) const DESTINATIONS: [OtlpProtocol; 2] = [OtlpProtocol::Grpc, OtlpProtocol::Http];
 
 /// The startup timeout, including recovery.
 pub(super) const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -57,18 +57,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const UNNOTED: Duration = Duration::from_secs(1);
 
 /// The gateway with its load, backends and disk.
-pub(super) struct Rig {
+pub(super) struct FaultHarness {
     /// Dropped before the disk, which its process uses.
     pub(super) test_bed: TestBed,
     pub(super) scenario: Scenario,
-    disk: Option<Disk>,
+    disk: Option<TestDisk>,
     storage: PathBuf,
     config: PathBuf,
     variant: u32,
     /// Stops the current burst.
     burst: Vec<watch::Sender<bool>>,
     /// The bodies of all bursts. Building them takes seconds in an unoptimised build.
-    burst_generator: Option<Arc<Generator>>,
+    burst_generator: Option<Arc<RequestGenerator>>,
     /// Recent samples of the backends' item counts.
     looks: VecDeque<(Instant, [u64; 2])>,
     /// Duplicates that crashes may have caused at each backend.
@@ -77,20 +77,23 @@ pub(super) struct Rig {
 
 /// Optional settings of a rig.
 #[derive(Default)]
-pub(super) struct Parts {
+pub(super) struct HarnessOptions {
     /// The disk for the gateway's storage. The default is a plain directory.
-    pub(super) disk: Option<Disk>,
+    pub(super) disk: Option<TestDisk>,
     /// More arguments for the gateway.
     pub(super) arguments: Vec<String>,
     /// Concurrent requests per client and signal, if not the default.
     pub(super) in_flight: Option<usize>,
 }
 
-impl Rig {
+impl FaultHarness {
     /// Starts the gateway, and does not wait for it.
-    pub(super) async fn begin(options: &Options, parts: Parts) -> Result<Self, Error> {
+    pub(super) async fn begin(
+        options: &FaultOptions,
+        parts: HarnessOptions,
+    ) -> Result<Self, Error> {
         let (mut config, mut storage) = (PathBuf::new(), PathBuf::new());
-        let prepare = |wiring: &Wiring| {
+        let prepare = |wiring: &SutAddresses| {
             let directory = wiring.storage.parent().unwrap_or(&wiring.storage);
             config = directory.join("config.alloy");
             storage = match &parts.disk {
@@ -105,7 +108,7 @@ impl Rig {
                 format!("--storage.path={}", storage.display()).into(),
             ];
             arguments.extend(parts.arguments.iter().map(Into::into));
-            let command = Command {
+            let command = ProcessCommand {
                 program: options.gateway.clone(),
                 arguments,
                 environment: Vec::new(),
@@ -113,10 +116,10 @@ impl Rig {
             };
             let address = wiring.admin.to_string();
             let path = "/-/ready".into();
-            Ok((command, Ready::Http { address, path }))
+            Ok((command, ReadinessCheck::Http { address, path }))
         };
         let run = options.seed as u32;
-        let test_bed = TestBed::begin(run, &DESTINATIONS, Check::Store, prepare).await?;
+        let test_bed = TestBed::begin(run, &DESTINATIONS, CheckLevel::Store, prepare).await?;
         let in_flight = parts.in_flight.unwrap_or(IN_FLIGHT);
         Ok(Self {
             test_bed,
@@ -133,7 +136,7 @@ impl Rig {
     }
 
     /// Starts the gateway, waits until it is ready, and starts the load.
-    pub(super) async fn set(options: &Options, parts: Parts) -> Result<Self, Error> {
+    pub(super) async fn set(options: &FaultOptions, parts: HarnessOptions) -> Result<Self, Error> {
         let mut rig = Self::begin(options, parts).await?;
         rig.test_bed.wait_ready(READY_LIMIT).await?;
         rig.start_load();
@@ -142,28 +145,28 @@ impl Rig {
 
     pub(super) fn start_load(&mut self) {
         // Take a first sample, because a crash can happen before the first wait.
-        self.look();
+        self.scan_files();
         self.test_bed.start_load(&self.scenario.traffic);
     }
 
     /// Sends logs at the maximum rate from this many tenants, each with `in_flight` concurrent
     /// requests.
     pub(super) fn burst(&mut self, tenants: usize, in_flight: usize) {
-        let profile = Profile {
+        let profile = RequestProfile {
             seed: self.scenario.traffic.seed,
-            ..Profile::new(Signal::Logs, BURST_ITEMS)
+            ..RequestProfile::new(Signal::Logs, BURST_ITEMS)
         };
-        let build = || Arc::new(Generator::new(profile));
+        let build = || Arc::new(RequestGenerator::new(profile));
         let generator = self.burst_generator.get_or_insert_with(build);
         let others = (1..).map(|number| format!("red-{number}"));
         for tenant in std::iter::once("red".to_owned())
             .chain(others)
             .take(tenants)
         {
-            let sender = Sender {
-                protocol: Protocol::Grpc,
+            let sender = ClientProfile {
+                protocol: OtlpProtocol::Grpc,
                 tenant: Some(tenant),
-                encoding: Encoding::Identity,
+                encoding: BodyEncoding::Identity,
             };
             self.burst.push(
                 self.test_bed
@@ -179,7 +182,7 @@ impl Rig {
     }
 
     /// Returns the disk that holds the storage path, or an error if the scenario has none.
-    pub(super) fn disk(&self) -> Result<&Disk, Error> {
+    pub(super) fn disk(&self) -> Result<&TestDisk, Error> {
         let disk = self.disk.as_ref();
         disk.ok_or_else(|| Error::new("the gateway has no dedicated disk"))
     }
@@ -193,7 +196,7 @@ impl Rig {
     pub(super) async fn wait(&mut self, time: Duration) -> Result<(), Error> {
         let end = Instant::now() + time;
         loop {
-            self.look();
+            self.scan_files();
             self.test_bed.check_alive()?;
             let now = Instant::now();
             if now >= end {
@@ -220,7 +223,7 @@ impl Rig {
     }
 
     /// Waits until this many more items are acknowledged. Fails on timeout.
-    pub(super) async fn take(&mut self, items: u64) -> Result<(), Error> {
+    pub(super) async fn wait_for_accepted(&mut self, items: u64) -> Result<(), Error> {
         let goal = self.acked() + items;
         let taken = move |test_bed: &TestBed| test_bed.sent().acked >= goal;
         if self.wait_until(TAKE_LIMIT, taken).await? {
@@ -233,7 +236,7 @@ impl Rig {
     }
 
     /// Samples the backends' item counts.
-    fn look(&mut self) {
+    fn scan_files(&mut self) {
         let now = Instant::now();
         let taken = DESTINATIONS.map(|one| {
             let backend = self.test_bed.backend(one);
@@ -248,7 +251,7 @@ impl Rig {
     /// Allows duplicates for a crash or a connection reset: the clients' unanswered requests, and
     /// recent deliveries that the gateway may not have recorded.
     pub(super) fn crashed(&mut self) {
-        self.look();
+        self.scan_files();
         let sent = self.test_bed.sent();
         let settled = sent.acked + sent.rejected + sent.refused + sent.abandoned;
         let sending = sent.items - settled;
@@ -268,7 +271,11 @@ impl Rig {
     }
 
     /// Injects a fault into the backend for a protocol.
-    pub(super) async fn inject(&mut self, protocol: Protocol, fault: Fault) -> Result<(), Error> {
+    pub(super) async fn inject(
+        &mut self,
+        protocol: OtlpProtocol,
+        fault: BackendFault,
+    ) -> Result<(), Error> {
         self.test_bed.backend(protocol)?.inject(fault).await
     }
 
@@ -280,11 +287,11 @@ impl Rig {
     /// Stops the load, waits for the drain, and adds the counts to the outcome.
     pub(super) async fn finish(
         mut self,
-        outcome: &mut Outcome,
+        outcome: &mut ScenarioOutcome,
         progress: &mut (dyn Write + Send),
-    ) -> Result<Report, Error> {
+    ) -> Result<TestReport, Error> {
         for protocol in DESTINATIONS {
-            self.inject(protocol, Fault::Healthy).await?;
+            self.inject(protocol, BackendFault::Healthy).await?;
         }
         let report = match self.scenario.finish(&mut self.test_bed, progress).await {
             Ok(report) => report,
@@ -309,20 +316,20 @@ impl Rig {
     }
 }
 
-fn write_config(path: &PathBuf, wiring: &Wiring, variant: u32) -> Result<(), Error> {
+fn write_config(path: &PathBuf, wiring: &SutAddresses, variant: u32) -> Result<(), Error> {
     std::fs::write(path, config::text(wiring, variant))
         .context(|| format!("write {}", path.display()))
 }
 
 /// The traffic and final checks of every scenario.
-pub(super) fn scenario(options: &Options, in_flight: usize) -> Scenario {
-    let senders = demo::SENDERS.map(|(protocol, tenant, encoding)| Sender {
+pub(super) fn scenario(options: &FaultOptions, in_flight: usize) -> Scenario {
+    let senders = demo::SENDERS.map(|(protocol, tenant, encoding)| ClientProfile {
         protocol,
         tenant: Some(tenant.into()),
         encoding,
     });
     Scenario {
-        traffic: Traffic {
+        traffic: TrafficMix {
             signals: Signal::ALL.into(),
             senders: senders.into(),
             items: ITEMS,
@@ -334,8 +341,8 @@ pub(super) fn scenario(options: &Options, in_flight: usize) -> Scenario {
         script: Vec::new(),
         drain: DRAIN,
         ledger: vec![
-            (Protocol::Grpc, GRPC_EXPORTER.into()),
-            (Protocol::Http, HTTP_EXPORTER.into()),
+            (OtlpProtocol::Grpc, GRPC_EXPORTER.into()),
+            (OtlpProtocol::Http, HTTP_EXPORTER.into()),
         ],
         keep: false,
     }

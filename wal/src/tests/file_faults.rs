@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use super::damage::flip;
+use super::corruption::flip;
 use super::{
     FOLDERS, append, copy, drain, fill, folder, next, number, open, options, queue, store_files,
 };

@@ -4,27 +4,27 @@ use bytes::Bytes;
 use common::sharding::ShardFormat;
 pub use common::sharding::ShardRouter as Sharing;
 use engine::{
-    batch::{self, Otlp, Payload, Refusal},
+    batch::{self, OtlpPayload, Payload, Refusal},
     cluster::Workload,
 };
-use protos::{Grain, Resource, Signal, Span};
+use protos::{Resource, Signal, Span, SplitGranularity};
 use ring::{Ring, RingKey};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The sharding key of each signal.
 #[derive(Clone, Copy, Debug)]
-pub struct Keys {
+pub struct ShardingKeys {
     /// The key for log records.
-    pub logs: Key,
+    pub logs: ShardingKey,
     /// The key for data points.
-    pub metrics: Key,
+    pub metrics: ShardingKey,
     /// The key for spans.
-    pub traces: Key,
+    pub traces: ShardingKey,
 }
 
 /// Data with the same key is routed to the same node.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Key {
+pub enum ShardingKey {
     /// All attributes of the resource.
     #[keyword("resource")]
     Resource,
@@ -36,8 +36,8 @@ pub enum Key {
     TraceId,
 }
 
-impl Keys {
-    fn of(self, signal: Signal) -> Key {
+impl ShardingKeys {
+    fn of(self, signal: Signal) -> ShardingKey {
         match signal {
             Signal::Logs => self.logs,
             Signal::Metrics => self.metrics,
@@ -46,11 +46,11 @@ impl Keys {
     }
 }
 
-impl Key {
-    fn grain(self) -> Grain {
+impl ShardingKey {
+    fn grain(self) -> SplitGranularity {
         match self {
-            Self::Resource | Self::Service => Grain::Resource,
-            Self::TraceId => Grain::Entry,
+            Self::Resource | Self::Service => SplitGranularity::Resource,
+            Self::TraceId => SplitGranularity::Entry,
         }
     }
 
@@ -85,7 +85,7 @@ fn service(piece: &[u8]) -> RingKey {
     RingKey::of(format!("{namespace}\0{name}").as_bytes())
 }
 
-impl ShardFormat for Keys {
+impl ShardFormat for ShardingKeys {
     fn is_ordered(&self, signal: batch::Signal) -> bool {
         signal == batch::Signal::Metrics
     }
@@ -102,14 +102,14 @@ impl ShardFormat for Keys {
         let parts = protos::split(signal, &body, key.grain(), |piece| {
             let position = key.of(piece);
             // No single trace is heavy enough to pin.
-            if key != Key::TraceId {
+            if key != ShardingKey::TraceId {
                 costs.push((position, piece.len() as u64));
             }
             ring.owner_index(position).unwrap_or_default() as u64
         });
         workload.weigh(costs);
         let shards = parts.into_iter().map(|part| {
-            let otlp = Otlp::plain(signal, part.items, part.body);
+            let otlp = OtlpPayload::plain(signal, part.items, part.body);
             (part.bucket as usize, Payload::Otlp(otlp))
         });
         Ok(shards.collect())
@@ -129,7 +129,11 @@ impl ShardFormat for Keys {
     fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, String> {
         let budget = protos::Budget::for_bodies(body.len() as u64);
         let counts = protos::check(signal, &body, &budget).map_err(|error| error.to_string())?;
-        Ok(Payload::Otlp(Otlp::plain(signal, counts.items, body)))
+        Ok(Payload::Otlp(OtlpPayload::plain(
+            signal,
+            counts.items,
+            body,
+        )))
     }
 }
 
@@ -179,12 +183,18 @@ mod tests {
         let one = spans(&[("a", "1"), ("b", "2")], &[]).encode_to_vec();
         let turned = spans(&[("b", "2"), ("a", "1")], &[]).encode_to_vec();
         let other = spans(&[("a", "2"), ("b", "1")], &[]).encode_to_vec();
-        let key = |piece: &[u8]| Key::Resource.of(piece);
+        let key = |piece: &[u8]| ShardingKey::Resource.of(piece);
         assert_eq!(key(&one), key(&turned));
         assert_ne!(key(&one), key(&other));
         let pod = |name| spans(&[("service.name", "s"), ("pod", name)], &[]).encode_to_vec();
-        assert_eq!(Key::Service.of(&pod("a")), Key::Service.of(&pod("b")));
-        assert_ne!(Key::Service.of(&pod("a")), Key::Service.of(&one));
+        assert_eq!(
+            ShardingKey::Service.of(&pod("a")),
+            ShardingKey::Service.of(&pod("b"))
+        );
+        assert_ne!(
+            ShardingKey::Service.of(&pod("a")),
+            ShardingKey::Service.of(&one)
+        );
     }
 
     #[test]
@@ -197,7 +207,7 @@ mod tests {
         };
         let body = Bytes::from(request.encode_to_vec());
         let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
-        let key = Key::TraceId;
+        let key = ShardingKey::TraceId;
         let parts = protos::split(Signal::Traces, &body, key.grain(), |piece| {
             ring.owner_index(key.of(piece)).unwrap() as u64
         });

@@ -13,7 +13,7 @@ pub const OUT_OF_ORDER: &str = "out_of_order";
 
 /// What happened to the valid items of a request in which some were rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Rest {
+pub enum ValidItemsOutcome {
     /// They are stored.
     Stored,
     /// The request was rolled back.
@@ -25,7 +25,7 @@ pub enum Rest {
 
 /// The cause of a rejection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fault {
+pub enum RejectionCause {
     /// The item itself.
     #[default]
     Item,
@@ -36,190 +36,195 @@ pub enum Fault {
 }
 
 /// A lower-case phrase of an error message, and its reason and meaning.
-struct Row(&'static str, &'static str, Rest, Fault);
+struct RejectionPattern(
+    &'static str,
+    &'static str,
+    ValidItemsOutcome,
+    RejectionCause,
+);
 
-use Fault::{Item, Origin, Stale};
-use Rest::{Refused, Stored};
+use RejectionCause::{Item, Origin, Stale};
+use ValidItemsOutcome::{Refused, Stored};
 
 /// Metrics backends, for remote write and OTLP.
-const SERIES: &[Row] = &[
+const SERIES: &[RejectionPattern] = &[
     // Mimir: `pkg/distributor` and `pkg/ingester` skip rejected samples and store the rest.
-    Row(
+    RejectionPattern(
         "err-mimir-max-series-per-user",
         "series_limit",
         Stored,
         Origin,
     ),
-    Row(
+    RejectionPattern(
         "err-mimir-max-series-per-metric",
         "series_limit",
         Stored,
         Origin,
     ),
-    Row(
+    RejectionPattern(
         "err-mimir-max-active-series",
         "series_limit",
         Stored,
         Origin,
     ),
-    Row("err-mimir-sample-out-of-order", OUT_OF_ORDER, Stored, Stale),
-    Row(
+    RejectionPattern("err-mimir-sample-out-of-order", OUT_OF_ORDER, Stored, Stale),
+    RejectionPattern(
         "err-mimir-sample-duplicate-timestamp",
         OUT_OF_ORDER,
         Stored,
         Stale,
     ),
-    Row(
+    RejectionPattern(
         "err-mimir-sample-timestamp-too-old",
         OUT_OF_ORDER,
         Stored,
         Stale,
     ),
-    Row(
+    RejectionPattern(
         "err-mimir-too-far-in-future",
         "too_far_in_future",
         Stored,
         Item,
     ),
     // Mimir checks one series of the request before it stores any.
-    Row(
+    RejectionPattern(
         "err-mimir-too-many-ha-clusters",
         "ha_cluster_limit",
         Refused,
         Origin,
     ),
-    Row("err-mimir-", "invalid", Stored, Origin),
+    RejectionPattern("err-mimir-", "invalid", Stored, Origin),
     // Cortex, Mimir's ancestor, behaves alike with other messages.
-    Row("per-user series limit", "series_limit", Stored, Origin),
-    Row("per-metric series limit", "series_limit", Stored, Origin),
-    Row("per-labelset series limit", "series_limit", Stored, Origin),
-    Row(
+    RejectionPattern("per-user series limit", "series_limit", Stored, Origin),
+    RejectionPattern("per-metric series limit", "series_limit", Stored, Origin),
+    RejectionPattern("per-labelset series limit", "series_limit", Stored, Origin),
+    RejectionPattern(
         "per-user native histogram series limit",
         "series_limit",
         Stored,
         Origin,
     ),
-    Row("err: out of order sample", OUT_OF_ORDER, Stored, Stale),
-    Row(
+    RejectionPattern("err: out of order sample", OUT_OF_ORDER, Stored, Stale),
+    RejectionPattern(
         "err: duplicate sample for timestamp",
         OUT_OF_ORDER,
         Stored,
         Stale,
     ),
-    Row("err: out of bounds", OUT_OF_ORDER, Stored, Stale),
-    Row("err: too old sample", OUT_OF_ORDER, Stored, Stale),
+    RejectionPattern("err: out of bounds", OUT_OF_ORDER, Stored, Stale),
+    RejectionPattern("err: too old sample", OUT_OF_ORDER, Stored, Stale),
     // The other errors of its storage that name a sample are about histograms.
-    Row(". timestamp=", "invalid", Stored, Item),
-    Row(
+    RejectionPattern(". timestamp=", "invalid", Stored, Item),
+    RejectionPattern(
         "timestamp too old: ",
         "greater_than_max_sample_age",
         Stored,
         Item,
     ),
-    Row("timestamp too new: ", "too_far_in_future", Stored, Item),
-    Row("label name too long for metric", "invalid", Stored, Origin),
-    Row("label value too long for metric", "invalid", Stored, Origin),
-    Row(
+    RejectionPattern("timestamp too new: ", "too_far_in_future", Stored, Item),
+    RejectionPattern("label name too long for metric", "invalid", Stored, Origin),
+    RejectionPattern("label value too long for metric", "invalid", Stored, Origin),
+    RejectionPattern(
         "labels size bytes exceeded for metric",
         "invalid",
         Stored,
         Origin,
     ),
-    Row("series has too many labels", "invalid", Stored, Origin),
+    RejectionPattern("series has too many labels", "invalid", Stored, Origin),
     // Only this error fails the whole request.
-    Row("empty labels found", "invalid", Refused, Origin),
-    Row("sample invalid label", "invalid", Stored, Origin),
-    Row("sample invalid metric name", "invalid", Stored, Origin),
-    Row("sample missing metric name", "invalid", Stored, Origin),
-    Row("duplicate label name: ", "invalid", Stored, Origin),
-    Row("labels not sorted: ", "invalid", Stored, Origin),
+    RejectionPattern("empty labels found", "invalid", Refused, Origin),
+    RejectionPattern("sample invalid label", "invalid", Stored, Origin),
+    RejectionPattern("sample invalid metric name", "invalid", Stored, Origin),
+    RejectionPattern("sample missing metric name", "invalid", Stored, Origin),
+    RejectionPattern("duplicate label name: ", "invalid", Stored, Origin),
+    RejectionPattern("labels not sorted: ", "invalid", Stored, Origin),
     // Thanos: `pkg/receive/writer.go` appends what it can and reports the rest as a conflict.
-    Row("conflict", OUT_OF_ORDER, Stored, Stale),
+    RejectionPattern("conflict", OUT_OF_ORDER, Stored, Stale),
     // Prometheus: `storage/remote/write_handler.go` rolls back at the first error.
-    Row("out of order", OUT_OF_ORDER, Refused, Stale),
-    Row("out-of-order", OUT_OF_ORDER, Refused, Stale),
-    Row("duplicate sample", OUT_OF_ORDER, Refused, Stale),
-    Row("too old", OUT_OF_ORDER, Refused, Stale),
-    Row("out of bounds", OUT_OF_ORDER, Refused, Stale),
+    RejectionPattern("out of order", OUT_OF_ORDER, Refused, Stale),
+    RejectionPattern("out-of-order", OUT_OF_ORDER, Refused, Stale),
+    RejectionPattern("duplicate sample", OUT_OF_ORDER, Refused, Stale),
+    RejectionPattern("too old", OUT_OF_ORDER, Refused, Stale),
+    RejectionPattern("out of bounds", OUT_OF_ORDER, Refused, Stale),
 ];
 
 /// Loki: `pkg/loghttp/push` parses all labels before anything is stored; `pkg/distributor` and
 /// `pkg/ingester` skip rejected lines. The reasons are those of Loki's metrics.
-const STREAMS: &[Row] = &[
-    Row("couldn't parse labels", "invalid_labels", Refused, Origin),
-    Row(
+const STREAMS: &[RejectionPattern] = &[
+    RejectionPattern("couldn't parse labels", "invalid_labels", Refused, Origin),
+    RejectionPattern(
         "must not contain the reserved labels",
         "invalid_labels",
         Refused,
         Origin,
     ),
-    Row("error parsing labels", "invalid_labels", Stored, Origin),
-    Row("too far behind", "too_far_behind", Stored, Item),
-    Row("out of order", "too_far_behind", Stored, Item),
-    Row(
+    RejectionPattern("error parsing labels", "invalid_labels", Stored, Origin),
+    RejectionPattern("too far behind", "too_far_behind", Stored, Item),
+    RejectionPattern("out of order", "too_far_behind", Stored, Item),
+    RejectionPattern(
         "has timestamp too old",
         "greater_than_max_sample_age",
         Stored,
         Item,
     ),
-    Row("has timestamp too new", "too_far_in_future", Stored, Item),
-    Row("max entry size", "line_too_long", Stored, Item),
-    Row(
+    RejectionPattern("has timestamp too new", "too_far_in_future", Stored, Item),
+    RejectionPattern("max entry size", "line_too_long", Stored, Item),
+    RejectionPattern(
         "label names; limit",
         "max_label_names_per_series",
         Stored,
         Origin,
     ),
-    Row(
+    RejectionPattern(
         "label value too long",
         "label_value_too_long",
         Stored,
         Origin,
     ),
-    Row("label name too long", "label_name_too_long", Stored, Origin),
-    Row(
+    RejectionPattern("label name too long", "label_name_too_long", Stored, Origin),
+    RejectionPattern(
         "duplicate label name",
         "duplicate_label_names",
         Stored,
         Origin,
     ),
-    Row(
+    RejectionPattern(
         "at least one label pair is required",
         "missing_labels",
         Stored,
         Origin,
     ),
-    Row(
+    RejectionPattern(
         "missing required labels",
         "missing_enforced_labels",
         Stored,
         Origin,
     ),
-    Row(
+    RejectionPattern(
         "structured metadata, but this feature",
         "disallowed_structured_metadata",
         Stored,
         Item,
     ),
-    Row(
+    RejectionPattern(
         "structured metadata too large",
         "structured_metadata_too_large",
         Stored,
         Item,
     ),
-    Row(
+    RejectionPattern(
         "too many structured metadata",
         "structured_metadata_too_many",
         Stored,
         Item,
     ),
-    Row(
+    RejectionPattern(
         "ingestion blocked for user",
         "blocked_ingestion",
         Stored,
         Origin,
     ),
-    Row(
+    RejectionPattern(
         "active stream limit exceeded",
         "stream_limit",
         Stored,
@@ -228,23 +233,23 @@ const STREAMS: &[Row] = &[
 ];
 
 /// Tempo: `modules/distributor` validates all IDs before anything is stored.
-const SPANS: &[Row] = &[
-    Row("trace ids must be 128 bit", "invalid", Refused, Item),
-    Row("span ids must be 64 bit", "invalid", Refused, Item),
+const SPANS: &[RejectionPattern] = &[
+    RejectionPattern("trace ids must be 128 bit", "invalid", Refused, Item),
+    RejectionPattern("span ids must be 64 bit", "invalid", Refused, Item),
 ];
 
 /// What an error message reveals about a rejection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownRejection {
     /// The reason for the ledger, if the message is recognised.
     pub reason: Option<&'static str>,
     /// What happened to the valid items.
-    pub rest: Rest,
+    pub rest: ValidItemsOutcome,
     /// The cause.
-    pub fault: Fault,
+    pub fault: RejectionCause,
 }
 
-impl Known {
+impl KnownRejection {
     /// Whether Prometheus rolled the request back because of a timestamp. Some versions return 500
     /// for that, on every retry.
     pub fn is_rollback(&self) -> bool {
@@ -253,19 +258,24 @@ impl Known {
 }
 
 /// Looks up an error message of a backend for this signal.
-pub fn look_up(signal: Signal, words: &str) -> Known {
+pub fn look_up(signal: Signal, words: &str) -> KnownRejection {
     let words = words.to_ascii_lowercase();
     let table = match signal {
         Signal::Metrics => SERIES,
         Signal::Logs => STREAMS,
         Signal::Traces => SPANS,
     };
-    let row = table.iter().find(|Row(text, ..)| words.contains(text));
-    row.map_or_else(Known::default, |Row(_, reason, rest, fault)| Known {
-        reason: Some(reason),
-        rest: *rest,
-        fault: *fault,
-    })
+    let row = table
+        .iter()
+        .find(|RejectionPattern(text, ..)| words.contains(text));
+    row.map_or_else(
+        KnownRejection::default,
+        |RejectionPattern(_, reason, rest, fault)| KnownRejection {
+            reason: Some(reason),
+            rest: *rest,
+            fault: *fault,
+        },
+    )
 }
 
 /// Whether an error is only about exemplars, in which case the samples count as stored.
@@ -383,7 +393,7 @@ mod tests {
             ),
         ] {
             let reason = Some(reason);
-            let known = Known {
+            let known = KnownRejection {
                 reason,
                 rest,
                 fault,
@@ -391,8 +401,8 @@ mod tests {
             assert_eq!(look_up(signal, words), known, "{words}");
         }
         let unknown = look_up(Signal::Traces, "out of order");
-        assert_eq!(unknown, Known::default());
-        assert_eq!(unknown.rest, Rest::Unknown);
+        assert_eq!(unknown, KnownRejection::default());
+        assert_eq!(unknown.rest, ValidItemsOutcome::Unknown);
     }
 
     #[test]

@@ -12,7 +12,7 @@ const DELAY_MAX: Duration = Duration::from_secs(3600);
 
 /// The outcome of sending a request once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum SendOutcome {
     /// Accepted, except for `rejected` items, which must not be retried.
     Acked {
         /// Items rejected by a partial success.
@@ -39,7 +39,7 @@ pub enum Answer {
     },
 }
 
-impl Answer {
+impl SendOutcome {
     /// Classifies a gRPC status and its details.
     pub(super) fn of_grpc(status: i32, headers: &HeaderMap, body: &[u8]) -> Self {
         if status == 0 {
@@ -129,12 +129,12 @@ fn retry_after(text: &str) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    fn kind(answer: &Answer) -> (&'static str, Option<u64>) {
+    fn kind(answer: &SendOutcome) -> (&'static str, Option<u64>) {
         match answer {
-            Answer::Acked { rejected } => ("acked", Some(*rejected)),
-            Answer::Retryable { delay, .. } => ("retry", delay.map(|delay| delay.as_secs())),
-            Answer::Refused { .. } => ("refused", None),
-            Answer::Lost { .. } => ("lost", None),
+            SendOutcome::Acked { rejected } => ("acked", Some(*rejected)),
+            SendOutcome::Retryable { delay, .. } => ("retry", delay.map(|delay| delay.as_secs())),
+            SendOutcome::Refused { .. } => ("refused", None),
+            SendOutcome::Lost { .. } => ("lost", None),
         }
     }
 
@@ -171,7 +171,7 @@ mod tests {
             if let Some(after) = after {
                 headers.insert("retry-after", after.parse().unwrap());
             }
-            let answer = Answer::of_http(status, &headers, &[]);
+            let answer = SendOutcome::of_http(status, &headers, &[]);
             assert_eq!(kind(&answer), expected, "{status} {after:?}");
         }
     }
@@ -189,7 +189,7 @@ mod tests {
                     8 if delay.is_some() => ("retry", Some(2)),
                     _ => ("refused", None),
                 };
-                let answer = Answer::of_grpc(status, &headers, &[]);
+                let answer = SendOutcome::of_grpc(status, &headers, &[]);
                 assert_eq!(kind(&answer), expected, "{status} {delay:?}");
             }
         }

@@ -17,24 +17,24 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Options, Outcome,
-    disk::Disk,
-    flooder::Flooder,
-    lan::Lan,
-    rig::{self, DESTINATIONS, READY_LIMIT},
+    FaultOptions, ScenarioOutcome,
+    disk::TestDisk,
+    flooder::GossipFlooder,
+    harness::{self, DESTINATIONS, READY_LIMIT},
+    lan::VirtualNetwork,
 };
 use crate::{
-    Check, Error,
+    CheckLevel, Error,
+    cluster::{self, cluster_status},
     demo::config,
-    error::Context,
+    error::ErrorContext,
     fetch,
-    process::{Command, Ready},
+    process::{ProcessCommand, ReadinessCheck},
     scenario::{Scenario, print_progress},
-    scrape::{self, samples, targets::Targets},
-    sink::Sink,
-    sut::Wiring,
+    scrape::{self, samples, targets::MockTargets},
+    sink::CountingSink,
+    sut::SutAddresses,
     test_bed::TestBed,
-    tier::{self, cluster_status},
 };
 
 /// The number of nodes. Hosts are numbered from 1.
@@ -83,7 +83,7 @@ const END_LIMIT: Duration = Duration::from_secs(60);
 
 /// A fault or operation applied to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum ClusterFault {
     /// A network partition.
     Split,
     /// One node's outgoing packets are dropped.
@@ -106,7 +106,7 @@ pub(super) enum Act {
     Shouts,
 }
 
-impl Act {
+impl ClusterFault {
     pub(super) const ALL: [Self; 10] = [
         Self::Split,
         Self::Muted,
@@ -121,7 +121,7 @@ impl Act {
     ];
 }
 
-impl fmt::Display for Act {
+impl fmt::Display for ClusterFault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Split => "split",
@@ -140,13 +140,13 @@ impl fmt::Display for Act {
 
 /// Applies `options.count` faults to the cluster, in an order determined by the seed.
 pub(super) async fn run(
-    options: &Options,
-    acts: &[Act],
-    outcome: &mut Outcome,
+    options: &FaultOptions,
+    acts: &[ClusterFault],
+    outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let mut cluster = Cluster::set(options).await?;
-    if acts != [Act::Roll] {
+    let mut cluster = TestCluster::set(options).await?;
+    if acts != [ClusterFault::Roll] {
         // The other nodes overtake the undelivered samples of one that has crashed or is cut off.
         for protocol in DESTINATIONS {
             cluster.test_bed.backend(protocol)?.accept_late_samples();
@@ -158,31 +158,31 @@ pub(super) async fn run(
     }
 }
 
-struct Cluster {
+struct TestCluster {
     /// Dropped first, because its processes use the fields below.
     test_bed: TestBed,
     scenario: Scenario,
-    targets: Arc<Targets>,
+    targets: Arc<MockTargets>,
     /// When the measurement of scrape gaps began.
     watched: Instant,
-    sink: Arc<Sink>,
+    sink: Arc<CountingSink>,
     /// The scrape section of the nodes' configuration.
     scraping: String,
-    flooder: Flooder,
-    disk: Disk,
-    lan: Lan,
+    flooder: GossipFlooder,
+    disk: TestDisk,
+    lan: VirtualNetwork,
 }
 
-impl Cluster {
+impl TestCluster {
     /// Starts the nodes, and starts the load once membership has converged.
-    async fn set(options: &Options) -> Result<Self, Error> {
-        let lan = Lan::make(NODES).await?;
-        let disk = Disk::make(DISK_BYTES).await?;
-        let targets = Targets::start((lan.here(), SCRAPED).into(), TARGETS, SERIES).await?;
-        let sink = Sink::start((lan.here(), WRITTEN).into(), samples::count).await?;
+    async fn set(options: &FaultOptions) -> Result<Self, Error> {
+        let lan = VirtualNetwork::make(NODES).await?;
+        let disk = TestDisk::make(DISK_BYTES).await?;
+        let targets = MockTargets::start((lan.here(), SCRAPED).into(), TARGETS, SERIES).await?;
+        let sink = CountingSink::start((lan.here(), WRITTEN).into(), samples::count).await?;
         let scraping = scrape::alloy(INTERVAL, &targets, sink.address(), true);
-        let flooder = Flooder::listen((lan.here(), ADMIN).into()).await?;
-        let place = |host: u8, storage: PathBuf| Wiring {
+        let flooder = GossipFlooder::listen((lan.here(), ADMIN).into()).await?;
+        let place = |host: u8, storage: PathBuf| SutAddresses {
             grpc: (lan.address(host), 4317).into(),
             http: (lan.address(host), 4318).into(),
             admin: (lan.address(host), ADMIN).into(),
@@ -190,17 +190,17 @@ impl Cluster {
             backend_http: (lan.here(), 14318).into(),
             storage,
         };
-        let prepare = |host: u8, folder: &Path, wiring: &Wiring| {
+        let prepare = |host: u8, folder: &Path, wiring: &SutAddresses| {
             write_config(folder, host, wiring, 0, &scraping)?;
             Ok(command(options, &lan, host, folder, wiring))
         };
-        let first = |wiring: &Wiring| {
-            tier::make_key(&options.gateway, &wiring.directory().join("key"))?;
+        let first = |wiring: &SutAddresses| {
+            cluster::make_key(&options.gateway, &wiring.directory().join("key"))?;
             prepare(1, wiring.directory(), wiring)
         };
         let run = options.seed as u32;
         let at_first = |storage| Ok(place(1, storage));
-        let begun = TestBed::begin_at(at_first, run, &DESTINATIONS, Check::Store, first);
+        let begun = TestBed::begin_at(at_first, run, &DESTINATIONS, CheckLevel::Store, first);
         let mut test_bed = begun.await?;
         let folder = test_bed.wiring().directory().to_owned();
         for host in 2..=NODES {
@@ -216,7 +216,7 @@ impl Cluster {
         test_bed.wait_ready(READY_LIMIT).await?;
         let mut cluster = Self {
             test_bed,
-            scenario: rig::scenario(options, IN_FLIGHT),
+            scenario: harness::scenario(options, IN_FLIGHT),
             targets,
             watched: Instant::now(),
             sink,
@@ -236,9 +236,9 @@ impl Cluster {
     /// Applies the faults. Returns the number of items sent meanwhile, which may be duplicated.
     async fn play(
         &mut self,
-        options: &Options,
-        acts: &[Act],
-        outcome: &mut Outcome,
+        options: &FaultOptions,
+        acts: &[ClusterFault],
+        outcome: &mut ScenarioOutcome,
         progress: &mut (dyn Write + Send),
     ) -> Result<u64, Error> {
         let mut rng = StdRng::seed_from_u64(options.seed);
@@ -279,16 +279,16 @@ impl Cluster {
 
     async fn perform(
         &mut self,
-        act: Act,
+        act: ClusterFault,
         time: Duration,
         rng: &mut StdRng,
-        outcome: &mut Outcome,
+        outcome: &mut ScenarioOutcome,
     ) -> Result<String, Error> {
         let mut hosts = self.hosts();
         hosts.shuffle(rng);
         let (one, others) = hosts.split_at(1);
         match act {
-            Act::Split => {
+            ClusterFault::Split => {
                 let (few, many) = hosts.split_at(rng.random_range(1..=2));
                 self.lan.cut(few, many).await?;
                 self.lan.cut(many, few).await?;
@@ -300,14 +300,14 @@ impl Cluster {
                     "partitions of {few} and {many} nodes detected it after {noticed:.1?}"
                 ))
             }
-            Act::Muted => {
+            ClusterFault::Muted => {
                 self.lan.cut(one, others).await?;
                 let noticed = self.agree(others).await?;
                 sleep(time).await;
                 self.lan.heal().await?;
                 Ok(format!("the other nodes detected it after {noticed:.1?}"))
             }
-            Act::Flapping => {
+            ClusterFault::Flapping => {
                 let end = Instant::now() + time;
                 let mut cuts = 0;
                 while Instant::now() < end {
@@ -320,14 +320,14 @@ impl Cluster {
                 }
                 Ok(format!("cut off {cuts} times"))
             }
-            Act::Kill => {
+            ClusterFault::Kill => {
                 self.test_bed.nodes()[index(one[0])].0.kill().await?;
                 let noticed = self.agree(others).await?;
                 self.start(one).await?;
                 Ok(format!("the other nodes detected it after {noticed:.1?}"))
             }
-            Act::Roll => self.roll(outcome).await,
-            Act::Shrink => {
+            ClusterFault::Roll => self.roll(outcome).await,
+            ClusterFault::Shrink => {
                 let (go, stay) = hosts.split_at(2);
                 self.end(go).await?;
                 let agreed = self.agree(stay).await?;
@@ -335,19 +335,19 @@ impl Cluster {
                 self.start(go).await?;
                 Ok(format!("the remaining nodes converged after {agreed:.1?}"))
             }
-            Act::Slow => {
+            ClusterFault::Slow => {
                 self.lan.slow_down(one[0]).await?;
                 sleep(time).await;
                 self.lan.speed_up(one[0]).await?;
                 Ok(format!("for {time:?}"))
             }
-            Act::FullDisk => self.fill_disk(time, outcome).await,
-            Act::Differ => self.differ(one[0], others[0]).await,
-            Act::Shouts => self.flood(time, rng, outcome).await,
+            ClusterFault::FullDisk => self.fill_disk(time, outcome).await,
+            ClusterFault::Differ => self.differ(one[0], others[0]).await,
+            ClusterFault::Shouts => self.flood(time, rng, outcome).await,
         }
     }
 
-    async fn roll(&mut self, outcome: &mut Outcome) -> Result<String, Error> {
+    async fn roll(&mut self, outcome: &mut ScenarioOutcome) -> Result<String, Error> {
         let (began, ends) = (Instant::now(), self.sink.ends());
         for host in self.hosts() {
             self.end(&[host]).await?;
@@ -365,7 +365,11 @@ impl Cluster {
         ))
     }
 
-    async fn fill_disk(&self, time: Duration, outcome: &mut Outcome) -> Result<String, Error> {
+    async fn fill_disk(
+        &self,
+        time: Duration,
+        outcome: &mut ScenarioOutcome,
+    ) -> Result<String, Error> {
         self.disk.fill()?;
         let began = Instant::now();
         let admin = self.admin(SMALL);
@@ -414,7 +418,7 @@ impl Cluster {
         &mut self,
         time: Duration,
         rng: &mut StdRng,
-        outcome: &mut Outcome,
+        outcome: &mut ScenarioOutcome,
     ) -> Result<String, Error> {
         let hosts = self.hosts();
         let ports: Vec<SocketAddr> = hosts
@@ -469,7 +473,7 @@ impl Cluster {
     /// Waits until these nodes see exactly each other as participants.
     async fn agree(&self, hosts: &[u8]) -> Result<Duration, Error> {
         let admins: Vec<String> = hosts.iter().map(|host| self.admin(*host)).collect();
-        tier::agree(&admins).await
+        cluster::agree(&admins).await
     }
 
     async fn end(&mut self, hosts: &[u8]) -> Result<(), Error> {
@@ -508,7 +512,7 @@ impl Cluster {
     async fn finish(
         mut self,
         disturbed: u64,
-        outcome: &mut Outcome,
+        outcome: &mut ScenarioOutcome,
         progress: &mut (dyn Write + Send),
     ) -> Result<(), Error> {
         let rhythm = self.targets.rhythm(INTERVAL, self.watched);
@@ -559,12 +563,12 @@ fn config_file(folder: &Path, host: u8) -> PathBuf {
 fn write_config(
     folder: &Path,
     host: u8,
-    wiring: &Wiring,
+    wiring: &SutAddresses,
     variant: u32,
     scraping: &str,
 ) -> Result<(), Error> {
     // Each node has its own host, so all can use the same text with wildcard addresses.
-    let everywhere = Wiring {
+    let everywhere = SutAddresses {
         grpc: (Ipv4Addr::UNSPECIFIED, wiring.grpc.port()).into(),
         http: (Ipv4Addr::UNSPECIFIED, wiring.http.port()).into(),
         ..wiring.clone()
@@ -575,12 +579,12 @@ fn write_config(
 }
 
 fn command(
-    options: &Options,
-    lan: &Lan,
+    options: &FaultOptions,
+    lan: &VirtualNetwork,
     host: u8,
     folder: &Path,
-    wiring: &Wiring,
-) -> (Command, Ready) {
+    wiring: &SutAddresses,
+) -> (ProcessCommand, ReadinessCheck) {
     let members = (1..=NODES).map(|host| lan.address(host).to_string());
     // Include the address of the unauthenticated sender.
     let members: Vec<String> = members.chain([lan.here().to_string()]).collect();
@@ -595,13 +599,13 @@ fn command(
         format!("--cluster.join-addresses={}", members.join(",")),
         format!("--cluster.key-file={}", folder.join("key").display()),
     ];
-    let command = Command {
+    let command = ProcessCommand {
         program: options.gateway.clone(),
         arguments: arguments.map(Into::into).into(),
         environment: Vec::new(),
         log: folder.join(format!("gateway-{host}.log")),
     };
-    let ready = Ready::Http {
+    let ready = ReadinessCheck::Http {
         address: wiring.admin.to_string(),
         path: "/-/ready".into(),
     };

@@ -301,7 +301,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::batch::{Context, Otlp};
+    use crate::batch::{BatchContext, OtlpPayload};
 
     /// A batch with one span for each of these trace IDs.
     fn batch(traces: &[u8]) -> Batch {
@@ -317,8 +317,8 @@ mod tests {
             .unwrap()
             .into();
         Batch {
-            context: Context::default(),
-            payload: Payload::Otlp(Otlp::plain(signal, traces.len() as u64, body)),
+            context: BatchContext::default(),
+            payload: Payload::Otlp(OtlpPayload::plain(signal, traces.len() as u64, body)),
         }
     }
 

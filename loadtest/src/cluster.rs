@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Error,
-    error::Context,
+    error::ErrorContext,
     fetch, ports,
-    process::{Command, Ready},
-    sut::Wiring,
+    process::{ProcessCommand, ReadinessCheck},
+    sut::SutAddresses,
 };
 
 /// Time limit for membership to converge, which includes a three-second check for name conflicts.
@@ -21,20 +21,20 @@ const AGREE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Builds the commands for nodes that form a cluster on this machine.
 #[derive(Debug, Default)]
-pub(crate) struct Tier {
+pub(crate) struct ClusterLauncher {
     /// The gossip address of the first node, once it exists.
     first: Option<SocketAddr>,
     nodes: usize,
 }
 
-impl Tier {
+impl ClusterLauncher {
     /// Writes the next node's configuration and returns its command.
     pub(crate) fn prepare(
         &mut self,
         program: &Path,
-        wiring: &Wiring,
+        wiring: &SutAddresses,
         text: &str,
-    ) -> Result<(Command, Ready), Error> {
+    ) -> Result<(ProcessCommand, ReadinessCheck), Error> {
         self.nodes += 1;
         let (name, directory) = (self.nodes, wiring.directory());
         let file = directory.join(format!("config-{name}.alloy"));
@@ -48,7 +48,7 @@ impl Tier {
                 *self.first.insert(ports[0])
             }
         };
-        let command = Command {
+        let command = ProcessCommand {
             program: program.to_owned(),
             arguments: vec![
                 "run".into(),
@@ -65,7 +65,7 @@ impl Tier {
             environment: Vec::new(),
             log: directory.join(format!("gateway-{name}.log")),
         };
-        let ready = Ready::Http {
+        let ready = ReadinessCheck::Http {
             address: wiring.admin.to_string(),
             path: "/-/ready".into(),
         };
