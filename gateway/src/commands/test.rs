@@ -51,7 +51,12 @@ pub fn test(options: &TestOptions) -> ExitCode {
 
 /// Returns the outcome of each test, and whether any file failed to load.
 fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), String> {
-    let wanted = options.run.as_deref().map(pattern).transpose()?;
+    let wanted = options
+        .run
+        .as_deref()
+        .map(pattern)
+        .transpose()
+        .map_err(|error| error.to_string())?;
     let (mut outcomes, mut has_errors) = (Vec::new(), false);
     for path in paths(&options.files)? {
         let file = match TestFile::read(&path) {

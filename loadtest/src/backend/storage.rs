@@ -140,7 +140,8 @@ mod tests {
         use OtlpProtocol::{Grpc, Http};
         use Signal::{Logs, Metrics, Traces};
         // Series 1 has the value 7 at `NOW`. The request has this time and value, and a new series.
-        let cases: [(OtlpProtocol, Signal, u64, u64, &[u64], &str); 9] = [
+        type Case = (OtlpProtocol, Signal, u64, u64, &'static [u64], &'static str);
+        let cases: [Case; 9] = [
             (Grpc, Metrics, NOW + 1, 7, &[0, 1], ""),
             (Grpc, Metrics, NOW, 7, &[1], ""),
             (Grpc, Metrics, NOW, 8, &[1], "duplicate-timestamp"),

@@ -91,7 +91,7 @@ mod tests {
         let peer_request = pack("prometheus.scrape.a", 7, left.clone()).await;
         let peer_request = peer_request.unwrap();
         assert_eq!(peer_request.component, "prometheus.scrape.a");
-        handoff_inbox.take(peer_request, None).await.unwrap();
+        handoff_inbox.handle(peer_request, None).await.unwrap();
         assert_eq!(receive(&letters, 7).await, left);
         assert_eq!(receive(&letters, 7).await, []);
     }

@@ -39,7 +39,7 @@ macro_rules! from {
 }
 
 from! {
-    f64 => Double, &str => Text, String => Text, BsonDocument => BsonDocument, Vec<BsonValue> => Array,
+    f64 => Double, &str => Text, String => Text, BsonDocument => Document, Vec<BsonValue> => Array,
     [u8; 12] => Id, bool => Bool, i32 => Int, i64 => Long,
 }
 

@@ -303,7 +303,7 @@ impl Component {
                 written = sent
                     .is_ok()
                     .then(|| (body, Instant::now() + self.arguments.sync_interval));
-                problem = sent.err();
+                problem = sent.err().map(|error| error.to_string());
             }
             self.report(&merged, problem.clone().or_else(|| board.problem()));
             let until = match &written {

@@ -293,7 +293,7 @@ impl DnsSettings {
         }
         if !is_valid {
             let name = names::code_name(code);
-            return Err(DnsError::Rcode(name.to_string()));
+            return Err(DnsError::Rcode(name));
         }
         let sections = [
             ("answer", &answer.answers, &self.validate_answer_rrs),
