@@ -322,6 +322,11 @@ mod tests {
             matches!(verdict, DeliveryVerdict::Retry { .. }),
             "{verdict:?}"
         );
+        let unresolved = crate::net::NoResponseError::Resolve {
+            host: "backend".to_owned(),
+            source: std::io::Error::other("no such host").into(),
+        };
+        assert!(DeliveryVerdict::no_answer(unresolved.to_string()).is_unreachable());
         let verdict = DeliveryVerdict::no_answer("the response was truncated");
         assert!(matches!(verdict, DeliveryVerdict::Unanswered { .. }));
     }

@@ -6,8 +6,8 @@ use http::Uri;
 
 use super::dial::{DialError, sentence};
 
-/// Why a request got no response. Unless it is [`Dial`](Self::Dial), the backend may have processed
-/// the request.
+/// Why a request got no response. Unless it is [`Resolve`](Self::Resolve) or
+/// [`Dial`](Self::Dial), the backend may have processed the request.
 ///
 /// Cheap to clone, because all requests that wait for one connection get its error.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -16,7 +16,7 @@ pub enum NoResponseError {
     #[error(transparent)]
     InvalidRequest(Arc<dyn Error + Send + Sync>),
     /// The backend's name cannot be resolved.
-    #[error("cannot resolve {host:?}: {source}")]
+    #[error("cannot connect to {host:?}: failed to resolve the name: {source}")]
     Resolve {
         host: String,
         source: Arc<io::Error>,

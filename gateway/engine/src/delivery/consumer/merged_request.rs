@@ -20,7 +20,7 @@ use crate::{
             progress::RequestProgress,
             sub_request::SubRequest,
         },
-        payload_format::{PayloadFormat, Sample},
+        payload_format::{PayloadFormat, Sample, late_samples},
         record::{self, StoredRecord},
     },
 };
@@ -36,6 +36,8 @@ pub(crate) struct MergedRequest {
     bytes_max: u64,
     /// The newest timestamp of each series. It is filled only when records are merged.
     newest: HashMap<u64, i64>,
+    /// Whether a record has a sample that is older than one of its series in an earlier record.
+    has_late_samples: bool,
 }
 
 impl MergedRequest {
@@ -56,6 +58,7 @@ impl MergedRequest {
             plain_bytes,
             bytes_max,
             newest: HashMap::new(),
+            has_late_samples: false,
         })
     }
 
@@ -114,15 +117,15 @@ impl MergedRequest {
         let too_many = items_max > 0 && self.items + next.items > items_max;
         let too_big = self.plain_bytes + next.frame.plain_length > self.bytes_max;
         let alike = first.metadata == next.metadata && first.merging == next.merging;
-        if apart || too_many || too_big || !alike || !self.keeps_time_order(&next) {
+        if apart || too_many || too_big || !alike {
             return false;
         }
+        self.has_late_samples = self.has_late_samples || !self.keeps_time_order(&next);
         self.push(entry, next);
         true
     }
 
     /// Whether no sample of the next record is older than one of its series in the request.
-    /// Prometheus discards such samples without an error, but rejects them in a request of their own.
     fn keeps_time_order(&mut self, next: &StoredRecord) -> bool {
         let format = self.payload_format;
         if !format.has_series() {
@@ -155,6 +158,28 @@ impl MergedRequest {
         }
         record(&mut self.newest, samples);
         true
+    }
+
+    /// Moves the samples that merging put out of order into a sub-request of their own. Prometheus
+    /// discards them without an error if newer samples are in the same request.
+    pub(crate) fn split_off_late_samples(
+        &self,
+        progress: &mut RequestProgress,
+        sub: &mut SubRequest,
+    ) {
+        if !self.has_late_samples || sub.is_late || sub.state.is_verifying() {
+            return;
+        }
+        let late = late_samples(&self.samples());
+        let mut order = self.ensure_order(progress, Some(sub));
+        let start = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| late.contains(&item));
+        progress.order = Some(order);
+        if start > sub.range.start && start < sub.range.end {
+            let mut late = sub.clone();
+            (late.range.start, late.is_late) = (start, true);
+            sub.range.end = start;
+            progress.put_back(late);
+        }
     }
 
     /// Adds a record that belonged to the request at its first attempt.

@@ -121,7 +121,8 @@ impl RequestSender {
         request: &MergedRequest,
         progress: &mut RequestProgress,
     ) -> Result<(), UnfinishedReason> {
-        while let Some(sub) = progress.next_main() {
+        while let Some(mut sub) = progress.next_main() {
+            request.split_off_late_samples(progress, &mut sub);
             let attempt = self
                 .attempt(request, &AttemptOptions::of(progress), &sub)
                 .await;

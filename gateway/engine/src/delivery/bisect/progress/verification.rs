@@ -160,9 +160,9 @@ impl RequestProgress {
         let oldest = verified.iter().flat_map(|sub| self.items(&sub.range));
         let oldest = oldest.filter_map(|item| Some(sample(item)?.time)).min();
         // Another writer was ahead of these samples, and may have been for the other series too.
-        // Only a fresh sample that predates all accepted ones points to its client instead.
+        // Only a fresh sample that is no newer than any accepted one points to its client instead.
         rejected.any(|rejected| {
-            was_delayed || accepted.contains(&rejected.series) || oldest <= Some(rejected.time)
+            was_delayed || accepted.contains(&rejected.series) || oldest < Some(rejected.time)
         })
     }
 

@@ -288,7 +288,7 @@ fn partly_rejected_series_is_not_delivered_when_an_older_series_explains_the_err
 }
 
 #[test]
-fn older_samples_are_not_merged_behind_newer_ones() {
+fn older_samples_are_not_sent_in_one_request_with_newer_ones() {
     clock::run(async {
         for protocol in METRICS {
             let prometheus = BackendBehaviour {
