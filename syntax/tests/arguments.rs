@@ -308,7 +308,7 @@ fn schema_describes_all_fields() {
         schema().field("stage.match").is_some(),
         "a stage contains stages"
     );
-    assert_eq!(field("stage.json").doc, "Takes values out of a line.");
+    assert_eq!(field("stage.json").doc, "Extracts values from a line.");
 }
 
 #[derive(Exports)]

@@ -295,7 +295,7 @@ fn ignored_arguments_warn_with_reason() {
                  max_segment_age = \"1h\"\n\t}}\n}}\n"
             ),
             &[
-                "9 warning enabled has no effect: lines are always on disk",
+                "9 warning enabled has no effect: lines are always written to disk",
                 "10 warning max_segment_age has no effect: unsent lines stay",
             ][..],
         ),

@@ -207,7 +207,7 @@ async fn vault_requests_use_the_login_token() {
     assert_eq!(seen("test.sink.user4").notes, ["me"; 3]);
     let found = refused(&engine(), &vault(whole, "auth.token { token = \"x\" }")).await;
     assert!(found.contains("403 Forbidden permission denied"), "{found}");
-    assert!(check(&vault(whole, "")).contains("needs one auth block"));
+    assert!(check(&vault(whole, "")).contains("requires exactly one auth block"));
 }
 
 #[tokio::test]

@@ -288,7 +288,7 @@ fn check(settings: &RuleSettings) -> Result<(), RuleError> {
     if (writes_letters || action.is_equality()) && has_replacement {
         return wrong(
             "replacement",
-            format!("has no meaning for {word}; remove it"),
+            format!("is not allowed for {word}; remove it"),
         );
     }
     let of_names = matches!(action, RelabelAction::LabelDrop | RelabelAction::LabelKeep);

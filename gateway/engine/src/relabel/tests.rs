@@ -123,35 +123,35 @@ fn invalid_rules_name_the_argument() {
         ),
         (
             target(RelabelAction::LabelDrop, "x"),
-            "target_label has no meaning",
+            "target_label is not allowed",
         ),
         (
             RuleSettings {
                 source_labels: vec!["a".to_owned()],
                 ..of(RelabelAction::LabelKeep)
             },
-            "source_labels has no meaning",
+            "source_labels is not allowed",
         ),
         (
             RuleSettings {
                 regex: "a".to_owned(),
                 ..target(RelabelAction::DropEqual, "x")
             },
-            "regex has no meaning",
+            "regex is not allowed",
         ),
         (
             RuleSettings {
                 separator: "-".to_owned(),
                 ..target(RelabelAction::DropEqual, "x")
             },
-            "separator has no meaning",
+            "separator is not allowed",
         ),
         (
             RuleSettings {
                 replacement: "y".to_owned(),
                 ..target(RelabelAction::Uppercase, "x")
             },
-            "replacement has no meaning",
+            "replacement is not allowed",
         ),
         (
             RuleSettings {

@@ -530,7 +530,7 @@ mod tests {
             ),
             (
                 route(json!({ "matchers": [{ "name": "a", "value": "(", "matchType": "=~" }] })),
-                "the matcher of a",
+                "invalid matcher for a",
             ),
             (
                 route(json!({ "matchers": [{ "value": "b" }] })),
@@ -610,7 +610,7 @@ mod tests {
             "there is no receiver \"b\"",
             "receiver \"a\": slackConfigs: apiURL: the secret shop/gone is not there",
             "there is no time interval \"x\"",
-            "two receivers have the name \"a\"",
+            "duplicate receiver name \"a\"",
         ]) {
             assert!(problem.starts_with(words), "{problem}");
         }
