@@ -11,7 +11,7 @@ use std::{
 use super::{PeerAck, PeerRequest};
 use crate::batch::{MemoryReservation, Refusal};
 
-/// The future returned by [`PeerHandler::take`].
+/// The future returned by [`PeerHandler::handle`].
 pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<PeerAck, Refusal>> + Send + 'a>>;
 
 /// A component that accepts data from other nodes.

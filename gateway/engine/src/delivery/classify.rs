@@ -3,7 +3,7 @@
 //! OTLP lets a client drop data on 500, 408, `UNKNOWN` or `INTERNAL`. A gateway has acknowledged
 //! that data, and such errors are usually transient, so they are retried until the backend is seen
 //! to accept other data. Errors about the client (credentials, path, method, encoding) pause the
-//! destination. Only errors about the data are rejections; [`refusals`] tells what happened to the
+//! destination. Only errors about the data are rejections; [`rejections`] specifies what happened to the
 //! other items of the request.
 
 pub mod rejections;

@@ -60,7 +60,7 @@ impl RequestReservation {
             })
     }
 
-    /// Like [`RequestReservation::take`], but returns the refusal for the client.
+    /// Like [`RequestReservation::try_grow`], but returns the refusal for the client.
     ///
     /// # Errors
     /// If not enough memory is available.

@@ -133,7 +133,7 @@ impl LocalShard {
         self.take_with_lease(keys).await.0
     }
 
-    /// Like [`LocalShard::take`]. Keys that move to another node are not worked on there until the lease
+    /// Like [`LocalShard::acquire`]. Keys that move to another node are not worked on there until the lease
     /// is dropped, if that node waits for [`LocalShard::agreed`].
     pub async fn take_with_lease(&mut self, keys: &[RingKey]) -> (Vec<bool>, Lease) {
         let Some((tier, owners)) = &mut self.clustered else {

@@ -2,7 +2,7 @@
 //!
 //! The specification drops data on 4xx. Corten instead pauses the destination for errors about the
 //! client (credentials, path, message type), as for OTLP. After a 400, the error message tells what
-//! happened to the rest of the request (see [`super::refusals`]).
+//! happened to the rest of the request (see [`super::rejections`]).
 
 use std::time::SystemTime;
 

@@ -3,7 +3,7 @@
 //! It joins the group, then fetches its assigned partitions while sending heartbeats and committing
 //! offsets. When membership or topics change, it finishes the records in flight and joins again.
 //!
-//! Records count as consumed only once [`RecordHandler::take`] has returned. A consumer that stops or is
+//! Records count as consumed only once [`RecordHandler::handle_records`] has returned. A consumer that stops or is
 //! killed before then receives them again.
 
 mod fetch;
