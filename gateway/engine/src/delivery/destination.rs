@@ -322,7 +322,7 @@ mod tests {
             matches!(verdict, DeliveryVerdict::Retry { .. }),
             "{verdict:?}"
         );
-        let unresolved = crate::net::NoResponseError::Resolve {
+        let unresolved = client::NoResponseError::Resolve {
             host: "backend".to_owned(),
             source: std::io::Error::other("no such host").into(),
         };
