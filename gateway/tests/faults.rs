@@ -31,6 +31,7 @@ async fn play_at(rate: f64, fault: FaultScenario, count: u64, duration: Duration
     let seed = std::env::var("CORTEN_FAULTS_SEED").ok();
     options.seed = seed.map_or(SEED, |seed| seed.parse().unwrap());
     (options.count, options.duration, options.rate) = (count, duration, rate);
+    options.checks_timing = false;
     let mut told = Vec::new();
     let outcome = faults::run(fault, &options, &mut told).await.unwrap();
     if let Some(reason) = &outcome.skipped {

@@ -1,4 +1,4 @@
-//! A mock backend that counts the items pushed to it, or refuses everything.
+//! A mock backend that counts the items that it stores, or refuses everything.
 
 use std::{
     convert::Infallible,
@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo},
@@ -31,12 +31,21 @@ pub(crate) struct RequestCounts {
     pub(crate) items: u64,
     /// Staleness markers.
     pub(crate) ends: u64,
+    /// Samples that were not stored because they are out of order.
+    pub(crate) rejected: u64,
 }
+
+/// A [`Count`] that may have state.
+type Counter = Box<dyn Fn(&[u8]) -> Option<RequestCounts> + Send + Sync>;
+
+/// Mimir's error for a request whose other samples are stored.
+const OUT_OF_ORDER: &str = "the series has a newer sample (err-mimir-sample-out-of-order)";
 
 /// The backend.
 pub(crate) struct CountingSink {
     address: SocketAddr,
-    count: Count,
+    count: Counter,
+    rejected: AtomicU64,
     items: AtomicU64,
     ends: AtomicU64,
     bytes: AtomicU64,
@@ -44,13 +53,17 @@ pub(crate) struct CountingSink {
 }
 
 impl CountingSink {
-    pub(crate) async fn start(address: SocketAddr, count: Count) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn start(
+        address: SocketAddr,
+        count: impl Fn(&[u8]) -> Option<RequestCounts> + Send + Sync + 'static,
+    ) -> Result<Arc<Self>, Error> {
         let listener = TcpListener::bind(address)
             .await
             .context(|| format!("listen on {address}"))?;
         let sink = Arc::new(Self {
             address,
-            count,
+            count: Box::new(count),
+            rejected: AtomicU64::new(0),
             items: AtomicU64::new(0),
             ends: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
@@ -73,6 +86,11 @@ impl CountingSink {
         self.ends.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of samples rejected as out of order.
+    pub(crate) fn rejected(&self) -> u64 {
+        self.rejected.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -82,24 +100,28 @@ impl CountingSink {
         self.refuses.store(refuses, Ordering::Relaxed);
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> StatusCode {
+    async fn answer(&self, request: Request<Incoming>) -> (StatusCode, &'static str) {
         let body = Limited::new(request.into_body(), BODY_BYTES_MAX)
             .collect()
             .await;
         let Ok(body) = body.map(|body| body.to_bytes()) else {
-            return StatusCode::BAD_REQUEST;
+            return (StatusCode::BAD_REQUEST, "");
         };
         if self.refuses.load(Ordering::Relaxed) {
-            return StatusCode::SERVICE_UNAVAILABLE;
+            return (StatusCode::SERVICE_UNAVAILABLE, "");
         }
         match (self.count)(&body) {
             Some(found) => {
                 self.items.fetch_add(found.items, Ordering::Relaxed);
                 self.ends.fetch_add(found.ends, Ordering::Relaxed);
                 self.bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
-                StatusCode::OK
+                self.rejected.fetch_add(found.rejected, Ordering::Relaxed);
+                match found.rejected {
+                    0 => (StatusCode::OK, ""),
+                    _ => (StatusCode::BAD_REQUEST, OUT_OF_ORDER),
+                }
             }
-            None => StatusCode::BAD_REQUEST,
+            None => (StatusCode::BAD_REQUEST, ""),
         }
     }
 }
@@ -114,8 +136,9 @@ async fn serve(listener: TcpListener, sink: Arc<CountingSink>) {
         let service = service_fn(move |request| {
             let sink = Arc::clone(&sink);
             async move {
-                let mut response = Response::new(Empty::<Bytes>::new());
-                *response.status_mut() = sink.answer(request).await;
+                let (status, error) = sink.answer(request).await;
+                let mut response = Response::new(Full::<Bytes>::from(error));
+                *response.status_mut() = status;
                 // Connect clients expect an empty message. Other clients ignore the body.
                 let kind = HeaderValue::from_static("application/proto");
                 response.headers_mut().insert(header::CONTENT_TYPE, kind);

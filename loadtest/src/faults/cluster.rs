@@ -145,9 +145,10 @@ pub(super) async fn run(
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let mut cluster = TestCluster::set(options).await?;
-    if acts != [ClusterFault::Roll] {
-        // The other nodes overtake the undelivered samples of one that has crashed or is cut off.
+    // The other nodes overtake the undelivered samples of one that has crashed or is cut off.
+    let accepts_late_samples = acts != [ClusterFault::Roll];
+    let mut cluster = TestCluster::set(options, accepts_late_samples).await?;
+    if accepts_late_samples {
         for protocol in DESTINATIONS {
             cluster.test_bed.backend(protocol)?.accept_late_samples();
         }
@@ -175,11 +176,13 @@ struct TestCluster {
 
 impl TestCluster {
     /// Starts the nodes, and starts the load once membership has converged.
-    async fn set(options: &FaultOptions) -> Result<Self, Error> {
+    async fn set(options: &FaultOptions, accepts_late_samples: bool) -> Result<Self, Error> {
         let lan = VirtualNetwork::make(NODES).await?;
         let disk = TestDisk::make(DISK_BYTES).await?;
         let targets = MockTargets::start((lan.here(), SCRAPED).into(), TARGETS, SERIES).await?;
-        let sink = CountingSink::start((lan.here(), WRITTEN).into(), samples::count).await?;
+        let storage = samples::SeriesStorage::new(accepts_late_samples);
+        let append = move |body: &[u8]| storage.append(body);
+        let sink = CountingSink::start((lan.here(), WRITTEN).into(), append).await?;
         let scraping = scrape::alloy(INTERVAL, &targets, sink.address(), true);
         let flooder = GossipFlooder::listen((lan.here(), ADMIN).into()).await?;
         let place = |host: u8, storage: PathBuf| SutAddresses {
@@ -531,6 +534,10 @@ impl TestCluster {
         outcome.require(samples > 0, || "vacuous: no sample arrived".into());
         outcome.require(ends == 0, || {
             format!("live series were marked stale {ends} times")
+        });
+        let rejected = self.sink.rejected();
+        outcome.require(rejected == 0, || {
+            format!("{rejected} scraped samples were rejected as out of order")
         });
         outcome.absorb(&report);
         for verdict in &report.verdicts {

@@ -96,6 +96,10 @@ pub(super) async fn run(
             .unwrap_or_default(),
         tally.resumed.last().copied().unwrap_or_default()
     ));
+    let slowest = tally.slowest_refusal;
+    outcome.require(!options.checks_timing || slowest <= REFUSAL_LIMIT, || {
+        format!("a refusal took {slowest:.2?} when the disk was full")
+    });
     outcome.require(refused > 0, || {
         "vacuous: the load was never throttled".into()
     });
@@ -129,9 +133,6 @@ async fn cycle(
         if let Some(fault) = probe::fault_of_refusal(&answer) {
             outcome.fail(format!("with the disk full, {fault}"));
         }
-        outcome.require(took <= REFUSAL_LIMIT, || {
-            format!("a refusal took {took:.2?} when the disk was full")
-        });
     }
     let (status, words) = probe::health(rig).await?;
     // The message comes from the WAL, or from the operating system if a write failed.

@@ -95,6 +95,7 @@ impl FaultScenario {
             count,
             duration,
             rate,
+            checks_timing: true,
         }
     }
 }
@@ -134,6 +135,8 @@ pub struct FaultOptions {
     pub duration: Duration,
     /// Items per second for each signal.
     pub rate: f64,
+    /// Whether limits on latency and lag apply. They hold only on a host that has no other load.
+    pub checks_timing: bool,
 }
 
 /// Runs a scenario and writes its progress to `progress`. An error means that it could not run. The

@@ -163,9 +163,10 @@ fn evaluate(
         format!("memory grew from {resident} to {} bytes", seen.resident)
     });
     let lag_max = options.rate * 3.0 * LAG_MAX.as_secs_f64();
-    outcome.require((seen.lag as f64) < lag_max, || {
-        format!("the other backend was {} items behind", seen.lag)
-    });
+    outcome.require(
+        !options.checks_timing || (seen.lag as f64) < lag_max,
+        || format!("the other backend was {} items behind", seen.lag),
+    );
     if bytes >= BACKLOG_MIN {
         outcome.require(amplification <= AMPLIFICATION_MAX, || {
             format!("{amplification:.2} bytes on disk for each byte queued")

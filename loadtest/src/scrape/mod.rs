@@ -91,9 +91,10 @@ pub async fn measure(
     let [targets, sink, admin] = addresses[..] else {
         return Err(Error::new("cannot find three free ports"));
     };
+    let storage = samples::SeriesStorage::default();
     let (targets, sink) = (
         MockTargets::start(targets, options.targets, options.series).await?,
-        CountingSink::start(sink, samples::count).await?,
+        CountingSink::start(sink, move |body| storage.append(body)).await?,
     );
     let command =
         configuration::prepare(system, options, &targets, sink.address(), admin, directory)?;

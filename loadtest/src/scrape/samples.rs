@@ -1,4 +1,11 @@
-//! Counts the samples in remote write 1.0 requests.
+//! Stores the samples of remote write 1.0 requests by Mimir's rules, and counts them.
+
+use std::{
+    cmp::Ordering,
+    collections::HashMap,
+    hash::{BuildHasher, RandomState},
+    sync::{Mutex, PoisonError},
+};
 
 use prost::Message;
 
@@ -25,7 +32,7 @@ struct Series {
     samples: Vec<Sample>,
 }
 
-#[derive(Clone, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
 struct Label {
     #[prost(string, tag = "1")]
     name: String,
@@ -37,52 +44,107 @@ struct Label {
 struct Sample {
     #[prost(double, tag = "1")]
     value: f64,
+    #[prost(int64, tag = "2")]
+    timestamp: i64,
 }
 
-/// Counts the targets' samples and staleness markers in a request.
-pub(crate) fn count(body: &[u8]) -> Option<RequestCounts> {
-    let plain = compress::unsnap(body)?;
-    let request = WriteRequest::decode(&plain[..]).ok()?;
-    let of_targets = |series: &&Series| {
-        let name = series.labels.iter().find(|label| label.name == "__name__");
-        name.is_some_and(|name| name.value.starts_with(PREFIX))
-    };
-    let series = request.series.iter().filter(of_targets);
-    let mut found = RequestCounts::default();
-    for sample in series.flat_map(|series| &series.samples) {
-        found.items += u64::from(!sample.value.is_nan());
-        found.ends += u64::from(sample.value.to_bits() == ENDED);
+/// The newest sample of each series of the targets.
+#[derive(Default)]
+pub(crate) struct SeriesStorage {
+    /// Whether samples are accepted in any order, as with `out_of_order_time_window`.
+    accepts_late_samples: bool,
+    hasher: RandomState,
+    /// The timestamp and the value's bits, by the hash of the labels.
+    newest: Mutex<HashMap<u64, (i64, u64)>>,
+}
+
+impl SeriesStorage {
+    pub(crate) fn new(accepts_late_samples: bool) -> Self {
+        Self {
+            accepts_late_samples,
+            ..Self::default()
+        }
     }
-    Some(found)
+
+    /// Stores the samples that are newer than the last of their series. A repeat of the last sample
+    /// is ignored. Returns `None` if the request is malformed.
+    pub(crate) fn append(&self, body: &[u8]) -> Option<RequestCounts> {
+        let plain = compress::unsnap(body)?;
+        let request = WriteRequest::decode(&plain[..]).ok()?;
+        let of_targets = |series: &&Series| {
+            let name = series.labels.iter().find(|label| label.name == "__name__");
+            name.is_some_and(|name| name.value.starts_with(PREFIX))
+        };
+        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = RequestCounts::default();
+        for series in request.series.iter().filter(of_targets) {
+            let hash = self.hasher.hash_one(&series.labels);
+            let (time, bits) = newest.entry(hash).or_insert((i64::MIN, 0));
+            for sample in &series.samples {
+                match sample.timestamp.cmp(time) {
+                    Ordering::Greater => {
+                        (*time, *bits) = (sample.timestamp, sample.value.to_bits())
+                    }
+                    Ordering::Equal if sample.value.to_bits() == *bits => continue,
+                    _ if self.accepts_late_samples => {}
+                    _ => {
+                        counts.rejected += 1;
+                        continue;
+                    }
+                }
+                counts.items += u64::from(!sample.value.is_nan());
+                counts.ends += u64::from(sample.value.to_bits() == ENDED);
+            }
+        }
+        Some(counts)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_target_samples_are_counted() {
-        let series = |name: &str, values: &[f64]| Series {
+    /// Returns the numbers of stored samples, staleness markers and rejected samples.
+    fn append(storage: &SeriesStorage, series: &[(&str, &[(i64, f64)])]) -> (u64, u64, u64) {
+        let series = series.iter().map(|(name, samples)| Series {
             labels: vec![Label {
                 name: "__name__".to_owned(),
-                value: name.to_owned(),
+                value: (*name).to_owned(),
             }],
-            samples: values
+            samples: samples
                 .iter()
-                .map(|value| Sample { value: *value })
+                .map(|&(timestamp, value)| Sample { value, timestamp })
                 .collect(),
-        };
+        });
         let request = WriteRequest {
-            series: vec![
-                series("load_a", &[1.0, f64::NAN, 2.0]),
-                series("load_b", &[f64::from_bits(ENDED)]),
-                series("up", &[1.0, f64::from_bits(ENDED)]),
-            ],
+            series: series.collect(),
         };
-        let body = snap::raw::Encoder::new()
-            .compress_vec(&request.encode_to_vec())
-            .unwrap();
-        assert_eq!(count(&body), Some(RequestCounts { items: 2, ends: 1 }));
-        assert_eq!(count(b"rubbish"), None);
+        let body = snap::raw::Encoder::new().compress_vec(&request.encode_to_vec());
+        let counts = storage.append(&body.unwrap()).unwrap();
+        (counts.items, counts.ends, counts.rejected)
+    }
+
+    #[test]
+    fn only_target_samples_are_counted() {
+        let (storage, ended) = (SeriesStorage::default(), f64::from_bits(ENDED));
+        let counts = append(
+            &storage,
+            &[
+                ("load_a", &[(1, 1.0), (2, f64::NAN), (3, 2.0)]),
+                ("load_b", &[(1, ended)]),
+                ("up", &[(1, 1.0), (2, ended)]),
+            ],
+        );
+        assert_eq!(counts, (2, 1, 0));
+        assert_eq!(storage.append(b"rubbish"), None);
+    }
+
+    #[test]
+    fn late_samples_need_an_out_of_order_window() {
+        for (has_window, expected) in [(false, (2, 0, 2)), (true, (4, 0, 0))] {
+            let storage = SeriesStorage::new(has_window);
+            let samples = [(5, 1.0), (5, 1.0), (5, 2.0), (4, 1.0), (6, 1.0)];
+            assert_eq!(append(&storage, &[("load_a", &samples)]), expected);
+        }
     }
 }
