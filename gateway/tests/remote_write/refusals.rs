@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use protos::prometheus::messages::v1::Exemplar;
 use test_support::wait_until;
 
 use crate::{
-    endpoint::{MockEndpoint, ScriptedResponse},
+    endpoint::{ItemValue, MockEndpoint, ScriptedResponse},
     gateway::{Gateway, THEN, request, scrape, series},
 };
 
@@ -122,6 +123,40 @@ async fn rejected_series_does_not_affect_others() {
         let dropped = gateway.drained().await;
         assert_eq!(dropped, [(reason.to_owned(), 1)].into(), "{status} {body}");
         assert_eq!(gateway.queue(LETTERS).0, 1);
+        gateway.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn exemplar_error_does_not_hide_rejected_series() {
+    for (series, dead_letters) in [(7, 0), (10, 1)] {
+        let folder = tempfile::tempdir().unwrap();
+        let backend = MockEndpoint::start().await;
+        // Mimir stores what is valid, and reports only the first error.
+        backend.judge(|request| {
+            let errors = request.arrived.iter().filter_map(|one| match one.what {
+                ItemValue::Exemplar { .. } => Some("(err-mimir-exemplar-labels-missing)"),
+                _ if one.labels["instance"] == "host-7" => Some("(err-mimir-label-value-too-long)"),
+                _ => None,
+            });
+            let (status, body) = errors.min().map_or((204, ""), |error| (400, error));
+            ScriptedResponse {
+                body,
+                keeps: true,
+                ..ScriptedResponse::status(status)
+            }
+        });
+        let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+        let mut samples = scrape(series, 1);
+        samples.timeseries[0].exemplars = vec![Exemplar {
+            labels: samples.timeseries[0].labels[1..].to_vec(),
+            value: 1.0,
+            timestamp: THEN + 1,
+        }];
+        gateway.send(&samples).await;
+        let dropped = gateway.drained().await;
+        assert_eq!(dropped.values().sum::<u64>(), dead_letters, "{dropped:?}");
+        assert_eq!(gateway.queue(LETTERS).0, dead_letters);
         gateway.stop().await;
     }
 }

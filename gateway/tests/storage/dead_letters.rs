@@ -210,6 +210,29 @@ async fn rejected_items_are_kept_listed_and_replayed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn replay_for_a_removed_destination_warns() {
+    let folder = tempfile::tempdir().unwrap();
+    let address = RejectingBackend::default().start().await;
+    let gateway = Gateway::start(folder.path(), &address).await;
+    let json = [("content-type", "application/json")];
+    let answer = send_request(&gateway.http, "POST", "/v1/logs", &json, logs(&["poison"])).await;
+    assert_eq!(answer.0, 200, "{answer:?}");
+    let rejected = "outcome=\"dead_lettered\",reason=\"invalid\"} 1";
+    gateway.until("/metrics", rejected).await;
+    gateway.end().await;
+
+    let program = test_support::Gateway::start(folder.path(), "logging { }", &[]).await;
+    let (program, http) = (program.unwrap(), String::new());
+    let gateway = Gateway { program, http };
+    let path = "/api/v0/dead-letters/replay?all=true";
+    let (status, moved) = gateway.admin("POST", path).await;
+    assert_eq!(status, 200, "{moved}");
+    let warning = "queued for otelcol.exporter.otlphttp.out, which is not in the configuration";
+    assert!(moved.contains(warning), "{moved}");
+    gateway.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn paused_destination_receives_nothing_until_resumed() {
     const DESTINATION: &str = "otelcol.exporter.otlphttp.out";
     let folder = tempfile::tempdir().unwrap();

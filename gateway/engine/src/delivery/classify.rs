@@ -6,6 +6,7 @@
 //! destination. Only errors about the data are rejections; [`rejections`] specifies what happened to the
 //! other items of the request.
 
+pub mod exemplars;
 pub mod rejections;
 pub mod remote_write;
 
@@ -15,7 +16,7 @@ use http::{HeaderMap, StatusCode, header};
 use protos::{Signal, response::PartialSuccess, status};
 use tonic::Code;
 
-use super::{DeliveryVerdict, Rejection, dead_letter::words};
+use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::words};
 use rejections::{KnownRejection, RejectionCause, ValidItemsOutcome, look_up};
 
 /// The longest delay that a backend can request.
@@ -94,14 +95,15 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> DeliveryVe
             DeliveryVerdict::TooLarge { message }
         }
         Code::FailedPrecondition if words.contains(LIVE_TRACES_WORDS) => {
-            DeliveryVerdict::Retry { after, message }
+            DeliveryVerdict::retry(RetryCause::Busy, after, message)
         }
         Code::ResourceExhausted if is_limit(&known) => refused("refused", message, said, known),
         // OTLP defines RESOURCE_EXHAUSTED without RetryInfo as permanent, but Tempo can be
         // configured to omit RetryInfo from rate limit errors.
-        Code::OutOfRange | Code::Unavailable | Code::ResourceExhausted => {
-            DeliveryVerdict::Retry { after, message }
+        Code::OutOfRange | Code::ResourceExhausted => {
+            DeliveryVerdict::retry(RetryCause::Busy, after, message)
         }
+        Code::Unavailable => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
         Code::Cancelled | Code::DeadlineExceeded | Code::Aborted | Code::DataLoss => {
             DeliveryVerdict::Unanswered { after, message }
         }
@@ -114,12 +116,6 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> DeliveryVe
             refused("refused", message, said, known)
         }
     }
-}
-
-/// Whether a message built here reports 503 or `UNAVAILABLE`, which is also what a proxy returns
-/// when a request crashes the backend.
-pub(super) fn is_unavailable(message: &str) -> bool {
-    message.starts_with("HTTP status 503") || message.starts_with("gRPC status Unavailable")
 }
 
 /// Whether a retryable status reports a series or stream limit. The backend has stored the other
@@ -175,13 +171,16 @@ pub fn http(
         429 if is_above_burst(&words) || is_above_rate(&words) => {
             DeliveryVerdict::TooLarge { message }
         }
-        500 if words.contains(LIVE_TRACES_WORDS) => DeliveryVerdict::Retry { after, message },
+        500 if words.contains(LIVE_TRACES_WORDS) => {
+            DeliveryVerdict::retry(RetryCause::Busy, after, message)
+        }
         413 => DeliveryVerdict::TooLarge { message },
         400 if is_size(&words) => DeliveryVerdict::TooLarge { message },
         429 | 529 if is_limit(&known) => refused("refused", message, &said, known),
         429 if after.is_none() && is_size(&words) => DeliveryVerdict::TooLarge { message },
         429 if words.contains(STREAM_RATE_WORDS) => DeliveryVerdict::Throttled { after, message },
-        408 | 425 | 429 | 503 => DeliveryVerdict::Retry { after, message },
+        408 | 425 | 429 => DeliveryVerdict::retry(RetryCause::Busy, after, message),
+        503 => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
         502 | 504 | CANCELED => DeliveryVerdict::Unanswered { after, message },
         500 if known.is_rollback() => refused("refused", message, &said, known),
         500 | 506..=599 => DeliveryVerdict::Failed { after, message },

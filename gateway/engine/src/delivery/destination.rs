@@ -12,6 +12,7 @@ use super::classify::rejections::{KnownRejection, RejectionCause, ValidItemsOutc
 use crate::{
     batch::{OtlpFrame, RequestMetadata, Signal, Tenant},
     graph::ComponentContext,
+    net::client::NoResponseError,
 };
 
 /// An attempt in progress.
@@ -116,6 +117,8 @@ pub enum DeliveryVerdict {
     },
     /// A retryable failure. Nothing was stored.
     Retry {
+        /// What kind of failure it is.
+        cause: RetryCause,
         /// The delay that the backend requested.
         after: Option<Duration>,
         /// The error message.
@@ -161,6 +164,17 @@ pub enum DeliveryVerdict {
         /// What is missing.
         message: String,
     },
+}
+
+/// The kind of a retryable failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetryCause {
+    /// No connection could be established.
+    Unreachable,
+    /// 503 or `UNAVAILABLE`, which is also what a proxy returns when a request crashes the backend.
+    Unavailable,
+    /// A rate limit or another condition that does not depend on the data.
+    Busy,
 }
 
 /// A permanent rejection.
@@ -242,7 +256,7 @@ impl DeliveryVerdict {
     pub(super) fn may_be_poison(&self) -> bool {
         match self {
             _ if self.retry_after().is_some_and(|after| !after.is_zero()) => false,
-            Self::Retry { message, .. } => super::classify::is_unavailable(message),
+            Self::Retry { cause, .. } => *cause == RetryCause::Unavailable,
             Self::Unanswered { .. } | Self::Failed { .. } | Self::Pause { .. } => true,
             _ => false,
         }
@@ -250,11 +264,17 @@ impl DeliveryVerdict {
 
     /// Whether no connection could be established.
     pub(super) fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Retry { message, .. } if message.starts_with(NOT_CONNECTED))
+        matches!(
+            self,
+            Self::Retry {
+                cause: RetryCause::Unreachable,
+                ..
+            }
+        )
     }
 
     /// The delay that the backend requested.
-    pub(super) fn retry_after(&self) -> Option<Duration> {
+    pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Retry { after, .. }
             | Self::Throttled { after, .. }
@@ -265,7 +285,7 @@ impl DeliveryVerdict {
     }
 
     /// The error message; empty for a success.
-    pub(super) fn message(&self) -> &str {
+    pub fn message(&self) -> &str {
         match self {
             Self::Delivered => "",
             Self::Partial { message, .. }
@@ -283,18 +303,31 @@ impl DeliveryVerdict {
 
     /// The verdict for an attempt without a response. Without a connection, nothing can have been
     /// stored.
-    pub fn no_answer(message: impl Into<String>) -> Self {
-        let (after, message) = (None, message.into());
-        if message.starts_with(NOT_CONNECTED) {
-            Self::Retry { after, message }
-        } else {
-            Self::Unanswered { after, message }
+    pub fn no_response(error: &NoResponseError) -> Self {
+        let (after, message) = (None, error.to_string());
+        match error {
+            NoResponseError::Resolve { .. } | NoResponseError::Dial(_) => {
+                Self::retry(RetryCause::Unreachable, after, message)
+            }
+            _ => Self::Unanswered { after, message },
         }
     }
-}
 
-/// The prefix of the error message for a failed connection.
-const NOT_CONNECTED: &str = "cannot connect to ";
+    /// A retryable failure after which nothing is stored.
+    pub fn retry(cause: RetryCause, after: Option<Duration>, message: impl Into<String>) -> Self {
+        Self::Retry {
+            cause,
+            after,
+            message: message.into(),
+        }
+    }
+
+    /// An attempt that may have stored the data, but got no response.
+    pub fn unanswered(message: impl Into<String>) -> Self {
+        let (after, message) = (None, message.into());
+        Self::Unanswered { after, message }
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -317,17 +350,14 @@ mod tests {
         let request = http::Request::post(format!("http://{address}/"));
         let request = request.body(http_body_util::Full::default()).unwrap();
         let fault = client.send(request, Duration::from_secs(5)).await;
-        let verdict = DeliveryVerdict::no_answer(fault.unwrap_err().to_string());
-        assert!(
-            matches!(verdict, DeliveryVerdict::Retry { .. }),
-            "{verdict:?}"
-        );
-        let unresolved = client::NoResponseError::Resolve {
+        let verdict = DeliveryVerdict::no_response(&fault.unwrap_err());
+        assert!(verdict.is_unreachable(), "{verdict:?}");
+        let unresolved = NoResponseError::Resolve {
             host: "backend".to_owned(),
             source: std::io::Error::other("no such host").into(),
         };
-        assert!(DeliveryVerdict::no_answer(unresolved.to_string()).is_unreachable());
-        let verdict = DeliveryVerdict::no_answer("the response was truncated");
+        assert!(DeliveryVerdict::no_response(&unresolved).is_unreachable());
+        let verdict = DeliveryVerdict::no_response(&NoResponseError::ShuttingDown);
         assert!(matches!(verdict, DeliveryVerdict::Unanswered { .. }));
     }
 }

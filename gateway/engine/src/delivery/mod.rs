@@ -35,7 +35,9 @@ pub use dead_letter::{
     DeadLetter,
     store::{DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
-pub use destination::{DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, admit};
+pub use destination::{
+    DeliveryVerdict, Destination, ExportRequest, Rejection, RetryCause, SendFuture, admit,
+};
 pub use endpoints::{EndpointIdentity, EndpointSet, QueueName};
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use operations::{

@@ -409,7 +409,7 @@ impl QueueSender {
                 arrivals.partly(signal, tenant, items, dropped.min(items), reason);
                 Ok(StagedWrites::nothing())
             }
-            DeliveryVerdict::Retry { after, message }
+            DeliveryVerdict::Retry { after, message, .. }
             | DeliveryVerdict::Throttled { after, message }
             | DeliveryVerdict::Unanswered { after, message }
             | DeliveryVerdict::Failed { after, message } => later(after, message),

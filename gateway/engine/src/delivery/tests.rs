@@ -1,6 +1,7 @@
 //! Tests of delivery from the intake to a mock backend, on a real WAL.
 
 mod backends;
+mod clock;
 mod idle;
 mod outage;
 mod simulation;
@@ -27,8 +28,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     DeadLetter, DeadLetterSelection, DeadLetters, DeliverySettings, DeliveryVerdict, Destination,
-    ExportRequest, Intake, MovedTotals, QueueSender, QueueSettings, QueueSize, RetryPolicy,
-    SendFuture,
+    ExportRequest, Intake, MovedTotals, QueueSender, QueueSettings, QueueSize, RetryCause,
+    RetryPolicy, SendFuture,
 };
 use crate::{
     batch::{
@@ -319,10 +320,7 @@ fn settings() -> DeliverySettings {
 }
 
 fn later() -> DeliveryVerdict {
-    DeliveryVerdict::Retry {
-        after: None,
-        message: "unavailable".into(),
-    }
+    DeliveryVerdict::retry(RetryCause::Busy, None, "unavailable")
 }
 
 #[tokio::test(start_paused = true)]
@@ -392,10 +390,7 @@ async fn retry_keeps_request_bounds_and_starts_with_one_request() {
 #[tokio::test(start_paused = true)]
 async fn retry_after_is_honoured() {
     let wait = Duration::from_secs(300);
-    let busy = DeliveryVerdict::Retry {
-        after: Some(wait),
-        message: "busy".into(),
-    };
+    let busy = DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy");
     let backend = ScriptedBackend::answering([busy]);
     let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("", logs([1]), 1).await.unwrap();
@@ -656,25 +651,27 @@ async fn bisection_resumes_after_a_retryable_failure() {
     rig.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn throttled_stream_does_not_delay_others() {
-    let _clock = backends::steady(5);
-    let throttled = || DeliveryVerdict::Throttled {
-        after: Some(Duration::from_secs(10)),
-        message: "one stream gets too much".into(),
-    };
-    // Once on the main path and once off it.
-    let backend = ScriptedBackend::answering([throttled(), throttled()]);
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.run();
-    rig.submit("", logs([1, 2]), 2).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    rig.submit("", logs([3]), 1).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(backend.taken(), [3], "{:?}", backend.attempts());
-    assert_eq!(rig.drained("").await.delivered, 3);
-    assert_eq!(backend.taken(), [3, 1, 2]);
-    rig.end().await;
+#[test]
+fn throttled_stream_does_not_delay_others() {
+    clock::run(async {
+        let throttled = || DeliveryVerdict::Throttled {
+            after: Some(Duration::from_secs(10)),
+            message: "one stream gets too much".into(),
+        };
+        // Once on the main path and once off it.
+        let backend = ScriptedBackend::answering([throttled(), throttled()]);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        clock::wait_for(rig.services.log());
+        rig.run();
+        rig.submit("", logs([1, 2]), 2).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        rig.submit("", logs([3]), 1).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(backend.taken(), [3], "{:?}", backend.attempts());
+        assert_eq!(rig.drained("").await.delivered, 3);
+        assert_eq!(backend.taken(), [3, 1, 2]);
+        rig.end().await;
+    });
 }
 
 #[tokio::test(start_paused = true)]
@@ -791,10 +788,7 @@ async fn without_a_queue_the_client_gets_the_backend_response() {
     let wait = Duration::from_secs(9);
     let backend = ScriptedBackend::answering([
         DeliveryVerdict::Delivered,
-        DeliveryVerdict::Retry {
-            after: Some(wait),
-            message: "busy".into(),
-        },
+        DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy"),
         DeliveryVerdict::refused("invalid", "bad"),
     ]);
     let mut direct = settings();

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, pin::Pin, time::Duration};
 
-use bytes::Bytes;
 use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use prost::Message;
@@ -14,11 +13,13 @@ use tokio::sync::Semaphore;
 
 use super::print_notice;
 use crate::{
+    batch::Codec,
     cli::ReplayOptions,
     commands::CommandError,
     delivery::{
         DeliveryVerdict, Rejection,
         classify::{
+            exemplars::newest_samples,
             rejections::ValidItemsOutcome,
             remote_write::{ResponseClass, WriteResponse},
         },
@@ -173,8 +174,8 @@ impl RemoteWriteEndpoint {
             timeseries: series.to_vec(),
             metadata: Vec::new(),
         };
-        let body = snap::raw::Encoder::new().compress_vec(&request.encode_to_vec());
-        let body = Bytes::from(body.map_err(|error| error.to_string())?);
+        let plain = request.encode_to_vec();
+        let (mut body, mut has_exemplars) = (Codec::Snappy.compress(&plain), true);
         let _free = self.free.acquire().await;
         let [mut backoff, longest] = BACKOFF;
         loop {
@@ -188,7 +189,7 @@ impl RemoteWriteEndpoint {
             let (after, why) = match answer.await {
                 Err(error) => (None, error.to_string()),
                 Ok(answer) => {
-                    let (head, body) = answer.into_parts();
+                    let (head, response_body) = answer.into_parts();
                     if head.status == StatusCode::NOT_FOUND {
                         return Err(
                             self.rejection_error("404 Not Found; check the remote write path")
@@ -199,12 +200,24 @@ impl RemoteWriteEndpoint {
                         items,
                         status: head.status,
                         headers: head.headers,
-                        body,
+                        body: response_body,
                         retries_429: true,
                     };
                     match answer.judge() {
                         ResponseClass::UnknownMessage { message } => {
                             return Err(self.rejection_error(&message));
+                        }
+                        ResponseClass::ExemplarRejected { .. } if has_exemplars => {
+                            body = Codec::Snappy.compress(&newest_samples(&plain).0);
+                            has_exemplars = false;
+                            continue;
+                        }
+                        ResponseClass::ExemplarRejected { message } => {
+                            return Ok(SendOutcome::Refused(Rejection {
+                                reason: "invalid",
+                                message,
+                                ..Rejection::default()
+                            }));
                         }
                         ResponseClass::Known(verdict) => match verdict {
                             DeliveryVerdict::Delivered
@@ -220,7 +233,7 @@ impl RemoteWriteEndpoint {
                             | DeliveryVerdict::Unready { message } => {
                                 return Err(self.rejection_error(&message));
                             }
-                            DeliveryVerdict::Retry { after, message }
+                            DeliveryVerdict::Retry { after, message, .. }
                             | DeliveryVerdict::Throttled { after, message }
                             | DeliveryVerdict::Unanswered { after, message }
                             | DeliveryVerdict::Failed { after, message } => (after, message),

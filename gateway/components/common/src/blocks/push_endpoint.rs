@@ -253,17 +253,18 @@ impl PushClient {
         let answer = self.client.deliver(request, &private, timeout, bytes_max);
         match answer.await {
             Ok(answer) => Ok(answer),
-            Err(error) => Err(no_answer(&self.client, error).await),
+            Err(error) => Err(no_response(&self.client, error).await),
         }
     }
 }
 
 /// Classifies a request that got no response. If credentials are unavailable, it was never sent.
 #[boxed]
-pub async fn no_answer(client: &HttpClient, error: RequestError) -> DeliveryVerdict {
-    match client.check_credentials().await {
-        Ok(()) => DeliveryVerdict::no_answer(error.to_string()),
-        Err(error) => DeliveryVerdict::Unready {
+pub async fn no_response(client: &HttpClient, error: RequestError) -> DeliveryVerdict {
+    match (client.check_credentials().await, error) {
+        (Ok(()), RequestError::NoResponse(error)) => DeliveryVerdict::no_response(&error),
+        (Ok(()), error) => DeliveryVerdict::unanswered(error.to_string()),
+        (Err(error), _) => DeliveryVerdict::Unready {
             message: error.to_string(),
         },
     }

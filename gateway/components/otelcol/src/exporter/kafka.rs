@@ -22,8 +22,8 @@ use common::{
 use engine::{
     batch::{Codec, Consumer, offload},
     delivery::{
-        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
-        admit,
+        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
+        SendFuture, admit,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle},
     net::tls::ClientTls,
@@ -519,10 +519,7 @@ impl KafkaDestination {
             Ok(Err(verdict)) => return verdict,
             // The process is shutting down. The request stays queued for the next run.
             Err(error) => {
-                return DeliveryVerdict::Retry {
-                    after: None,
-                    message: error.to_string(),
-                };
+                return DeliveryVerdict::retry(RetryCause::Busy, None, error.to_string());
             }
         };
         let written = tokio::time::timeout(self.timeout, self.write(records)).await;
@@ -558,7 +555,9 @@ impl Destination for KafkaDestination {
 fn verdict(error: &KafkaError) -> DeliveryVerdict {
     let (after, message) = (None, error.to_string());
     match error {
-        KafkaError::Unreachable(_) => DeliveryVerdict::Retry { after, message },
+        KafkaError::Unreachable(_) => {
+            DeliveryVerdict::retry(RetryCause::Unreachable, after, message)
+        }
         KafkaError::Broken(_) => DeliveryVerdict::Unanswered { after, message },
         KafkaError::Unreadable(_) => DeliveryVerdict::refused("unreadable", message),
         KafkaError::Unauthenticated(_) => DeliveryVerdict::Pause { message },
@@ -577,7 +576,9 @@ fn verdict(error: &KafkaError) -> DeliveryVerdict {
             }
             // One missing topic must not block the others.
             ResponseError::UnknownTopicOrPartition => DeliveryVerdict::Failed { after, message },
-            answer if answer.is_retriable() => DeliveryVerdict::Retry { after, message },
+            answer if answer.is_retriable() => {
+                DeliveryVerdict::retry(RetryCause::Busy, after, message)
+            }
             _ => DeliveryVerdict::Failed { after, message },
         },
     }

@@ -334,7 +334,7 @@ impl GrpcBackend {
             Err(message) => DeliveryVerdict::Unready { message },
             Ok(Ok(message)) => classify::grpc(signal, Ok(&message)),
             Ok(Err(CallError::Status(status))) => classify::grpc(signal, Err(&status)),
-            Ok(Err(CallError::NoAnswer(fault))) => DeliveryVerdict::no_answer(fault.to_string()),
+            Ok(Err(CallError::NoAnswer(fault))) => DeliveryVerdict::no_response(&fault),
         }
     }
 

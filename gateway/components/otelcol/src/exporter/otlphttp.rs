@@ -17,8 +17,8 @@ use common::blocks::user;
 use engine::{
     batch::{Codec, Consumer, OtlpFrame, offload},
     delivery::{
-        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
-        admit, classify,
+        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
+        SendFuture, admit, classify,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext},
     net::{
@@ -334,7 +334,7 @@ impl OtlpHttpBackend {
         *request.headers_mut() = headers;
         match self.client.send(request, self.timeout).await {
             Ok(answer) => classify::http(signal, answer.status, &answer.headers, &answer.body),
-            Err(fault) => DeliveryVerdict::no_answer(fault.to_string()),
+            Err(fault) => DeliveryVerdict::no_response(&fault),
         }
     }
 }
@@ -369,10 +369,11 @@ impl BodyFormat {
             Ok(Ok(frame)) => Ok(frame),
             Ok(Err(message)) => Err(DeliveryVerdict::refused("unreadable", message)),
             // The process is shutting down; the next run sends the request.
-            Err(error) => Err(DeliveryVerdict::Retry {
-                after: None,
-                message: error.to_string(),
-            }),
+            Err(error) => Err(DeliveryVerdict::retry(
+                RetryCause::Busy,
+                None,
+                error.to_string(),
+            )),
         }
     }
 

@@ -9,13 +9,18 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use common::blocks::{
     http_client::{HttpClient, RequestError},
-    push_endpoint::{no_answer, retry_attempt},
+    push_endpoint::{no_response, retry_attempt},
 };
 use engine::{
     batch::{Codec, CodecError, OtlpFrame, Tenant, offload},
+    boxed,
     delivery::{
-        DeliveryVerdict, Destination, ExportRequest, SendFuture,
-        classify::remote_write::{ResponseClass, WriteResponse},
+        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture,
+        classify::{
+            exemplars::newest_samples,
+            rejections::ValidItemsOutcome,
+            remote_write::{ResponseClass, WriteResponse},
+        },
     },
     graph::ComponentError,
     net::{client::PooledBody, tenant::TENANT_HEADER},
@@ -127,6 +132,10 @@ impl RemoteWriteBackend {
             };
             let verdict = match (self.exchange(&made, &request).await, version) {
                 (ResponseClass::Known(verdict), _) => verdict,
+                (ResponseClass::ExemplarRejected { message }, _) => {
+                    tracing::debug!(url = %self.url, "the endpoint rejected an exemplar: {message}");
+                    self.confirm_samples(version, &request).await
+                }
                 (ResponseClass::UnknownMessage { message }, Version::V1) => {
                     DeliveryVerdict::Pause { message }
                 }
@@ -141,7 +150,52 @@ impl RemoteWriteBackend {
                     continue;
                 }
             };
+            self.count(&made, &verdict);
             return self.with_dropped(verdict, &made);
+        }
+    }
+
+    /// Finds out whether an error about an exemplar hid rejected samples of the same request.
+    #[boxed]
+    async fn confirm_samples(&self, version: Version, request: &ExportRequest) -> DeliveryVerdict {
+        let rules = self.rules.missing(&request.metadata);
+        let (frame, since) = (request.frame.clone(), self.age_max.map(earliest));
+        let bytes = usize::try_from(frame.plain_length).unwrap_or(usize::MAX);
+        let encode = move || {
+            let plain = frame.codec.decompress(&frame.bytes, frame.plain_length)?;
+            let bytes = Bytes::from(newest_samples(&plain).0);
+            let newest = OtlpFrame {
+                codec: Codec::Identity,
+                plain_length: bytes.len() as u64,
+                bytes,
+            };
+            make(version, &newest, since, rules.as_ref())
+        };
+        let Ok(Ok(newest)) = offload(bytes, encode).await else {
+            return DeliveryVerdict::unanswered("failed to encode the request without exemplars");
+        };
+        match self.exchange(&newest, request).await {
+            // Counts refer to the newest samples only, not to the whole request.
+            ResponseClass::Known(DeliveryVerdict::Refused(rejection)) => {
+                DeliveryVerdict::Refused(Rejection {
+                    stored: None,
+                    rest: ValidItemsOutcome::Stored,
+                    ..rejection
+                })
+            }
+            ResponseClass::Known(
+                verdict @ (DeliveryVerdict::Delivered | DeliveryVerdict::Partial { .. }),
+            ) => verdict,
+            // The request has no exemplars, so the message only mentions the word.
+            ResponseClass::ExemplarRejected { message } => {
+                DeliveryVerdict::refused("invalid", message)
+            }
+            // The first request may have stored everything, so this is not a plain retry.
+            ResponseClass::Known(verdict) => DeliveryVerdict::Unanswered {
+                after: verdict.retry_after(),
+                message: verdict.message().to_owned(),
+            },
+            ResponseClass::UnknownMessage { message } => DeliveryVerdict::unanswered(message),
         }
     }
 
@@ -186,16 +240,14 @@ impl RemoteWriteBackend {
         let answered = timeout(self.limit, posted).await;
         self.meters.seconds.observe(started.elapsed().as_secs_f64());
         self.meters.shards.dec();
-        let judgement = match answered {
+        match answered {
             Ok(Ok(answer)) => answer.judge(),
-            Ok(Err(error)) => ResponseClass::Known(no_answer(&self.client, error).await),
-            Err(_) => ResponseClass::Known(DeliveryVerdict::no_answer(format!(
+            Ok(Err(error)) => ResponseClass::Known(no_response(&self.client, error).await),
+            Err(_) => ResponseClass::Known(DeliveryVerdict::unanswered(format!(
                 "{} did not respond within {:?}",
                 self.url, self.limit
             ))),
-        };
-        self.count(made, &judgement);
-        judgement
+        }
     }
 
     async fn post(
@@ -246,16 +298,16 @@ impl RemoteWriteBackend {
         Ok(headers)
     }
 
-    fn count(&self, made: &EncodedRequest, judgement: &ResponseClass) {
-        match judgement {
-            ResponseClass::Known(DeliveryVerdict::Delivered | DeliveryVerdict::Partial { .. }) => {
+    fn count(&self, made: &EncodedRequest, verdict: &DeliveryVerdict) {
+        match verdict {
+            DeliveryVerdict::Delivered | DeliveryVerdict::Partial { .. }
+                if made.written != Written::default() =>
+            {
                 self.meters.sent.add(made.written);
                 self.meters.bytes.inc_by(made.body.len() as u64);
                 raise(&self.meters.highest_sent, made.latest);
             }
-            ResponseClass::Known(
-                DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. },
-            ) => {
+            DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. } => {
                 self.meters.retried.add(made.written);
             }
             _ => {}

@@ -8,7 +8,13 @@
 
 mod verification;
 
-use std::{borrow::Cow, collections::VecDeque, num::NonZeroU64, ops::Range, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{HashSet, VecDeque},
+    num::NonZeroU64,
+    ops::Range,
+    sync::Arc,
+};
 
 use tokio::time::Instant;
 
@@ -118,6 +124,7 @@ impl RequestProgress {
                 _ => self.resolved,
             };
             let is_likely_rejected = sub.rejection.is_some()
+                && !sub.is_likely_accepted
                 && (sub.is_likely_rejected()
                     || sub.items() * self.rejected.max(1) * 3 > resolved * 2);
             if (sub.has_rejected || is_likely_rejected)
@@ -229,6 +236,21 @@ impl RequestProgress {
         self.order = Some(Arc::new(order));
     }
 
+    /// Moves the samples of a sub-request that have these item numbers into a pending sub-request of
+    /// their own, unless that is all or none of them. The request must have an order.
+    pub(crate) fn split_off_late(&mut self, sub: &mut SubRequest, late: &HashSet<u64>) {
+        let Some(order) = self.order.as_mut().map(Arc::make_mut) else {
+            return;
+        };
+        let start = order.arrange(&sub.range, |item, _| late.contains(&item));
+        if start > sub.range.start && start < sub.range.end {
+            let mut late = sub.clone();
+            (late.range.start, late.is_late) = (start, true);
+            sub.range.end = start;
+            self.put_back(late);
+        }
+    }
+
     /// Removes one pending item, which a probe has delivered. The request must have an order.
     pub(crate) fn remove_item(&mut self, item: u64) {
         let Some(order) = self.order.as_mut().map(Arc::make_mut) else {
@@ -265,7 +287,7 @@ impl RequestProgress {
     }
 
     fn update_density(&mut self, sub: &SubRequest, rejected: u64) {
-        if sub.rejection.is_some() && !sub.is_likely_rejected() {
+        if sub.rejection.is_some() && !sub.is_likely_rejected() && !sub.is_likely_accepted {
             self.resolved += sub.items();
             self.rejected += rejected;
             while self.rejected > DENSITY_SAMPLE {

@@ -22,7 +22,7 @@ const SUSPECTS_MAX: usize = 100_000;
 #[derive(Debug, Default)]
 pub(crate) struct RecentlyRejected {
     known: HashMap<u64, Instant>,
-    /// Origins that were found to be accepted, and when. A later bisection skips them.
+    /// Origins that were found to be accepted, and when. A later bisection sends them together.
     good: HashMap<u64, Instant>,
     /// The origins in `known` that were rejected only for a timestamp, so their next item may be
     /// valid.
@@ -105,7 +105,7 @@ impl RecentlyRejected {
         }
         let now = Instant::now();
         if counts.values().all(|(_, refused)| *refused == 0) {
-            // Nothing was found, so an origin that was skipped may be the cause.
+            // Nothing was found, so one of the accepted origins may be the cause.
             self.good.clear();
         }
         for (identity, (all, refused)) in counts {

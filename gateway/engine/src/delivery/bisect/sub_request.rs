@@ -16,6 +16,8 @@ pub(crate) struct SubRequest {
     pub(crate) rejection: Option<Arc<Rejection>>,
     /// Whether it certainly contains a rejected item.
     pub(crate) has_rejected: bool,
+    /// Whether the backend accepted all its series recently, so that it is worth sending whole.
+    pub(super) is_likely_accepted: bool,
     /// Whether its samples are older than others of their series in the same request.
     pub(crate) is_late: bool,
     /// The end of the next sub-request, which contains the rejected item if this one is accepted.
@@ -136,6 +138,7 @@ impl SubRequest {
         Self {
             range,
             has_rejected: false,
+            is_likely_accepted: false,
             sibling_end: None,
             failures: PoisonFailures {
                 own: 0,

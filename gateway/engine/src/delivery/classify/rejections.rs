@@ -278,17 +278,6 @@ pub fn look_up(signal: Signal, words: &str) -> KnownRejection {
     )
 }
 
-/// Whether an error is only about exemplars, in which case the samples count as stored.
-pub fn is_about_exemplars(words: &str) -> bool {
-    let words = words.to_ascii_lowercase();
-    if let Some((_, id)) = words.split_once("err-mimir-") {
-        return id.starts_with("exemplar");
-    }
-    // The message may quote a series, whose name or labels can contain anything.
-    let mut tokens = words.split(|c: char| !(c.is_alphanumeric() || "_\"'/".contains(c)));
-    tokens.any(|token| matches!(token, "exemplar" | "exemplars")) && !words.contains("sample")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -403,23 +392,5 @@ mod tests {
         let unknown = look_up(Signal::Traces, "out of order");
         assert_eq!(unknown, KnownRejection::default());
         assert_eq!(unknown.rest, ValidItemsOutcome::Unknown);
-    }
-
-    #[test]
-    fn exemplar_errors_are_told_from_sample_errors() {
-        assert!(is_about_exemplars("out of order exemplar"));
-        assert!(is_about_exemplars(
-            "no labels (err-mimir-exemplar-labels-missing)"
-        ));
-        for series_error in [
-            "series: 'exemplar' (err-mimir-label-value-too-long)",
-            "label name too long for metric: prometheus_tsdb_exemplar_max",
-            "duplicate label name: up{kind=\"exemplar\"}",
-        ] {
-            assert!(!is_about_exemplars(series_error), "{series_error}");
-        }
-        assert!(!is_about_exemplars(
-            "out of order sample, duplicate exemplar"
-        ));
     }
 }

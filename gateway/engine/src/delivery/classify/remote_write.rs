@@ -11,11 +11,13 @@ use http::{HeaderMap, StatusCode};
 use protos::{Signal, prometheus::Version};
 
 use super::{
-    CANCELED, ERROR_BYTES_MAX, is_above_burst, is_limit, is_page, is_proxy_error, is_size,
-    rejections::{KnownRejection, RejectionCause, ValidItemsOutcome, is_about_exemplars, look_up},
+    CANCELED, ERROR_BYTES_MAX,
+    exemplars::is_about_exemplars,
+    is_above_burst, is_limit, is_page, is_proxy_error, is_size,
+    rejections::{KnownRejection, RejectionCause, ValidItemsOutcome, look_up},
     retry_after,
 };
-use crate::delivery::{DeliveryVerdict, Rejection, dead_letter::words};
+use crate::delivery::{DeliveryVerdict, Rejection, RetryCause, dead_letter::words};
 
 /// The headers in which a 2.0 endpoint reports how many samples it wrote.
 const WRITTEN: [&str; 2] = [
@@ -48,6 +50,11 @@ pub struct WriteResponse {
 pub enum ResponseClass {
     /// An outcome for the data.
     Known(DeliveryVerdict),
+    /// The endpoint rejected an exemplar, and possibly samples too. See [`super::exemplars`].
+    ExemplarRejected {
+        /// The error message.
+        message: String,
+    },
     /// The endpoint does not support remote write 2.0.
     UnknownMessage {
         /// The error message.
@@ -69,7 +76,13 @@ impl WriteResponse {
         if self.status == StatusCode::UNSUPPORTED_MEDIA_TYPE && self.sent == Version::V2 {
             return ResponseClass::UnknownMessage { message };
         }
-        ResponseClass::Known(self.failure(message, &said))
+        match self.failure(message, &said) {
+            DeliveryVerdict::Refused(rejection) if is_about_exemplars(&said) => {
+                let message = rejection.message;
+                ResponseClass::ExemplarRejected { message }
+            }
+            verdict => ResponseClass::Known(verdict),
+        }
     }
 
     fn success(&self) -> ResponseClass {
@@ -130,7 +143,8 @@ impl WriteResponse {
                 reason: "rate_limited",
                 message,
             },
-            408 | 425 | 429 | 503 => DeliveryVerdict::Retry { after, message },
+            408 | 425 | 429 => DeliveryVerdict::retry(RetryCause::Busy, after, message),
+            503 => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
             500 if known.is_rollback() => self.refused("refused", message, said, known),
             500 | 502 | 504 | CANCELED | 506..=599 => {
                 DeliveryVerdict::Unanswered { after, message }
@@ -139,12 +153,6 @@ impl WriteResponse {
                 DeliveryVerdict::Pause { message }
             }
             _ if is_proxy_error(&self.headers, &self.body) => DeliveryVerdict::Pause { message },
-            400 | 409 if is_about_exemplars(said) => {
-                tracing::debug!(
-                    "the endpoint rejected an exemplar and stored the samples: {message}"
-                );
-                DeliveryVerdict::Delivered
-            }
             // Only Thanos returns 409, and it stores the valid samples.
             409 => {
                 let known = KnownRejection {
@@ -201,6 +209,7 @@ mod tests {
     fn word(judgement: &ResponseClass) -> &'static str {
         match judgement {
             ResponseClass::UnknownMessage { .. } => "unknown message",
+            ResponseClass::ExemplarRejected { .. } => "exemplar",
             ResponseClass::Known(DeliveryVerdict::Delivered) => "delivered",
             ResponseClass::Known(DeliveryVerdict::Partial { .. }) => "partial",
             ResponseClass::Known(DeliveryVerdict::Dropped { reason, .. }) => reason,
@@ -269,7 +278,7 @@ mod tests {
             ("", "invalid", ValidItemsOutcome::Unknown),
             (
                 "out of order exemplar",
-                "delivered",
+                "exemplar",
                 ValidItemsOutcome::Unknown,
             ),
         ] {

@@ -220,6 +220,7 @@ mod tests {
     use SubRequestAction::*;
 
     use super::*;
+    use crate::delivery::RetryCause;
 
     /// Ten samples of several series, on their first attempt.
     const NEW: DecisionInput = DecisionInput {
@@ -334,13 +335,13 @@ mod tests {
     #[rustfmt::skip]
     fn failures() {
         let (after, message) = (None, String::new);
-        let refused = DeliveryVerdict::no_answer("cannot connect to backend");
+        let refused = DeliveryVerdict::retry(RetryCause::Unreachable, after, message());
         let failed = DeliveryVerdict::Failed { after, message: message() };
         let unanswered = DeliveryVerdict::Unanswered { after, message: message() };
         let forbidden = DeliveryVerdict::Pause { message: message() };
         let throttled = DeliveryVerdict::Throttled { after, message: message() };
         let unready = DeliveryVerdict::Unready { message: message() };
-        let unavailable = DeliveryVerdict::Retry { after, message: "HTTP status 503".into() };
+        let unavailable = DeliveryVerdict::retry(RetryCause::Unavailable, after, message());
         let poisoned = |base| with(base, |s| s.backend.has_poison = true);
         let failing = |failures, others_succeeded| {
             with(SINGLE, |s| (s.failures, s.others_succeeded) = (failures, others_succeeded))

@@ -170,16 +170,8 @@ impl MergedRequest {
         if !self.has_late_samples || sub.is_late || sub.state.is_verifying() {
             return;
         }
-        let late = late_samples(&self.samples());
-        let mut order = self.ensure_order(progress, Some(sub));
-        let start = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| late.contains(&item));
-        progress.order = Some(order);
-        if start > sub.range.start && start < sub.range.end {
-            let mut late = sub.clone();
-            (late.range.start, late.is_late) = (start, true);
-            sub.range.end = start;
-            progress.put_back(late);
-        }
+        self.ensure_order(progress, Some(sub));
+        progress.split_off_late(sub, &late_samples(&self.samples()));
     }
 
     /// Adds a record that belonged to the request at its first attempt.

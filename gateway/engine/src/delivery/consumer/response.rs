@@ -258,38 +258,33 @@ impl RequestSender {
         if has_named && rejection.rest == ValidItemsOutcome::Refused {
             progress.cited = Some(rejection.clone());
         }
-        let is_first_rejection = sub.rejection.is_none();
-        let late = if is_first_rejection && sub.items() > 0 {
-            late_samples(&request.samples())
-        } else {
-            HashSet::new()
-        };
-        let start = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| late.contains(&item));
         progress.order = Some(order);
         if sub.items() == 0 {
             return;
         }
-        let has_late = start > sub.range.start && start < sub.range.end;
+        let is_first_rejection = sub.rejection.is_none();
+        let late = if is_first_rejection {
+            late_samples(&request.samples())
+        } else {
+            HashSet::new()
+        };
+        let items = progress.items(&sub.range);
+        let has_late = items.iter().any(|item| late.contains(item))
+            && !items.iter().all(|item| late.contains(item));
         let is_verifying = sub.state.is_verifying();
-        // That a series was within the limits says nothing about its timestamps.
-        let is_limit =
-            rejection.fault == RejectionCause::Origin && self.payload_format.has_series();
-        if is_limit && is_verifying && is_first_rejection && !has_late {
-            progress.skip_accepted_series(&mut sub, &self.suspects());
-        }
         if !has_named && !has_late {
+            let is_limit =
+                rejection.fault == RejectionCause::Origin && self.payload_format.has_series();
+            if is_limit && is_verifying && is_first_rejection {
+                return progress.bisect_new_series(sub, rejection, &self.suspects());
+            }
             return progress.bisect(sub, rejection);
         }
         sub.has_rejected = false;
         if is_verifying || has_late {
             sub.rejection.get_or_insert_with(|| rejection.clone());
         }
-        if has_late {
-            let mut late = sub.clone();
-            (late.range.start, late.is_late) = (start, true);
-            sub.range.end = start;
-            progress.put_back(late);
-        }
+        progress.split_off_late(&mut sub, &late);
         let is_bisected = sub.rejection.is_some();
         progress.put_back(sub);
         if is_bisected {

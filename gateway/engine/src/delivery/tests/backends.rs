@@ -18,7 +18,6 @@ use rand::{
     seq::{IndexedRandom, SliceRandom},
 };
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{outage::until, *};
 use crate::{
@@ -315,20 +314,6 @@ impl BackendModel {
     }
 }
 
-/// Makes the paused clock advance in small steps. Otherwise it would jump while the WAL waits for
-/// the disk.
-pub(super) fn steady(step_milliseconds: u64) -> AbortOnDropHandle<()> {
-    let step = Duration::from_millis(step_milliseconds);
-    AbortOnDropHandle::new(tokio::spawn(async move {
-        loop {
-            // The clock does not advance during a blocking task.
-            let wait = || std::thread::sleep(Duration::from_micros(100));
-            let _ = tokio::task::spawn_blocking(wait).await;
-            tokio::time::sleep(step).await;
-        }
-    }))
-}
-
 /// All items by number.
 type All = Arc<BTreeMap<u32, TestItem>>;
 
@@ -352,7 +337,7 @@ impl Destination for RuleBackend {
             let (is_put_off, is_lost) = (happens(), happens());
             let (after, message) = (None, "trouble".to_owned());
             if is_put_off {
-                return DeliveryVerdict::Retry { after, message };
+                return DeliveryVerdict::retry(RetryCause::Busy, after, message);
             }
             let answer = model.ingest(&mut state, &items);
             if is_lost {
@@ -478,8 +463,10 @@ impl GatewayRun {
         settings: DeliverySettings,
     ) -> Self {
         let kind = backend.0.kind;
-        let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::start());
-        services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
+        let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::unstarted());
+        let wal = wal::Wal::open(wal::Options::new(folder)).unwrap();
+        clock::wait_for(&wal);
+        services.open(wal);
         let ctx = ComponentContext::alone("a.b.c", services.clone());
         let name = ctx.id().clone();
         let sender = QueueSender::of(kind.family(), name, ctx, settings, backend.clone());
@@ -555,6 +542,10 @@ async fn run(
     let life = GatewayRun::begin(folder.path(), &backend, settings());
     for items in waiting {
         life.ingest(items).await;
+        // Varies which requests are merged.
+        if random.random_bool(0.2) {
+            tokio::time::sleep(Duration::from_millis(random.random_range(0..100))).await;
+        }
     }
     until("the queue is empty", || life.stats().items == 0).await;
     let letters = DeadLetters::new(life.services.log().clone());
@@ -579,61 +570,63 @@ fn bad(all: &All, is_bad: impl Fn(ItemFault) -> bool) -> BTreeSet<u32> {
     items.map(|item| item.number).collect()
 }
 
-#[tokio::test(start_paused = true)]
-async fn valid_items_are_stored_and_invalid_ones_dead_lettered() {
-    let _clock = steady(1);
-    for seed in 0..6 {
-        for kind in BackendKind::ALL {
-            let (stats, dead, stored, all) = run(kind, seed, 0, 0).await;
-            let good = bad(&all, |fault| fault == ItemFault::None);
-            assert_eq!(stored, good, "{kind:?} {seed}");
-            let refused = bad(&all, |fault| fault != ItemFault::None);
-            assert_eq!(dead, refused, "{kind:?} {seed}: {stats:?}");
-            let dropped: u64 = stats.dropped.values().sum();
-            let expected = (good.len() as u64, refused.len() as u64);
-            assert_eq!(
-                (stats.delivered, dropped),
-                expected,
-                "{kind:?} {seed}: {stats:?}"
-            );
+#[test]
+fn valid_items_are_stored_and_invalid_ones_dead_lettered() {
+    clock::run(async {
+        for seed in 0..12 {
+            for kind in BackendKind::ALL {
+                let (stats, dead, stored, all) = run(kind, seed, 0, 0).await;
+                let good = bad(&all, |fault| fault == ItemFault::None);
+                assert_eq!(stored, good, "{kind:?} {seed}");
+                let refused = bad(&all, |fault| fault != ItemFault::None);
+                assert_eq!(dead, refused, "{kind:?} {seed}: {stats:?}");
+                let dropped: u64 = stats.dropped.values().sum();
+                let expected = (good.len() as u64, refused.len() as u64);
+                assert_eq!(
+                    (stats.delivered, dropped),
+                    expected,
+                    "{kind:?} {seed}: {stats:?}"
+                );
+            }
         }
-    }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn valid_items_survive_lost_responses_and_crashes() {
-    let _clock = steady(10);
-    for seed in 100..103 {
-        for kind in BackendKind::ALL {
-            let (stats, dead, stored, all) = run(kind, seed, 12, seed as u32 % 3).await;
-            let good = bad(&all, |fault| fault == ItemFault::None);
-            assert!(
-                stored.is_superset(&good),
-                "{kind:?} {seed}: {:?}",
-                &good - &stored
-            );
-            // An out-of-order sample cannot be told from a duplicate.
-            let refused = bad(&all, |fault| {
-                matches!(fault, ItemFault::Own | ItemFault::Series)
-            });
-            // Mimir's rejected items are unconfirmed if newer samples cannot wait for the
-            // bisection.
-            assert!(
-                kind == BackendKind::Mimir || dead.is_superset(&refused),
-                "{kind:?} {seed}: {:?}",
-                &refused - &dead
-            );
-            assert!(
-                dead.is_disjoint(&good),
-                "{kind:?} {seed}: {:?}",
-                &dead & &good
-            );
-            assert!(
-                stats.balances() && stats.items == 0,
-                "{kind:?} {seed}: {stats:?}"
-            );
+#[test]
+fn valid_items_survive_lost_responses_and_crashes() {
+    clock::run(async {
+        for seed in 100..106 {
+            for kind in BackendKind::ALL {
+                let (stats, dead, stored, all) = run(kind, seed, 12, seed as u32 % 3).await;
+                let good = bad(&all, |fault| fault == ItemFault::None);
+                assert!(
+                    stored.is_superset(&good),
+                    "{kind:?} {seed}: {:?}",
+                    &good - &stored
+                );
+                // An out-of-order sample cannot be told from a duplicate.
+                let refused = bad(&all, |fault| {
+                    matches!(fault, ItemFault::Own | ItemFault::Series)
+                });
+                // Mimir's rejected items are unconfirmed if newer samples cannot wait for the
+                // bisection.
+                assert!(
+                    kind == BackendKind::Mimir || dead.is_superset(&refused),
+                    "{kind:?} {seed}: {:?}",
+                    &refused - &dead
+                );
+                assert!(
+                    dead.is_disjoint(&good),
+                    "{kind:?} {seed}: {:?}",
+                    &dead & &good
+                );
+                assert!(
+                    stats.balances() && stats.items == 0,
+                    "{kind:?} {seed}: {stats:?}"
+                );
+            }
         }
-    }
+    });
 }
 
 /// How long a backend with 30 ms latency takes to store the valid items of a backlog in which `bad`
@@ -681,63 +674,66 @@ async fn backlog(kind: BackendKind, bad: u32) -> Duration {
     took
 }
 
-#[tokio::test(start_paused = true)]
-async fn one_percent_rejected_items_barely_slow_delivery() {
-    let _clock = steady(5);
-    for kind in [
-        BackendKind::Mimir,
-        BackendKind::Prometheus,
-        BackendKind::Loki,
-        BackendKind::Tempo,
-    ] {
-        let (without, with) = (backlog(kind, 0).await, backlog(kind, 2).await);
-        println!("{kind:?}: {with:?}, and {without:?} without");
-        // It usually takes a tenth longer. The margin allows for the WAL's real I/O time.
-        assert!(
-            with < without * 4,
-            "{kind:?}: {with:?}, and {without:?} without"
-        );
-    }
+#[test]
+fn one_percent_rejected_items_barely_slow_delivery() {
+    clock::run(async {
+        for kind in [
+            BackendKind::Mimir,
+            BackendKind::Prometheus,
+            BackendKind::Loki,
+            BackendKind::Tempo,
+        ] {
+            let (without, with) = (backlog(kind, 0).await, backlog(kind, 2).await);
+            println!("{kind:?}: {with:?}, and {without:?} without");
+            // It usually takes a tenth longer.
+            assert!(
+                with < without * 4,
+                "{kind:?}: {with:?}, and {without:?} without"
+            );
+        }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn tenant_above_its_series_limit_does_not_lag() {
-    const SERIES: u32 = 2000;
-    let scrape = |scrape: u32| {
-        let item = |series: u32| TestItem {
-            number: scrape * SERIES + series,
-            series,
-            time: 1000 * i64::from(scrape + 1),
-            fault: if series % 100 == 7 {
-                ItemFault::Series
-            } else {
-                ItemFault::None
-            },
+#[test]
+fn tenant_above_its_series_limit_does_not_lag() {
+    clock::run(async {
+        const SERIES: u32 = 2000;
+        let scrape = |scrape: u32| {
+            let item = |series: u32| TestItem {
+                number: scrape * SERIES + series,
+                series,
+                time: 1000 * i64::from(scrape + 1),
+                fault: if series % 100 == 7 {
+                    ItemFault::Series
+                } else {
+                    ItemFault::None
+                },
+            };
+            (0..SERIES).map(item).collect::<Vec<_>>()
         };
-        (0..SERIES).map(item).collect::<Vec<_>>()
-    };
-    let scrapes: Vec<Vec<TestItem>> = (0..8).map(scrape).collect();
-    let _clock = steady(5);
-    let backend = RuleBackend::new(BackendKind::Mimir, &scrapes, 0, Duration::from_millis(30));
-    let folder = tempfile::tempdir().unwrap();
-    let life = GatewayRun::begin(folder.path(), &backend, settings());
-    let mut taken = Vec::new();
-    for items in &scrapes {
-        taken.push(Instant::now());
-        life.ingest(items).await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    until("the queue is empty", || life.stats().items == 0).await;
-    let stats = life.stats();
-    life.end().await;
-    let state = backend.0.state.lock().unwrap();
-    let lag = |(number, arrived): (&u32, &Instant)| *arrived - taken[(*number / SERIES) as usize];
-    let lag = state.arrived.iter().map(lag).max().unwrap();
-    assert!(lag < Duration::from_secs(5), "{lag:?}");
-    assert_eq!(
-        stats.dropped["dead_lettered:series_limit"],
-        8 * 20,
-        "{stats:?}"
-    );
-    assert!(state.requests < 400, "{}", state.requests);
+        let scrapes: Vec<Vec<TestItem>> = (0..8).map(scrape).collect();
+        let backend = RuleBackend::new(BackendKind::Mimir, &scrapes, 0, Duration::from_millis(30));
+        let folder = tempfile::tempdir().unwrap();
+        let life = GatewayRun::begin(folder.path(), &backend, settings());
+        let mut taken = Vec::new();
+        for items in &scrapes {
+            taken.push(Instant::now());
+            life.ingest(items).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        until("the queue is empty", || life.stats().items == 0).await;
+        let stats = life.stats();
+        life.end().await;
+        let state = backend.0.state.lock().unwrap();
+        let lag =
+            |(number, arrived): (&u32, &Instant)| *arrived - taken[(*number / SERIES) as usize];
+        let lag = state.arrived.iter().map(lag).max().unwrap();
+        assert!(lag < Duration::from_secs(5), "{lag:?}");
+        assert_eq!(
+            stats.dropped["dead_lettered:series_limit"],
+            8 * 20,
+            "{stats:?}"
+        );
+        assert!(state.requests < 400, "{}", state.requests);
+    });
 }

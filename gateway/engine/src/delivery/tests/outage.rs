@@ -358,9 +358,21 @@ async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
     let in_flight = || backend.attempts().len() - backend.taken().len();
     until("exactly four requests are in flight", || in_flight() == 4).await;
     // Progress is persisted some milliseconds after the last response.
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    let killed = tempfile::tempdir().unwrap();
-    copy(rig.folder.path(), killed.path());
+    let mut persisted = None;
+    for _ in 0..300 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let [inspected, killed] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        copy(rig.folder.path(), killed.path());
+        copy(killed.path(), inspected.path());
+        let wal = wal::Wal::open(wal::Options::new(inspected.path())).unwrap();
+        let delivered: u64 = wal.queues().iter().map(|queue| queue.delivered).sum();
+        wal.close();
+        if delivered + 4 >= backend.taken().len() as u64 {
+            persisted = Some(killed);
+            break;
+        }
+    }
+    let killed = persisted.expect("the progress is never persisted");
     let (taken, attempts) = (backend.taken(), backend.attempts());
 
     let heir = ScriptedBackend::answering([]);
@@ -438,10 +450,7 @@ async fn request_that_keeps_failing_is_split() {
 
 #[tokio::test(start_paused = true)]
 async fn zero_retry_after_still_backs_off() {
-    let now = || DeliveryVerdict::Retry {
-        after: Some(Duration::ZERO),
-        message: "at once".into(),
-    };
+    let now = || DeliveryVerdict::retry(RetryCause::Busy, Some(Duration::ZERO), "at once");
     let backend = ScriptedBackend::answering(std::iter::repeat_with(now).take(10));
     let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("a", logs([1]), 1).await.unwrap();

@@ -6,7 +6,6 @@
 //! count (`10000`) or a range (`17..18`).
 
 mod backend;
-mod clock;
 mod fan_out;
 mod gateway;
 mod invariants;
@@ -31,6 +30,7 @@ use self::{
     gateway::SimulatedGateway,
     plan::{FaultKind, Plan},
 };
+use super::clock;
 
 const DEFAULT_SEEDS: Range<u64> = 0..64;
 

@@ -8,6 +8,7 @@ use std::{collections::HashSet, ops::Range, sync::Arc};
 
 use super::{REPLAYED, RequestProgress, UNCONFIRMED, UndeliveredItems};
 use crate::delivery::{
+    Rejection,
     bisect::{
         recently_rejected::RecentlyRejected,
         sub_request::{SendState, SubRequest},
@@ -23,8 +24,6 @@ const PARTLY_REJECTED: &str = "the backend rejected an unknown part of the reque
 pub(super) struct VerificationState {
     /// Sub-requests whose newest samples the backend accepted.
     verified: Vec<SubRequest>,
-    /// Series that were not verified because they were accepted recently.
-    skipped: Vec<SubRequest>,
     /// The number of rejected items, if the backend reports it.
     reported: Option<u64>,
 }
@@ -35,32 +34,39 @@ impl RequestProgress {
         *self.verification.reported.get_or_insert(0) += items;
     }
 
-    /// Removes the series from a sub-request that the backend accepted recently, unless that is all
-    /// of them.
-    pub(crate) fn skip_accepted_series(&mut self, sub: &mut SubRequest, known: &RecentlyRejected) {
-        let Some(order) = self.order.as_mut().map(Arc::make_mut) else {
-            return;
-        };
-        let start = order.arrange(&sub.range, |_, series| known.was_accepted(series));
-        if start > sub.range.start && start < sub.range.end {
-            let skipped = sub.part(start..sub.range.end);
-            self.verification.skipped.push(skipped);
-            sub.range.end = start;
+    /// Starts the search for the series that exceed a limit. Series that the backend accepted
+    /// recently go first, in one request: they are within the limit, but the backend reports only one
+    /// error, which may hide a rejected timestamp of theirs.
+    pub(crate) fn bisect_new_series(
+        &mut self,
+        sub: SubRequest,
+        rejection: &Arc<Rejection>,
+        known: &RecentlyRejected,
+    ) {
+        let Range { start, end } = sub.range;
+        let order = self.order.as_mut().map(Arc::make_mut);
+        let is_new = |_, series| !known.was_accepted(series);
+        let first_new = order.map_or(start, |order| order.arrange(&sub.range, is_new));
+        if first_new == start || first_new == end {
+            return self.bisect(sub, rejection);
         }
+        let sub = SubRequest {
+            group: start,
+            rejection: Some(rejection.clone()),
+            ..sub
+        };
+        self.put_back(sub.part(first_new..end));
+        self.put_back(SubRequest {
+            is_likely_accepted: true,
+            sibling_end: Some(end),
+            ..sub.part(start..first_new)
+        });
+        self.leave_main_path();
     }
 
     /// Records that the backend accepted the newest sample of each series in a sub-request.
-    pub(crate) fn verified(&mut self, mut sub: SubRequest) {
+    pub(crate) fn verified(&mut self, sub: SubRequest) {
         self.delivered(&sub);
-        if sub.has_rejected
-            && let Some(rejection) = &sub.rejection
-        {
-            // The rejected item is not here, so it must be in a series that was skipped.
-            for skipped in std::mem::take(&mut self.verification.skipped) {
-                self.bisect(skipped, rejection);
-                sub.has_rejected = false;
-            }
-        }
         self.verification.verified.push(sub);
     }
 
@@ -99,11 +105,6 @@ impl RequestProgress {
         was_delayed: bool,
     ) {
         let verified = std::mem::take(&mut self.verification.verified);
-        if !self.has_dead_letters() {
-            for skipped in std::mem::take(&mut self.verification.skipped) {
-                self.lose_unconfirmed(&skipped, skipped.range.clone());
-            }
-        }
         if let Some(order) = self.order.clone() {
             let older: Vec<(&SubRequest, u64)> = verified
                 .iter()

@@ -230,10 +230,14 @@ impl ModelBackend {
             .or(has_poison.then_some(self.behaviour.on_poison))
         {
             Some(FailureMode::ConnectionRefused) => {
-                return DeliveryVerdict::no_answer("cannot connect to it");
+                return DeliveryVerdict::retry(
+                    crate::delivery::RetryCause::Unreachable,
+                    None,
+                    "connection refused",
+                );
             }
             Some(FailureMode::ConnectionReset) => {
-                return DeliveryVerdict::no_answer("connection reset");
+                return DeliveryVerdict::unanswered("connection reset");
             }
             Some(FailureMode::Status(status)) => return self.respond(status, "no", items.len()),
             None => {}
@@ -278,7 +282,7 @@ impl ModelBackend {
             }
         }
         if state.random.random_bool(self.behaviour.lost_responses) {
-            return DeliveryVerdict::no_answer("connection reset");
+            return DeliveryVerdict::unanswered("connection reset");
         }
         let (status, message) = error.unwrap_or((200, ""));
         self.respond(status, message, items.len())
