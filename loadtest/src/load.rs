@@ -407,9 +407,15 @@ mod tests {
         };
         let stop = watch::Sender::new(false);
         let stopping = stop.subscribe();
-        let running = load.run(&generator, &oracle, &gauge, &stopping);
+        let mut running = Box::pin(load.run(&generator, &oracle, &gauge, &stopping));
         let time = Duration::from_millis(100);
-        assert!(tokio::time::timeout(time, running).await.is_err());
+        for _ in 0..600 {
+            assert!(tokio::time::timeout(time, &mut running).await.is_err());
+            if backend.counts().requests > 0 {
+                break;
+            }
+        }
+        drop(running);
         let before = backend.counts().requests;
         assert!(before > 0);
         sleep(time).await;

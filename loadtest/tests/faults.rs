@@ -75,8 +75,25 @@ async fn harness_loses_no_acknowledged_items() {
             })),
             BackendFault::Healthy,
         ] {
-            backend.inject(fault).await.unwrap();
+            backend.inject(fault.clone()).await.unwrap();
             sleep(Duration::from_millis(150)).await;
+            // On a busy host, or while all clients hang, no request may have met the fault yet.
+            for _ in 0..6000 {
+                let counts = backend.counts();
+                let has_happened = match fault {
+                    BackendFault::Refuse(_) => counts.refused > 0,
+                    BackendFault::LoseResponse => counts.responses_lost > 0,
+                    BackendFault::Down => gauge.sent().unreachable > 0,
+                    BackendFault::Hang => counts.hung > 0,
+                    BackendFault::RefuseConnections => counts.connections_refused > 0,
+                    BackendFault::Slow(_) => counts.slowed > 0,
+                    _ => true,
+                };
+                if has_happened {
+                    break;
+                }
+                sleep(Duration::from_millis(10)).await;
+            }
         }
         stop.send_replace(true);
         while let Some(load) = loads.join_next().await {

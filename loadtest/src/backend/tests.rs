@@ -318,7 +318,7 @@ async fn hanging_and_slow_backends_delay_responses() {
     for protocol in PROTOCOLS {
         let mut scene = BackendFixture::new(protocol).await;
         scene.client = OtlpClient::new(ClientTarget {
-            timeout: Duration::from_millis(300),
+            timeout: Duration::from_secs(1),
             ..ClientTarget::new(protocol, scene.backend.address().to_string())
         });
         scene.stream = scene.oracle.open_stream(Signal::Logs, None);

@@ -172,6 +172,13 @@ async fn files_of_a_drained_backlog_are_reclaimed() {
     }
 }
 
+/// The bytes that this thread has read so far. Recovery runs on the thread that opens the WAL.
+fn bytes_read() -> u64 {
+    let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+    let bytes = io.lines().find_map(|line| line.strip_prefix("rchar: "));
+    bytes.unwrap().parse().unwrap()
+}
+
 #[tokio::test]
 async fn opening_does_not_read_the_backlog() {
     let folder = folder();
@@ -184,15 +191,12 @@ async fn opening_does_not_read_the_backlog() {
         log.commit(appends).await.unwrap();
     }
     log.close();
-    let began = Instant::now();
+    let before = bytes_read();
     let log = open(folder.path());
-    let took = began.elapsed();
+    let read = bytes_read() - before;
     let stats = queue(&log, "a").stats().unwrap();
     assert_eq!((stats.records, stats.opened), (1200, true));
-    assert!(
-        took < Duration::from_secs(1),
-        "300 MB took {took:?} to open"
-    );
+    assert!(read < 100_000_000, "opening 300 MB read {read} bytes");
     let limits = QueueLimits::default();
     let mut reader = log.queue("a", limits).unwrap().reader().unwrap();
     assert_eq!(number(&next(&mut reader).await), 0);

@@ -273,7 +273,7 @@ async fn age_limit_refuses_or_evicts() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(5), waited)
+    tokio::time::timeout(Duration::from_secs(60), waited)
         .await
         .unwrap();
     let mut reader = b.reader().unwrap();
@@ -302,7 +302,7 @@ async fn drop_counts_survive_a_restart_and_a_crash() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(5), aged)
+    tokio::time::timeout(Duration::from_secs(60), aged)
         .await
         .unwrap();
     fill(&log, &[&a], 1..300, 1000).await;

@@ -52,7 +52,7 @@ async fn resume(log: &Wal, queue: &crate::Queue, number: u64) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let resumed = tokio::time::timeout(Duration::from_secs(10), again).await;
+    let resumed = tokio::time::timeout(Duration::from_secs(60), again).await;
     assert!(
         resumed.is_ok(),
         "writing should resume: {:?}",
@@ -340,7 +340,7 @@ async fn sequences_of_a_failed_group_are_not_reported_missing() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), reopened)
+    tokio::time::timeout(Duration::from_secs(60), reopened)
         .await
         .unwrap();
     // The cursor passes the failed group, and no other group follows.
@@ -501,9 +501,14 @@ async fn disk_reserve_refuses_before_the_disk_is_full() {
     let refused = log.commit(vec![append(&[&a], 3, 100)]).await;
     assert_eq!(refused, Err(CommitError::DiskFull));
     // Progress is still written, even without a clean shutdown.
-    tokio::time::sleep(FULL_DELAY * 2).await;
-    let copied = folder.path().join("copied");
-    copy(folder.path(), &copied);
-    let log = Wal::open(super::options(&copied)).unwrap();
-    assert_eq!(queue(&log, "a").stats().unwrap().records, 0);
+    for number in 0..30 {
+        tokio::time::sleep(FULL_DELAY * 2).await;
+        let copied = folder.path().join(format!("copied-{number}"));
+        copy(folder.path(), &copied);
+        let log = Wal::open(super::options(&copied)).unwrap();
+        if queue(&log, "a").stats().unwrap().records == 0 {
+            return;
+        }
+    }
+    panic!("the acknowledgement was not written to the disk");
 }

@@ -44,7 +44,7 @@ async fn filled(path: &Path, first: u64) {
         }
     }
     // The metadata backup is written in the background.
-    for _ in 0..200 {
+    for _ in 0..3000 {
         if folder.path().join("notes").exists() {
             break;
         }

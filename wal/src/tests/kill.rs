@@ -13,6 +13,9 @@ use crate::{Outcome, Wal};
 /// Passes the WAL directory to the child process.
 const PATH: &str = "WAL_VICTIM_PATH";
 
+/// A test needs more commits than this to prove anything.
+const COMMITS_MIN: usize = 20;
+
 /// The child process: commits from several callers, consumes some records and prints what was
 /// acknowledged. Does nothing without a path.
 #[test]
@@ -107,6 +110,16 @@ impl ChildProcess {
         self.said.lock().unwrap().acknowledged.clone()
     }
 
+    /// Waits up to half a minute for the number of commits that [`KillCounts::check`] requires.
+    pub(super) fn wait_for_commits(&self) {
+        for _ in 0..3000 {
+            if self.acknowledged().len() > COMMITS_MIN {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     /// Kills the process if it is still running, and returns what it reported.
     pub(super) fn kill(mut self) -> KillCounts {
         self.child.kill().unwrap();
@@ -141,7 +154,7 @@ impl KillCounts {
     /// Checks that every acknowledged commit is still pending or was consumed.
     pub(super) async fn check(&self, path: &Path) {
         assert!(
-            self.acknowledged.len() > 20,
+            self.acknowledged.len() > COMMITS_MIN,
             "only {} commits",
             self.acknowledged.len()
         );
@@ -177,6 +190,9 @@ async fn kill_loses_no_acknowledged_commit() {
     for life in 0..6u64 {
         let mut victim = ChildProcess::start(folder.path());
         std::thread::sleep(Duration::from_millis(150 + 90 * life));
+        if life == 5 {
+            victim.wait_for_commits();
+        }
         assert!(victim.is_running(), "the child exited early");
         let life = victim.kill();
         tally.add(life.acknowledged.clone(), life);

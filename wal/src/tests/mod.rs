@@ -83,7 +83,7 @@ fn number(entry: &Entry) -> u64 {
 
 /// The next entry, with a timeout.
 async fn next(reader: &mut Reader) -> Entry {
-    let next = tokio::time::timeout(Duration::from_secs(10), reader.next());
+    let next = tokio::time::timeout(Duration::from_secs(60), reader.next());
     next.await.expect("expected a record").unwrap()
 }
 

@@ -91,6 +91,9 @@ async fn power_cut_loses_no_acknowledged_commit() {
         let victim = ChildProcess::start(&log);
         // The earliest cuts hit the first start.
         std::thread::sleep(Duration::from_millis(20 + (seed >> 33) % 780));
+        if cut + 1 == cuts {
+            victim.wait_for_commits();
+        }
         let unsynced = device.mount.join(format!("unsynced-{cut}"));
         fs::write(&unsynced, b"gone").unwrap();
         // Only commits acknowledged before the cut must survive: a sync may report success during

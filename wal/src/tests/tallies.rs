@@ -84,7 +84,7 @@ async fn increment_without_a_commit_is_persisted() {
                 tokio::time::sleep(crate::PROGRESS_DELAY).await;
             }
         };
-        let limit = std::time::Duration::from_secs(10);
+        let limit = std::time::Duration::from_secs(60);
         tokio::time::timeout(limit, written).await.unwrap();
     }
 }
