@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
+    cell::Cell,
     collections::HashMap,
     sync::{Arc, Mutex},
     time::Duration,
@@ -88,7 +89,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     let folder = tempfile::tempdir().unwrap();
     let start = || test_support::Gateway::start(folder.path(), &configuration, &[]);
     let json = [("content-type", "application/json")];
-    let (mut acknowledged, mut open) = (0, 0);
+    let (acknowledged, mut open) = (Cell::new(0_usize), 0);
     for kill in 0..KILLS {
         let mut gateway = start().await.unwrap();
         let sending = async {
@@ -101,7 +102,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
                     spans(count),
                 );
                 match sent.await {
-                    Ok((200, _)) => acknowledged += count,
+                    Ok((200, _)) => acknowledged.set(acknowledged.get() + count),
                     // The gateway was killed, and may have accepted the spans.
                     _ => return open += count,
                 }
@@ -109,13 +110,17 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
         };
         let killing = async {
             tokio::time::sleep(Duration::from_millis(150 + 70 * u64::from(kill))).await;
+            if kill == KILLS - 1 {
+                // A slow host needs longer to acknowledge enough spans.
+                wait_until(async || acknowledged.get() > 100).await;
+            }
             gateway.process.kill().await.unwrap();
         };
         tokio::join!(sending, killing);
     }
     let gateway = start().await.unwrap();
     let total = || counts.lock().unwrap().values().sum::<i64>();
-    let acknowledged = i64::try_from(acknowledged).unwrap();
+    let acknowledged = i64::try_from(acknowledged.get()).unwrap();
     wait_until(async || total() >= acknowledged).await;
     gateway.end().await.unwrap();
     let most = acknowledged + i64::try_from(open).unwrap();

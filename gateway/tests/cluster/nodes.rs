@@ -121,7 +121,8 @@ impl TestNode {
     }
 
     pub(crate) async fn get(&self, path: &str) -> String {
-        let (status, text) = fetch::get(&self.admin.to_string(), path).await.unwrap();
+        let admin = self.admin.to_string();
+        let (status, text) = fetch::get_within(&admin, path, TIMEOUT).await.unwrap();
         assert_eq!(status, 200, "{path}: {text}");
         text
     }

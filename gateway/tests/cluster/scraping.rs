@@ -314,13 +314,22 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
             format!("prometheus.scrape.shared\n{url}").as_bytes(),
         ))
     };
-    let mine = (0..TARGETS).filter(|number| owner(number) == Some(1));
-    let heavy: Vec<usize> = mine.take(HEAVY).collect();
+    // The shares depend on the port, and only the largest is sure to have enough targets.
+    let owned_by = |node: usize| -> Vec<usize> {
+        (0..TARGETS)
+            .filter(|number| owner(number) == Some(node))
+            .collect()
+    };
+    let loaded = (0..3_usize)
+        .max_by_key(|node| owned_by(*node).len())
+        .unwrap();
+    // Taken from the ring, because targets can move before the first metrics request.
+    let share_before = owned_by(loaded).len() as f64;
+    let heavy: Vec<usize> = owned_by(loaded).into_iter().take(HEAVY).collect();
     assert_eq!(heavy.len(), HEAVY);
     heavy.iter().for_each(|number| targets.grow(*number, 500));
     let nodes = cluster.start(&["--cluster.balance-interval=2s"]).await;
     until_sharded(&nodes).await;
-    let shares_before = shares(&nodes).await;
     until(
         "heavy targets have moved and the load is even",
         async || {
@@ -333,11 +342,15 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
     )
     .await;
     // The targets move one by one, each at its own scrape time.
+    until("the loaded node has released a target", async || {
+        nodes[loaded].targets().await < share_before
+    })
+    .await;
     until_sharded(&nodes).await;
     let shares_after = shares(&nodes).await;
     assert!(
-        shares_after[1] < shares_before[1] && shares_before[1] - shares_after[1] < HEAVY as f64,
-        "{shares_before:?} {shares_after:?}"
+        shares_after[loaded] < share_before && share_before - shares_after[loaded] < HEAVY as f64,
+        "node {loaded} had {share_before} targets: {shares_after:?}"
     );
     each_has_one_scraper(&targets).await;
     for node in &nodes {

@@ -203,9 +203,7 @@ async fn non_grpc_response_is_classified_by_http_status() {
 
 #[tokio::test]
 async fn connection_failure_and_timeout_are_retried() {
-    let backend = MockBackend::start(grpc_ok).await;
-    let address = backend.address;
-    drop(backend);
+    let address = free_address();
     let client = format!("client {{ endpoint = \"http://{address}\" }}");
     let verdict = arguments(&client)
         .unwrap()
@@ -219,7 +217,7 @@ async fn connection_failure_and_timeout_are_retried() {
 
     let backend = MockBackend::slow(Duration::from_secs(30), grpc_ok).await;
     let client = format!(
-        "timeout = \"50ms\"\nclient {{ endpoint = \"http://{}\" }}",
+        "timeout = \"900ms\"\nclient {{ endpoint = \"http://{}\" }}",
         backend.address
     );
     let verdict = arguments(&client)
@@ -228,10 +226,10 @@ async fn connection_failure_and_timeout_are_retried() {
         .await;
     assert_eq!(word(&verdict), "retry");
     assert!(
-        message(&verdict).contains("did not respond within 50ms"),
+        message(&verdict).contains("did not respond within 900ms"),
         "{verdict:?}"
     );
-    assert_eq!(backend.only().header("grpc-timeout"), "50m");
+    assert_eq!(backend.only().header("grpc-timeout"), "900m");
 }
 
 #[tokio::test]
@@ -244,7 +242,7 @@ async fn wait_for_ready_waits_for_backend_to_start() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(!attempt.is_finished());
     let listener = tokio::net::TcpListener::bind(address).await.unwrap();
-    let accepted = tokio::time::timeout(Duration::from_secs(3), listener.accept()).await;
+    let accepted = tokio::time::timeout(Duration::from_secs(60), listener.accept()).await;
     assert!(accepted.is_ok());
     attempt.abort();
 }

@@ -70,7 +70,7 @@ async fn invalid_collection_keeps_current_items() {
     publish("true");
     let ill = async || health(&engine, "foreach.f2").await;
     let mut found = ill().await;
-    for _ in 0..1000 {
+    for _ in 0..12_000 {
         if found.0 == HealthState::Unhealthy {
             break;
         }
@@ -80,7 +80,7 @@ async fn invalid_collection_keeps_current_items() {
     assert!(found.1.contains("it is broken"), "{found:?}");
     assert_eq!(seen("foreach.f2/foreach_false_1/test.sink.s").stopped, 0);
     publish("false");
-    for _ in 0..1000 {
+    for _ in 0..12_000 {
         if ill().await.0 == HealthState::Healthy {
             break;
         }

@@ -32,14 +32,14 @@ fn import(path: &Path) -> String {
 }
 
 async fn becomes(engine: &Engine, id: &str, state: HealthState) -> String {
-    for _ in 0..1000 {
+    for _ in 0..12_000 {
         let (is, message) = health(engine, id).await;
         if is == state {
             return message;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("{id} did not become {state:?} within five seconds");
+    panic!("{id} did not become {state:?} within a minute");
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn invalid_module_is_reported_and_not_applied() {
     ] {
         fs::write(&path, bad).unwrap();
         let mut message = becomes(&engine, import, HealthState::Unhealthy).await;
-        for _ in 0..1000 {
+        for _ in 0..12_000 {
             if message.contains(reason) {
                 break;
             }

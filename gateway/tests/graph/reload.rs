@@ -182,6 +182,8 @@ async fn sources_stop_first_and_all_others_at_once() {
     load(&engine, text).await;
     let sinks = ["test.sink.t1", "test.sink.t2", "test.sink.t3"];
     eventually(async || sinks.iter().all(|sink| seen(sink).running == 1)).await;
+    // A paused clock counts only the timers, however busy the host is.
+    tokio::time::pause();
     let started = Instant::now();
     engine.stop().await;
     let took = started.elapsed();

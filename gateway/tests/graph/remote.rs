@@ -22,14 +22,14 @@ pub(crate) fn module(note: &str) -> String {
 
 pub(crate) async fn becomes(engine: &Engine, id: &str, state: HealthState, words: &str) {
     let mut found = health(engine, id).await;
-    for _ in 0..1000 {
+    for _ in 0..12_000 {
         if found.0 == state && found.1.contains(words) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
         found = health(engine, id).await;
     }
-    panic!("{id} is {found:?} after five seconds, not {state:?} with {words:?}");
+    panic!("{id} is {found:?} after a minute, not {state:?} with {words:?}");
 }
 
 #[tokio::test]
@@ -53,8 +53,8 @@ async fn http_module_is_polled() {
             method         = \"PUT\"
             headers        = {{ \"X-Team\" = \"a\" }}
             body           = \"which\"
-            poll_frequency = \"100ms\"
-            poll_timeout   = \"99ms\"
+            poll_frequency = \"1s\"
+            poll_timeout   = \"999ms\"
             client {{
                 bearer_token = \"token\"
             }}

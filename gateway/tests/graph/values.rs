@@ -29,8 +29,8 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     let text = format!(
         "remote.http \"v1\" {{
             url            = \"http://{address}\" + test.text.path1.value
-            poll_frequency = \"100ms\"
-            poll_timeout   = \"99ms\"
+            poll_frequency = \"1s\"
+            poll_timeout   = \"999ms\"
         }}
         test.text \"path1\" {{ value = \"/a\" }}
         test.sink \"user1\" {{ note = remote.http.v1.content }}"

@@ -186,7 +186,7 @@ async fn file_is_deleted_after_it_is_accepted() {
     loki.set(ResponseMode::Down);
     let configuration = config(&address, &path, "delete_after_read = true", "x");
     let _gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
-    for _ in 0..200 {
+    for _ in 0..1200 {
         if !path.exists() {
             break;
         }

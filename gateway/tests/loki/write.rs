@@ -167,9 +167,9 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
         gateway.kill().await;
         gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     }
+    loki.until(|loki| loki.answered(503) > 0).await;
     loki.set(ResponseMode::Well);
     loki.until_lines(600).await;
-    assert!(loki.answered(503) > 0, "Loki should have been down");
     let arrived = loki.stream("", r#"{cluster="eu", job="a", via="corten"}"#);
     let mut seen = Vec::new();
     for (time, line, _) in arrived {

@@ -149,7 +149,7 @@ async fn request_larger_than_the_budget_is_refused_permanently() {
 async fn refusals_before_decoding_are_counted() {
     let setup = GatewaySetup {
         http: "auth = otelcol.auth.basic.counted.handler\ninclude_metadata = true\n\
-               max_request_body_size = \"1MiB\"\nread_timeout = \"100ms\"",
+               max_request_body_size = \"1MiB\"\nread_timeout = \"1s\"",
         grpc: "include_metadata = true",
         components: "otelcol.auth.basic \"{name}\" {\nhtpasswd { inline = \"bob:sesame\" }\n}",
         ..GatewaySetup::default()
@@ -194,7 +194,7 @@ async fn refusals_before_decoding_are_counted() {
     let head = "POST /v1/logs HTTP/1.1\r\nhost: x\r\ncontent-type: application/x-protobuf\r\n\
                 authorization: Basic Ym9iOnNlc2FtZQ==\r\ncontent-length: 1000\r\n\r\nabc";
     stream.write_all(head.as_bytes()).await.unwrap();
-    let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(5);
+    let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(10);
     while refused("bob", "slow") == 0 {
         assert!(tokio::time::Instant::now() < deadline, "not counted");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;

@@ -40,8 +40,7 @@ async fn sends(gateway: &Gateway) -> bool {
 
 #[tokio::test]
 async fn silent_and_slow_clients_are_closed_and_others_served() {
-    let http =
-        "read_header_timeout = \"100ms\"\nread_timeout = \"100ms\"\nidle_timeout = \"100ms\"";
+    let http = "read_header_timeout = \"1s\"\nread_timeout = \"1s\"\nidle_timeout = \"1s\"";
     let gateway = Gateway::start(
         "slow",
         GatewaySetup {

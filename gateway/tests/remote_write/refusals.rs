@@ -47,12 +47,7 @@ async fn configuration_errors_keep_samples_queued() {
         backend.judge(move |_| ScriptedResponse::status(status));
         let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(3, 1)).await;
-        for _ in 0..100 {
-            if !backend.seen().is_empty() {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        wait_until(async || !backend.seen().is_empty()).await;
         tokio::time::sleep(Duration::from_millis(200)).await;
         assert_eq!(
             backend.seen().len(),
@@ -74,12 +69,7 @@ async fn component_health_follows_worst_endpoint() {
     let gateway = Gateway::start(folder.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
     other.until(3).await;
-    for _ in 0..100 {
-        if gateway.health().await.starts_with("Unhealthy") {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait_until(async || gateway.health().await.starts_with("Unhealthy")).await;
     gateway.send(&scrape(3, 2)).await;
     other.until(6).await;
     let health = gateway.health().await;

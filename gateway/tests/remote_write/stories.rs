@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use test_support::free_address;
+
 use crate::{
     endpoint::{ItemValue, MockEndpoint, ReceivedItem, ScriptedResponse},
     gateway::{Gateway, THEN, everything, request, scrape, series},
@@ -163,7 +165,8 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
 #[tokio::test]
 async fn restart_during_outage_loses_nothing() {
     let folder = tempfile::tempdir().unwrap();
-    let backend = MockEndpoint::start().await;
+    // An ephemeral port could be reused by another socket during the outage.
+    let backend = MockEndpoint::at(free_address()).await;
     let address = backend.address;
     let text = endpoint(&backend.url(), "");
     drop(backend);
@@ -190,8 +193,10 @@ async fn max_keepalive_time_drops_old_samples() {
     let folder = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     backend.judge(|_| ScriptedResponse::status(503));
-    let wal = "wal {\n min_keepalive_time = \"1ms\"\n max_keepalive_time = \"1s\"\n }";
-    let text = endpoint(&backend.url(), "") + wal;
+    let wal = "wal {\n min_keepalive_time = \"1ms\"\n max_keepalive_time = \"3s\"\n }";
+    // A long backoff would let the second scrape expire too.
+    let backoff = "queue_config {\n max_backoff = \"100ms\"\n";
+    let text = endpoint(&backend.url(), "").replace("queue_config {", backoff) + wal;
     let gateway = Gateway::start(folder.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
     let dropped = gateway.drained().await;

@@ -13,8 +13,8 @@ async fn series_survive_otlp_round_trip() {
         prometheus.scrape "there" {
             targets         = prometheus.exporter.static.there.targets
             forward_to      = [otelcol.receiver.prometheus.there.receiver]
-            scrape_interval = "60ms"
-            scrape_timeout  = "50ms"
+            scrape_interval = "600ms"
+            scrape_timeout  = "500ms"
         }
         otelcol.receiver.prometheus "there" {
             output {

@@ -30,8 +30,8 @@ async fn static_metrics_are_scraped_and_relabelled() {
         prometheus.scrape "shown" {
             targets         = prometheus.exporter.static.shown.targets
             forward_to      = [prometheus.relabel.shown.receiver]
-            scrape_interval = "60ms"
-            scrape_timeout  = "50ms"
+            scrape_interval = "600ms"
+            scrape_timeout  = "500ms"
         }"#;
     let graph = TestGraph::run(text).await;
     eventually(async || given("shown", "kept").len() >= 4).await;

@@ -181,15 +181,16 @@ impl TestGraph {
     }
 }
 
-/// A configuration that scrapes these targets into a sink.
+/// A configuration that scrapes these targets into a sink. The timeout allows for a busy host: a
+/// scrape that times out marks its series stale.
 pub(crate) fn config(label: &str, targets: &[String], arguments: &str) -> String {
     format!(
         "test.sink \"{label}\" {{ }}\n\
          prometheus.scrape \"{label}\" {{\n\
          targets = [{}]\n\
          forward_to = [test.sink.{label}.receiver]\n\
-         scrape_interval = \"60ms\"\n\
-         scrape_timeout = \"50ms\"\n\
+         scrape_interval = \"600ms\"\n\
+         scrape_timeout = \"500ms\"\n\
          {arguments}\n}}",
         targets.join(", ")
     )

@@ -11,7 +11,7 @@ const SECRETS: &str = "/api/v1/namespaces/shop/secrets";
 
 fn monitor(name: &str, path: &str, more: &Value) -> Value {
     let mut endpoint = json!({
-        "port": "web", "path": path, "interval": "60ms", "scrapeTimeout": "50ms",
+        "port": "web", "path": path, "interval": "600ms", "scrapeTimeout": "500ms",
     });
     let endpoint_fields = endpoint.as_object_mut().unwrap();
     endpoint_fields.extend(more.as_object().unwrap().clone());

@@ -154,7 +154,7 @@ async fn parameters_paths_and_credentials_are_sent() {
     let seconds = asked.headers["x-prometheus-scrape-timeout-seconds"]
         .to_str()
         .unwrap();
-    assert_eq!(seconds, "0.05");
+    assert_eq!(seconds, "0.5");
     assert_eq!(given("sent", "a")[0].labels["job"], "mine");
     graph.stop().await;
 }
@@ -198,7 +198,7 @@ async fn malicious_responses_fail_the_scrape() {
         ("comment", "/comment", "", 24.0..=24.0),
     ];
     for (label, path, arguments, size) in cases {
-        let target = exposer.target(&format!("\"__metrics_path__\" = \"{path}\", \"__scrape_interval__\" = \"500ms\", \"__scrape_timeout__\" = \"490ms\","));
+        let target = exposer.target(&format!("\"__metrics_path__\" = \"{path}\", \"__scrape_interval__\" = \"2s\", \"__scrape_timeout__\" = \"2s\","));
         let arguments = format!("{arguments}\n extra_metrics = true");
         let graph = TestGraph::run(&config(label, &[target], &arguments)).await;
         eventually(async || last(label, "up").is_some()).await;

@@ -236,9 +236,12 @@ async fn backlog_of_renamed_component_is_delivered() {
     assert_eq!(gateway.get("/-/reload").await.0, 200);
     assert_eq!(gateway.send("after the reload").await, 200);
     let taken = backend(gateway.backend);
-    let bodies = [(); 2].map(|()| taken.recv_timeout(TIMEOUT).unwrap());
+    // The lines can arrive in one request or in two.
+    let mut bodies: Vec<u8> = Vec::new();
     for line in ["before the reload", "after the reload"] {
-        assert!(bodies.iter().any(|body| holds(body, line)), "{line}");
+        while !holds(&bodies, line) {
+            bodies.extend(taken.recv_timeout(TIMEOUT).expect(line));
+        }
     }
     let log = gateway.program.log();
     assert!(!log.contains("not in the configuration"), "{log}");

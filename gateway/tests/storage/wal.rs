@@ -18,7 +18,7 @@ use loadtest::{
     ports,
 };
 use serde_json::{Value, json};
-use test_support::{capture, corten, program};
+use test_support::{capture, corten, eventually, program};
 
 /// The only queue in these tests. Its backend is down.
 const QUEUE: &str = "otelcol.exporter.otlphttp.away/logs/";
@@ -153,7 +153,7 @@ async fn duplicate_request_is_stored_once_across_kills() {
             "{code:?} {words}"
         );
         // Counts that have no commit of their own reach the disk a few milliseconds later.
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
         gateway.kill().await;
     }
     let (code, list) = wal("list", &data, &["--output=json"]);
@@ -289,6 +289,7 @@ async fn shutdown_drains_backlog_within_timeout() {
         gateway.send(line).await;
     }
     gateway.program.process.ask_to_end().unwrap();
+    eventually(async || gateway.admin_get("/-/ready").await.0 == 503).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let ended = gateway.program.process.exited().unwrap();
     assert_eq!(ended, None, "it must wait for its backlog");

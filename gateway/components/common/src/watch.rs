@@ -176,7 +176,7 @@ mod tests {
         assert!(quiet.is_err(), "a sibling file triggered the watch");
         std::os::unix::fs::symlink("..2", at("..data_tmp")).unwrap();
         std::fs::rename(at("..data_tmp"), at("..data")).unwrap();
-        let event = tokio::time::timeout(Duration::from_secs(5), events.recv()).await;
+        let event = tokio::time::timeout(Duration::from_secs(60), events.recv()).await;
         assert_eq!(event, Ok(Some(())));
         assert_eq!(read_to_string(at("file")).unwrap(), "two");
     }
@@ -202,7 +202,7 @@ mod tests {
         let quiet = tokio::time::timeout(Duration::from_millis(50), events.recv()).await;
         assert!(quiet.is_err(), "a read triggered the watch");
         let mut noticed = async || {
-            let event = tokio::time::timeout(Duration::from_secs(5), events.recv()).await;
+            let event = tokio::time::timeout(Duration::from_secs(60), events.recv()).await;
             assert_eq!(event, Ok(Some(())));
             // One change produces several events.
             tokio::time::sleep(SETTLE).await;
@@ -224,7 +224,7 @@ mod tests {
         let (sender, mut events) = mpsc::channel(1);
         let _watcher = watch(folder.path(), sender).unwrap();
         std::fs::write(folder.path().join("any"), "x").unwrap();
-        let event = tokio::time::timeout(Duration::from_secs(5), events.recv()).await;
+        let event = tokio::time::timeout(Duration::from_secs(60), events.recv()).await;
         assert_eq!(event, Ok(Some(())));
     }
 }

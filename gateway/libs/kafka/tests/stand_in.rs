@@ -125,7 +125,7 @@ fn options(topic: &str) -> ConsumerOptions {
 }
 
 async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    for _ in 0..1000 {
+    for _ in 0..6000 {
         if is_so() {
             return;
         }

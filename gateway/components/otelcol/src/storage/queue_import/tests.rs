@@ -75,7 +75,8 @@ fn ctx(folder: &Path) -> ComponentContext {
     ComponentContext::alone("otelcol.exporter.otlp.default", services)
 }
 
-async fn import(ctx: &ComponentContext, folder: &Path, to: &RecordingOutput) {
+/// Runs an import until `expected` requests have arrived, and a little longer to detect extra ones.
+async fn import(ctx: &ComponentContext, folder: &Path, to: &RecordingOutput, expected: usize) {
     let unsent = QueueImporter {
         ctx,
         to,
@@ -83,8 +84,16 @@ async fn import(ctx: &ComponentContext, folder: &Path, to: &RecordingOutput) {
         kinds: &["otlp", "otlp_grpc"],
     };
     // The import never returns: it waits when it is done or the output is full.
-    let ended = timeout(Duration::from_millis(500), unsent.import()).await;
-    assert!(ended.is_err());
+    let mut running = Box::pin(unsent.import());
+    for _ in 0..120 {
+        let is_complete = to.taken().len() >= expected;
+        let ended = timeout(Duration::from_millis(500), &mut running).await;
+        assert!(ended.is_err());
+        if is_complete {
+            return;
+        }
+    }
+    panic!("imported {} of {expected} requests", to.taken().len());
 }
 
 #[tokio::test]
@@ -96,16 +105,16 @@ async fn imports_once_across_restarts_without_modifying_the_file() {
     std::fs::write(&path, unpack(NEW)).unwrap();
     let before = ctx(&log);
     let first = RecordingOutput::new(150);
-    import(&before, &left, &first).await;
+    import(&before, &left, &first, 150).await;
     before.services().log().clone().close();
 
     let after = ctx(&log);
     let second = RecordingOutput::new(usize::MAX);
-    import(&after, &left, &second).await;
+    import(&after, &left, &second, 250).await;
     let taken = [first.taken(), second.taken()].concat();
     assert_eq!(taken, (0..400).collect::<Vec<_>>());
     let third = RecordingOutput::new(usize::MAX);
-    import(&after, &left, &third).await;
+    import(&after, &left, &third, 0).await;
     assert!(third.taken().is_empty());
     assert!(std::fs::read(&path).unwrap() == unpack(NEW));
 }
