@@ -20,7 +20,7 @@ use crate::{
         QueueKey, QueueLocation, QueueRole, Refusal, Signal, StagedWrites, Tenant,
     },
     boxed,
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
 };
 
 /// A stateful component's pending input. As a [`Consumer`] it accepts OTLP, which is durable once
@@ -52,9 +52,9 @@ impl InputBacklog {
         &self,
         stop: CancellationToken,
         work: impl Fn(QueueKey, wal::Queue) -> W,
-    ) -> Result<(), String>
+    ) -> Result<(), ComponentError>
     where
-        W: Future<Output = Result<(), String>> + Send + 'static,
+        W: Future<Output = Result<(), ComponentError>> + Send + 'static,
     {
         self.open_leftovers().await?;
         let mut running = HashSet::new();
@@ -69,7 +69,7 @@ impl InputBacklog {
             tokio::select! {
                 () = self.opened.notified() => {}
                 Some(ended) = workers.join_next() => {
-                    ended.map_err(|error| format!("a worker failed: {error}"))??;
+                    ended.map_err(|error| ComponentError::from(error).context("a worker failed"))??;
                 }
                 () = stop.cancelled() => break,
                 // The instance that this one replaced may have opened a queue while it stopped.
@@ -77,14 +77,14 @@ impl InputBacklog {
             }
         }
         while let Some(ended) = workers.join_next().await {
-            ended.map_err(|error| format!("a worker failed: {error}"))??;
+            ended.map_err(|error| ComponentError::from(error).context("a worker failed"))??;
         }
         Ok(())
     }
 
     /// Opens the queues of earlier runs. If there are many, the empty ones are removed instead, so that
     /// tenants that are gone do not count against the limit.
-    async fn open_leftovers(&self) -> Result<(), String> {
+    async fn open_leftovers(&self) -> Result<(), wal::Error> {
         let queues = self.ctx.services().log().queues();
         let own = queues.iter().filter_map(|stats| {
             let (component, key) = QueueKey::parse(&stats.name)?;
@@ -103,7 +103,7 @@ impl InputBacklog {
     }
 
     /// The queue of a signal and a tenant, which is opened on first use.
-    async fn queue(&self, key: &QueueKey) -> Result<wal::Queue, String> {
+    async fn queue(&self, key: &QueueKey) -> Result<wal::Queue, wal::Error> {
         if let Some(queue) = self.lock().get(key) {
             return Ok(queue.clone());
         }
@@ -114,8 +114,7 @@ impl InputBacklog {
             let queue = log.queue(&name, wal::QueueLimits::default())?;
             queue.join_pool(wal::Pool::Staging).map(|()| queue)
         });
-        let queue = opened.await.map_err(|error| error.to_string())?;
-        let queue = queue.map_err(|error| error.to_string())?;
+        let queue = opened.await.unwrap_or(Err(wal::Error::Closed))?;
         self.lock().insert(key.clone(), queue.clone());
         self.opened.notify_one();
         Ok(queue)
@@ -179,7 +178,8 @@ impl InputBacklog {
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
         let queue = self.queue(&key).await;
-        let queue = queue.map_err(|error| Refusal::unavailable("log_unavailable", error))?;
+        let queue =
+            queue.map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
         Ok(StagedWrites::append(queue, record).with_role(&QueueRole::Backlog))
     }
 
@@ -223,9 +223,12 @@ pub fn record_of(context: &BatchContext, body: Bytes, items: u64) -> wal::Record
 ///
 /// # Errors
 /// As [`batch_of`].
-pub fn body_of(key: &QueueKey, record: &wal::Record) -> Result<(BatchContext, Bytes), String> {
+pub fn body_of(
+    key: &QueueKey,
+    record: &wal::Record,
+) -> Result<(BatchContext, Bytes), record::RecordError> {
     let stored = record::decode(record)?;
-    let body = stored.plain().map_err(|error| error.to_string())?;
+    let body = stored.plain()?;
     let context = BatchContext {
         tenant: key.tenant.clone(),
         metadata: stored.metadata,
@@ -240,10 +243,10 @@ pub fn body_of(key: &QueueKey, record: &wal::Record) -> Result<(BatchContext, By
 ///
 /// # Errors
 /// If a newer version wrote the record.
-pub fn batch_of(key: &QueueKey, record: &wal::Record) -> Result<Batch, String> {
+pub fn batch_of(key: &QueueKey, record: &wal::Record) -> Result<Batch, record::RecordError> {
     let stored = record::decode(record)?;
     let signal = key.signal.otlp();
-    let signal = signal.ok_or_else(|| format!("{} cannot be represented as OTLP", key.signal))?;
+    let signal = signal.ok_or(record::RecordError::NotOtlp(key.signal))?;
     Ok(Batch {
         context: BatchContext {
             tenant: key.tenant.clone(),

@@ -110,8 +110,8 @@ impl DeadLetter {
     ///
     /// # Errors
     /// Fails if it is not a dead letter, or a newer version wrote it.
-    pub(super) fn decode(record: &wal::Record) -> Result<Self, String> {
-        let newer = || "dead letter has attributes that this version cannot read".to_owned();
+    pub(super) fn decode(record: &wal::Record) -> Result<Self, record::RecordError> {
+        let newer = || record::RecordError::DeadLetterAttributes;
         let attributes = record::attributes(record)?;
         let letter = attributes.letter.clone().ok_or_else(newer)?;
         let stored = record::stored(record, attributes)?;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::classify::rejections::{KnownRejection, RejectionCause, ValidItemsOutcome};
 use crate::{
     batch::{OtlpFrame, RequestMetadata, Signal, Tenant},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     net::client::NoResponseError,
 };
 
@@ -27,7 +27,7 @@ pub trait Destination: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns what is missing.
-    fn ready(&self) -> Result<(), String> {
+    fn ready(&self) -> Result<(), ComponentError> {
         Ok(())
     }
 
@@ -50,7 +50,7 @@ pub trait Destination: Send + Sync + 'static {
 ///
 /// # Errors
 /// Returns what the destination is missing.
-pub fn admit(ctx: &ComponentContext, destination: &impl Destination) -> Result<(), String> {
+pub fn admit(ctx: &ComponentContext, destination: &impl Destination) -> Result<(), ComponentError> {
     if ctx.works() {
         destination.ready()
     } else {

@@ -69,6 +69,14 @@ pub enum QueueName {
     Endpoint(Arc<EndpointSet>, usize),
 }
 
+/// Two endpoints of a component would share a queue.
+#[derive(Debug, thiserror::Error)]
+#[error("{key:?} is duplicated; give each endpoint a unique name")]
+pub struct DuplicateEndpointError {
+    /// The name or URL of the endpoints, without credentials.
+    key: String,
+}
+
 impl EndpointSet {
     /// The endpoints of the component with this name.
     ///
@@ -77,14 +85,12 @@ impl EndpointSet {
     pub fn new(
         component: &Arc<str>,
         endpoints: Vec<EndpointIdentity>,
-    ) -> Result<Arc<Self>, String> {
+    ) -> Result<Arc<Self>, DuplicateEndpointError> {
         let keys: Vec<String> = endpoints.iter().map(|one| escape(&one.key)).collect();
         let duplicate = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
         if let Some(at) = duplicate {
-            let key = redact::text(&endpoints[at].key);
-            return Err(format!(
-                "{key:?} is duplicated; give each endpoint a unique name"
-            ));
+            let key = redact::text(&endpoints[at].key).to_string();
+            return Err(DuplicateEndpointError { key });
         }
         Ok(Arc::new(Self {
             component: component.clone(),

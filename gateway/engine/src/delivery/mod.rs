@@ -33,19 +33,19 @@ mod tests;
 pub use backlog::{InputBacklog, batch_of, body_of, record_of};
 pub use dead_letter::{
     DeadLetter,
-    store::{DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
+    store::{DeadLetterError, DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
 pub use destination::{
     DeliveryVerdict, Destination, ExportRequest, Rejection, RetryCause, SendFuture, admit,
 };
-pub use endpoints::{EndpointIdentity, EndpointSet, QueueName};
+pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, QueueName};
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector, exporter_type,
 };
 pub use pauses::BlockedQueues;
 pub use payload_format::PayloadFamily;
-pub use record::describe;
+pub use record::{RecordError, describe};
 pub use sender::QueueSender;
 pub use settings::{
     CatchUp, DeliverySettings, OnFull, QueueBudget, QueueSettings, QueueSize, RetryPolicy,

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::record;
+use super::record::{self, RecordError};
 use crate::{
     batch::{QueueKey, QueueLocation, Signal, Tenant, component_of},
     boxed,
@@ -90,7 +90,7 @@ pub enum QueueOperationError {
     SameQueue(String),
     /// A record was written by a newer version.
     #[error("cannot change the tenant of a record: {0}")]
-    UnreadableRecord(String),
+    UnreadableRecord(#[source] RecordError),
     /// The WAL could not be read. Running the command again continues it.
     #[error("failed to read the queue: {0}")]
     Read(#[from] wal::Error),
@@ -280,7 +280,7 @@ impl QueueAdmin {
                         record,
                     })
                 };
-                let appends: Result<_, String> = step.iter().map(append).collect();
+                let appends: Result<_, RecordError> = step.iter().map(append).collect();
                 let appends = appends.map_err(QueueOperationError::UnreadableRecord)?;
                 self.commit(appends).await?;
             }

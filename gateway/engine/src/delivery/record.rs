@@ -9,8 +9,28 @@ use base64::Engine;
 use prost::Message;
 
 use crate::batch::{
-    BatchContext, Codec, CodecError, MergeSettings, OtlpFrame, RequestMetadata, Tenant,
+    BatchContext, Codec, CodecError, MergeSettings, OtlpFrame, RequestMetadata, Signal, Tenant,
 };
+
+/// Why a WAL record cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordError {
+    /// A newer version wrote the attributes.
+    #[error("record has attributes that this version cannot read")]
+    Attributes(#[source] prost::DecodeError),
+    /// A newer version wrote the dead letter, or the record is not one.
+    #[error("dead letter has attributes that this version cannot read")]
+    DeadLetterAttributes,
+    /// A newer version compressed the body.
+    #[error("record is compressed with unknown codec {0:?}")]
+    UnknownCodec(String),
+    /// The body cannot be decompressed.
+    #[error(transparent)]
+    Body(#[from] CodecError),
+    /// The record's signal has no OTLP message.
+    #[error("{0} cannot be represented as OTLP")]
+    NotOtlp(Signal),
+}
 
 /// The attributes stored with a body. Fields may be added, but never changed or removed.
 #[derive(Clone, PartialEq, Message)]
@@ -131,7 +151,7 @@ pub(super) fn retag(
     record: &wal::Record,
     from: &Tenant,
     to: &Tenant,
-) -> Result<wal::Record, String> {
+) -> Result<wal::Record, RecordError> {
     let mut attributes = attributes(record)?;
     for header in &mut attributes.metadata {
         let names_tenant = !header.value.is_empty() && header.value == from.as_str();
@@ -149,7 +169,7 @@ pub(super) fn retag(
 ///
 /// # Errors
 /// If a newer version wrote attributes that this one cannot read.
-pub(super) fn decode(record: &wal::Record) -> Result<StoredRecord, String> {
+pub(super) fn decode(record: &wal::Record) -> Result<StoredRecord, RecordError> {
     stored(record, attributes(record)?)
 }
 
@@ -157,9 +177,8 @@ pub(super) fn decode(record: &wal::Record) -> Result<StoredRecord, String> {
 ///
 /// # Errors
 /// As [`decode`].
-pub(super) fn attributes(record: &wal::Record) -> Result<RecordAttributes, String> {
-    RecordAttributes::decode(&*record.attributes)
-        .map_err(|_| "record has attributes that this version cannot read".to_owned())
+pub(super) fn attributes(record: &wal::Record) -> Result<RecordAttributes, RecordError> {
+    RecordAttributes::decode(&*record.attributes).map_err(RecordError::Attributes)
 }
 
 /// Combines a record with its decoded attributes.
@@ -169,13 +188,10 @@ pub(super) fn attributes(record: &wal::Record) -> Result<RecordAttributes, Strin
 pub(super) fn stored(
     record: &wal::Record,
     attributes: RecordAttributes,
-) -> Result<StoredRecord, String> {
-    let codec: Codec = attributes.codec.parse().map_err(|_| {
-        format!(
-            "record is compressed with unknown codec {:?}",
-            attributes.codec
-        )
-    })?;
+) -> Result<StoredRecord, RecordError> {
+    let Ok(codec) = attributes.codec.parse::<Codec>() else {
+        return Err(RecordError::UnknownCodec(attributes.codec));
+    };
     let pairs = attributes
         .metadata
         .into_iter()

@@ -47,11 +47,22 @@ pub struct DeadLettered {
     pub at: SystemTime,
 }
 
+/// Why the queues cannot be searched.
+#[derive(Debug, thiserror::Error)]
+pub enum SearchError {
+    /// The WAL cannot be read.
+    #[error(transparent)]
+    Wal(#[from] wal::Error),
+    /// A record cannot be decoded.
+    #[error(transparent)]
+    Record(#[from] super::RecordError),
+}
+
 /// Searches the queues for the spans of a trace. Blocks.
 ///
 /// # Errors
 /// If the WAL cannot be read.
-pub fn search_queues(log: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResult, String> {
+pub fn search_queues(log: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResult, SearchError> {
     let (mut left, mut found) = (BYTES_MAX, QueueSearchResult::default());
     for stats in log.queues() {
         let Some((component, key)) = QueueKey::parse(&stats.name) else {
@@ -68,8 +79,7 @@ pub fn search_queues(log: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResul
             if left == 0 {
                 return Ok(found);
             }
-            let step = queue.peek(from, STEP_BYTES.min(left));
-            let (records, after) = step.map_err(|error| error.to_string())?;
+            let (records, after) = queue.peek(from, STEP_BYTES.min(left))?;
             next = after;
             for record in records {
                 left = left.saturating_sub(record.payload.len());
@@ -104,7 +114,10 @@ fn add(owing: &mut Vec<PendingSpans>, component: &str, spans: usize, since: Syst
 ///
 /// # Errors
 /// If the dead letters cannot be read at the moment.
-pub async fn dead_lettered(log: &wal::Wal, trace: &TraceId) -> Result<Vec<DeadLettered>, String> {
+pub async fn dead_lettered(
+    log: &wal::Wal,
+    trace: &TraceId,
+) -> Result<Vec<DeadLettered>, super::DeadLetterError> {
     let selection = DeadLetterSelection {
         signal: Some(Signal::Traces),
         ..DeadLetterSelection::default()

@@ -110,7 +110,7 @@ impl QueueSender {
     /// # Errors
     /// If a queue cannot be opened. The sender can then be run again.
     #[boxed]
-    pub async fn run(&self, stop: CancellationToken) -> Result<(), String> {
+    pub async fn run(&self, stop: CancellationToken) -> Result<(), wal::Error> {
         let rescan = self.ctx.services().queues().register(self.name());
         let reserve = |_| {
             self.ctx
@@ -129,6 +129,7 @@ impl QueueSender {
         let [mut pause, longest] = READY_PAUSES;
         let (name, mut told) = (self.name(), String::new());
         while let Err(reason) = self.destination.ready() {
+            let reason = reason.to_string();
             if reason != told {
                 let component = self.ctx.id();
                 tracing::error!(%component, "exporter is not ready; queuing data in the WAL: {reason}");
@@ -190,7 +191,7 @@ impl QueueSender {
     }
 
     /// Opens the queues of earlier runs, and those inherited from a removed endpoint.
-    async fn open_leftovers(&self) -> Result<(), String> {
+    async fn open_leftovers(&self) -> Result<(), wal::Error> {
         let (log, name) = (self.ctx.services().log(), self.name());
         for stats in log.queues() {
             let Some((owner, key)) = QueueKey::parse(&stats.name) else {
@@ -215,11 +216,11 @@ impl QueueSender {
     }
 
     /// The queues of a signal and a tenant, which are opened on first use.
-    async fn pair(&self, key: &QueueKey) -> Result<Arc<QueuePair>, String> {
+    async fn pair(&self, key: &QueueKey) -> Result<Arc<QueuePair>, wal::Error> {
         self.pair_of(self.name(), key).await
     }
 
-    async fn pair_of(&self, owner: Arc<str>, key: &QueueKey) -> Result<Arc<QueuePair>, String> {
+    async fn pair_of(&self, owner: Arc<str>, key: &QueueKey) -> Result<Arc<QueuePair>, wal::Error> {
         let of = (owner, key.clone());
         if let Some(pair) = lock(&self.queues).get(&of) {
             return Ok(pair.clone());
@@ -232,8 +233,7 @@ impl QueueSender {
         let open =
             move || QueuePair::open(&log, &name, &key, payload_format, settings.as_ref(), opened);
         let pair = tokio::task::spawn_blocking(open).await;
-        let pair = pair.map_err(|error| error.to_string())?;
-        let pair = Arc::new(pair.map_err(|error| error.to_string())?);
+        let pair = Arc::new(pair.unwrap_or(Err(wal::Error::Closed))?);
         let mut queues = lock(&self.queues);
         if let Some(pair) = queues.get(&of) {
             // A concurrent request opened it first. Both pairs refer to the same queues.
@@ -325,7 +325,8 @@ impl QueueSender {
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
         let pair = self.pair(&key).await;
-        let pair = pair.map_err(|error| Refusal::unavailable("log_unavailable", error))?;
+        let pair =
+            pair.map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
         let mut staged = StagedWrites::append(pair.intake(), record);
         staged.waits_for_room = self
             .settings

@@ -189,7 +189,7 @@ struct DeliveryFixture {
     ctx: ComponentContext,
     sender: Arc<QueueSender>,
     stop: CancellationToken,
-    running: Option<JoinHandle<Result<(), String>>>,
+    running: Option<JoinHandle<Result<(), wal::Error>>>,
 }
 
 impl DeliveryFixture {

@@ -21,7 +21,7 @@ use crate::{
             sub_request::SubRequest,
         },
         payload_format::{PayloadFormat, Sample, late_samples},
-        record::{self, StoredRecord},
+        record::{self, RecordError, StoredRecord},
     },
 };
 
@@ -46,7 +46,7 @@ impl MergedRequest {
         payload_format: PayloadFormat,
         bytes_max: u64,
         entry: &wal::Entry,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RecordError> {
         let stored = record::decode(&entry.record)?;
         let (items, plain_bytes) = (stored.items, stored.frame.plain_length);
         let entries = vec![(entry.position, items)];
@@ -178,7 +178,7 @@ impl MergedRequest {
     ///
     /// # Errors
     /// As [`record::decode`].
-    pub(crate) fn append(&mut self, entry: &wal::Entry) -> Result<(), String> {
+    pub(crate) fn append(&mut self, entry: &wal::Entry) -> Result<(), RecordError> {
         let next = record::decode(&entry.record)?;
         self.push(entry, next);
         Ok(())

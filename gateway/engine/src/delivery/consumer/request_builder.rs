@@ -24,7 +24,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) enum ReadError {
     Wal(wal::Error),
     /// A newer version wrote the record.
-    NewerVersion(String),
+    NewerVersion(crate::delivery::RecordError),
 }
 
 impl From<wal::Error> for ReadError {

@@ -96,6 +96,34 @@ impl DeadLetterSelection {
     }
 }
 
+/// Why dead letters cannot be read or moved.
+#[derive(Debug, thiserror::Error)]
+pub enum DeadLetterError {
+    /// Only one operation at a time can read a destination's dead letters.
+    #[error("another operation is using these dead letters; try again in a moment")]
+    Busy,
+    /// A queue cannot be opened or read.
+    #[error(transparent)]
+    Wal(wal::Error),
+    /// The WAL did not accept the moved letters.
+    #[error("{source}; {moved} dead letters were moved, and the others are unchanged")]
+    Commit {
+        /// The WAL's error.
+        source: wal::CommitError,
+        /// The number of letters that were moved before the error.
+        moved: u64,
+    },
+}
+
+impl From<wal::Error> for DeadLetterError {
+    fn from(error: wal::Error) -> Self {
+        match error {
+            wal::Error::ReaderTaken { .. } => Self::Busy,
+            error => Self::Wal(error),
+        }
+    }
+}
+
 impl DeadLetters {
     /// Accesses the dead letters in this WAL.
     pub fn new(log: wal::Wal) -> Self {
@@ -120,15 +148,20 @@ impl DeadLetters {
         let appends: Vec<wal::Append> = letters.iter().map(append).collect();
         let bytes = appends.iter().map(|append| size(&append.record)).sum();
         let made = self.make_room(&queue, bytes, appends.len() as u64).await;
-        made.map_err(wal::CommitError::Unavailable)?;
+        made.map_err(|error| wal::CommitError::Unavailable(error.to_string()))?;
         self.log.commit(appends).await
     }
 
     /// Evicts letters of the largest tenants if these new ones would fill the queue to seven eighths
     /// of a limit. It then frees a quarter, because eviction reads the whole queue. The rest is
     /// headroom for concurrent writers; at the limit itself the WAL drops the oldest letters.
-    async fn make_room(&self, queue: &wal::Queue, bytes: u64, letters: u64) -> Result<(), String> {
-        let stats = queue.stats().map_err(words)?;
+    async fn make_room(
+        &self,
+        queue: &wal::Queue,
+        bytes: u64,
+        letters: u64,
+    ) -> Result<(), DeadLetterError> {
+        let stats = queue.stats()?;
         let excess = |used: u64, limit: u64| {
             if used > limit / 8 * 7 {
                 used - limit / 4 * 3
@@ -191,7 +224,7 @@ impl DeadLetters {
     pub async fn list(
         &self,
         selection: &DeadLetterSelection,
-    ) -> Result<Vec<DeadLetterStats>, String> {
+    ) -> Result<Vec<DeadLetterStats>, DeadLetterError> {
         let mut kept = Vec::new();
         for (component, queue) in self.queues(selection) {
             let mut reading = QueueSnapshot::new(&queue)?;
@@ -225,7 +258,10 @@ impl DeadLetters {
     /// # Errors
     /// Fails if some cannot be moved at the moment; those remain dead letters.
     #[boxed]
-    pub async fn replay(&self, selection: &DeadLetterSelection) -> Result<MovedTotals, String> {
+    pub async fn replay(
+        &self,
+        selection: &DeadLetterSelection,
+    ) -> Result<MovedTotals, DeadLetterError> {
         self.sweep(selection, DeadLetterAction::Replay).await
     }
 
@@ -234,7 +270,10 @@ impl DeadLetters {
     /// # Errors
     /// Fails if some cannot be removed at the moment.
     #[boxed]
-    pub async fn remove(&self, selection: &DeadLetterSelection) -> Result<MovedTotals, String> {
+    pub async fn remove(
+        &self,
+        selection: &DeadLetterSelection,
+    ) -> Result<MovedTotals, DeadLetterError> {
         self.sweep(selection, DeadLetterAction::Remove).await
     }
 
@@ -242,7 +281,7 @@ impl DeadLetters {
         &self,
         selection: &DeadLetterSelection,
         action: DeadLetterAction,
-    ) -> Result<MovedTotals, String> {
+    ) -> Result<MovedTotals, DeadLetterError> {
         let mut moved = MovedTotals::default();
         for (component, queue) in self.queues(selection) {
             let last = last_selected(&queue, selection).await?;
@@ -284,11 +323,11 @@ impl DeadLetters {
         queue: &wal::Queue,
         plan: MovePlan,
         moved: &mut MovedTotals,
-    ) -> Result<(), String> {
+    ) -> Result<(), DeadLetterError> {
         let committed = self.log.commit(plan.appends).await;
-        committed.map_err(|error| {
-            let MovedTotals { letters, .. } = moved;
-            format!("{error}; {letters} dead letters were moved, and the others are unchanged")
+        committed.map_err(|source| DeadLetterError::Commit {
+            source,
+            moved: moved.letters,
         })?;
         for (position, reason) in plan.ends {
             let outcome = match reason {
@@ -329,13 +368,12 @@ impl DeadLetters {
     }
 
     /// Opens the queue that a letter came from.
-    async fn target(&self, component: &str, key: &QueueKey) -> Result<wal::Queue, String> {
+    async fn target(&self, component: &str, key: &QueueKey) -> Result<wal::Queue, DeadLetterError> {
         let name = key.queue_name(component, QueueLocation::First);
         if let Some(queue) = self.log.find_queue(&name) {
             return Ok(queue);
         }
-        let opened = self.open(name, wal::QueueLimits::default()).await;
-        opened.map_err(|error| error.to_string())
+        Ok(self.open(name, wal::QueueLimits::default()).await?)
     }
 
     async fn open(&self, name: String, limits: wal::QueueLimits) -> Result<wal::Queue, wal::Error> {
@@ -354,7 +392,7 @@ fn size(record: &wal::Record) -> u64 {
 async fn last_selected(
     queue: &wal::Queue,
     selection: &DeadLetterSelection,
-) -> Result<Option<wal::Position>, String> {
+) -> Result<Option<wal::Position>, DeadLetterError> {
     let mut reading = QueueSnapshot::new(queue)?;
     let mut last = None;
     while let Some(entry) = reading.next().await? {
@@ -395,9 +433,9 @@ struct QueueSnapshot {
 }
 
 impl QueueSnapshot {
-    fn new(queue: &wal::Queue) -> Result<Self, String> {
-        let left = queue.stats().map_err(words)?.records;
-        let reader = queue.reader().map_err(words)?;
+    fn new(queue: &wal::Queue) -> Result<Self, DeadLetterError> {
+        let left = queue.stats()?.records;
+        let reader = queue.reader()?;
         Ok(Self {
             reader,
             left,
@@ -406,22 +444,22 @@ impl QueueSnapshot {
     }
 
     /// The next record, or `None` at the end.
-    async fn next(&mut self) -> Result<Option<wal::Entry>, String> {
+    async fn next(&mut self) -> Result<Option<wal::Entry>, DeadLetterError> {
         while self.left > 0 {
             if let Ok(entry) = tokio::time::timeout(READ_WAIT, self.reader.next()).await {
                 self.left -= 1;
                 self.open += 1;
-                return entry.map(Some).map_err(words);
+                return Ok(Some(entry?));
             }
             // Records may have been evicted in the meantime.
-            let owed = self.reader.queue().stats().map_err(words)?.records;
+            let owed = self.reader.queue().stats()?.records;
             self.left = self.left.min(owed.saturating_sub(self.open));
         }
         Ok(None)
     }
 
     /// The records of one commit, up to `last`; empty once that has been read.
-    async fn step(&mut self, last: wal::Position) -> Result<Vec<wal::Entry>, String> {
+    async fn step(&mut self, last: wal::Position) -> Result<Vec<wal::Entry>, DeadLetterError> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while entries.len() < STEP_LETTERS && bytes < STEP_BYTES {
             let Some(entry) = self.next().await? else {
@@ -439,16 +477,6 @@ impl QueueSnapshot {
     /// Notes that all records read so far are acknowledged.
     fn settled(&mut self) {
         self.open = 0;
-    }
-}
-
-/// The error message for a failed read.
-fn words(error: wal::Error) -> String {
-    match error {
-        wal::Error::ReaderTaken { .. } => {
-            "another operation is using these dead letters; try again in a moment".to_owned()
-        }
-        error => error.to_string(),
     }
 }
 

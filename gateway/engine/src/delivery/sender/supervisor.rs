@@ -96,7 +96,7 @@ impl<'a> ConsumerSupervisor<'a> {
     }
 
     /// Runs until the stop token is cancelled and all consumers have ended.
-    pub(super) async fn run(mut self, rescan: &Notify) -> Result<(), String> {
+    pub(super) async fn run(mut self, rescan: &Notify) -> Result<(), wal::Error> {
         let (sender, stop) = (self.sender, self.stop.clone());
         let mut next_round = Instant::now() + RESCAN_INTERVAL;
         let all = lock(&sender.queues).keys().cloned().collect();

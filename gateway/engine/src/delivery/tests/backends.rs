@@ -452,7 +452,7 @@ impl RuleBackend {
 struct GatewayRun {
     services: Services,
     sender: Arc<QueueSender>,
-    running: JoinHandle<Result<(), String>>,
+    running: JoinHandle<Result<(), wal::Error>>,
     kind: BackendKind,
 }
 

@@ -67,7 +67,7 @@ struct Running {
 
 #[derive(Default)]
 struct Tasks {
-    set: JoinSet<Result<(), String>>,
+    set: JoinSet<Result<(), crate::graph::ComponentError>>,
     stop: CancellationToken,
 }
 

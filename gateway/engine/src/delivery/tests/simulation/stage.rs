@@ -40,7 +40,10 @@ impl Stage {
         }
     }
 
-    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    pub(super) async fn run(
+        self: Arc<Self>,
+        stop: CancellationToken,
+    ) -> Result<(), crate::graph::ComponentError> {
         let work = |key, queue| self.clone().work(key, queue, stop.clone());
         self.backlog.run(stop.clone(), work).await
     }
@@ -50,7 +53,7 @@ impl Stage {
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), crate::graph::ComponentError> {
         let (mut reader, mut held) = (queue.reader().unwrap(), Vec::new());
         let mut ticks = interval(self.holding.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
