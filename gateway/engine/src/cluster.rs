@@ -35,7 +35,7 @@ pub use owners::{Lease, OwnershipSnapshot};
 pub use ownership::KeyOwnership;
 pub use ring::{KeyChecksum, Load, Ring, RingKey, State};
 pub use rpc::PeerError;
-pub use seeds::JoinAddresses;
+pub use seeds::{JoinAddressError, JoinAddresses};
 pub use status::{ClusterStatus, PeerStatus};
 pub use wire::{PeerAck, PeerRequest};
 pub use workload::{LoadMeter, Workload};

@@ -1,6 +1,6 @@
 //! Loads the cluster's shared keys.
 
-use std::path::{Path, PathBuf};
+use std::{io, path::PathBuf};
 
 use ring::{Key, KeyError, KeyRing};
 
@@ -13,34 +13,41 @@ pub enum ClusterKeys {
     Public,
 }
 
+/// The key file cannot be used. The message contains no key material.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KeyFileError {
+    #[error(
+        "cannot read the cluster keys (--cluster.key-file) from {}: {source}; create a key with \
+         `corten cluster key`",
+        path.display()
+    )]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{} (--cluster.key-file): {source}", path.display())]
+    Invalid { path: PathBuf, source: KeyError },
+}
+
 impl ClusterKeys {
     /// Reads the current keys.
     ///
     /// # Errors
     ///
     /// If the file is unreadable or invalid. The message contains no key material.
-    pub(super) async fn read(&self) -> Result<KeyRing, String> {
+    pub(super) async fn read(&self) -> Result<KeyRing, KeyFileError> {
         match self {
             Self::Public => Ok(KeyRing::of(&Key::public())),
             Self::File(path) => {
                 let text = tokio::fs::read_to_string(path).await;
-                let text = text.map_err(|error| unreadable(path, &error))?;
-                KeyRing::parse(&text).map_err(|error| wrong(path, &error))
+                let text = text.map_err(|source| KeyFileError::Read {
+                    path: path.clone(),
+                    source,
+                })?;
+                KeyRing::parse(&text).map_err(|source| KeyFileError::Invalid {
+                    path: path.clone(),
+                    source,
+                })
             }
         }
     }
-}
-
-fn unreadable(path: &Path, error: &std::io::Error) -> String {
-    let path = path.display();
-    format!(
-        "cannot read the cluster keys (--cluster.key-file) from {path}: {error}; create a key \
-         with `corten cluster key`"
-    )
-}
-
-fn wrong(path: &Path, error: &KeyError) -> String {
-    format!("{} (--cluster.key-file): {error}", path.display())
 }
 
 #[cfg(test)]
@@ -52,10 +59,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("keys");
         let keys = ClusterKeys::File(path.clone());
-        let missing = keys.read().await.unwrap_err();
+        let missing = keys.read().await.unwrap_err().to_string();
         assert!(missing.contains("--cluster.key-file"), "{missing}");
         std::fs::write(&path, "hunter2").unwrap();
-        let wrong = keys.read().await.unwrap_err();
+        let wrong = keys.read().await.unwrap_err().to_string();
         assert!(
             wrong.contains("keys") && !wrong.contains("hunter2"),
             "{wrong}"

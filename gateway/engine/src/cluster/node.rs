@@ -38,6 +38,7 @@ use super::{
 use crate::{
     batch::MemoryBudget,
     boxed,
+    graph::{ComponentError, ErrorContext},
     net::{ListenAddress, ListenerRegistry, pinned::NodeIdentity},
     telemetry::MetricsRegistry,
 };
@@ -151,7 +152,7 @@ impl ClusterNode {
         memory: &MemoryBudget,
         wal: &wal::Wal,
         storage: &Path,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let transport = EncryptedUdp::new(options.keys.read().await?);
         let joiner = ClusterJoiner {
             seeds: options.seeds,
@@ -164,7 +165,7 @@ impl ClusterNode {
                 "no join address could be resolved yet; starting as a single-node cluster"
             );
         }
-        let identity = Arc::new(NodeIdentity::generate().map_err(|error| error.to_string())?);
+        let identity = Arc::new(NodeIdentity::generate()?);
         let listener = listeners
             .open(&options.peer_listen)
             .await
@@ -182,8 +183,7 @@ impl ClusterNode {
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
         let cluster = Cluster::join(joined, &transport).await;
-        let cluster =
-            Arc::new(cluster.map_err(|error| format!("cannot join the cluster: {error}"))?);
+        let cluster = Arc::new(cluster.context("cannot join the cluster")?);
         let admission = ClusterAdmission::new(options.wait, Instant::now());
         let views = cluster.views();
         let view = views.borrow().clone();

@@ -27,6 +27,7 @@ use super::{
 };
 use crate::{
     batch::{Codec, MemoryBudget, MemoryReservation, Refusal},
+    graph::ComponentError,
     net::{
         Listener, ServerConfig,
         body::PacedBodyReader,
@@ -284,14 +285,12 @@ pub(super) async fn serve(
     views: watch::Receiver<Arc<View>>,
     service: PeerServer,
     stop: CancellationToken,
-) -> Result<(), String> {
-    let tls = identity
-        .server(Arc::new(move |shown| {
-            let view = views.borrow();
-            view.members()
-                .any(|member| member.certificate == Some(shown.0))
-        }))
-        .map_err(|error| error.to_string())?;
+) -> Result<(), ComponentError> {
+    let tls = identity.server(Arc::new(move |shown| {
+        let view = views.borrow();
+        view.members()
+            .any(|member| member.certificate == Some(shown.0))
+    }))?;
     let server = ServerConfig {
         limits: ServerLimits {
             age: None,

@@ -1,6 +1,8 @@
 //! Parses and resolves `--cluster.join-addresses`.
 
-use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeSet, net::SocketAddr, num::ParseIntError, path::PathBuf, time::Duration,
+};
 
 use tokio::time::timeout;
 
@@ -32,6 +34,35 @@ enum JoinAddress {
     File(PathBuf),
 }
 
+/// An entry of `--cluster.join-addresses` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinAddressError {
+    /// Nothing follows the prefix.
+    #[error("{0:?} has no host")]
+    NoHost(String),
+    /// The prefix is not supported.
+    #[error(
+        "{address:?} has the unknown prefix {prefix:?}: expected dns+, dnssrv+, dnssrvnoa+ or file+"
+    )]
+    UnknownPrefix {
+        /// The whole entry.
+        address: String,
+        /// The part before the `+`.
+        prefix: String,
+    },
+    /// The port is not a 16-bit number.
+    #[error("{address:?} has an invalid port")]
+    InvalidPort {
+        /// The host and port.
+        address: String,
+        /// The parser's error.
+        source: ParseIntError,
+    },
+    /// The entry is neither a host nor a host with a port.
+    #[error("{0:?} is not a valid address")]
+    Malformed(String),
+}
+
 impl JoinAddresses {
     /// Parses Alloy's forms `host`, `host:port`, `dns+host:port`, `dnssrv+name` and
     /// `dnssrvnoa+name`, and `file+path`, a file with one of these per line.
@@ -39,7 +70,10 @@ impl JoinAddresses {
     /// # Errors
     ///
     /// If an entry is invalid.
-    pub fn parse<'a>(list: impl IntoIterator<Item = &'a str>, port: u16) -> Result<Self, String> {
+    pub fn parse<'a>(
+        list: impl IntoIterator<Item = &'a str>,
+        port: u16,
+    ) -> Result<Self, JoinAddressError> {
         let list = list.into_iter().map(str::trim);
         let seeds = list.filter(|text| !text.is_empty()).map(seed);
         Ok(Self {
@@ -109,7 +143,7 @@ impl JoinAddresses {
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let looked = match seed(line) {
                 Ok(seed) => self.of(&seed).await,
-                Err(error) => Err(error),
+                Err(error) => Err(error.to_string()),
             };
             match looked {
                 Ok(addresses) => found.extend(addresses),
@@ -120,10 +154,10 @@ impl JoinAddresses {
     }
 }
 
-fn seed(text: &str) -> Result<JoinAddress, String> {
+fn seed(text: &str) -> Result<JoinAddress, JoinAddressError> {
     let (prefix, rest) = text.split_once('+').unwrap_or(("", text));
     if rest.is_empty() {
-        return Err(format!("{text:?} has no host"));
+        return Err(JoinAddressError::NoHost(text.to_owned()));
     }
     Ok(match prefix {
         "" => {
@@ -137,16 +171,16 @@ fn seed(text: &str) -> Result<JoinAddress, String> {
         "dnssrv" | "dnssrvnoa" => JoinAddress::Services(split(rest)?.0),
         "file" => JoinAddress::File(rest.into()),
         other => {
-            return Err(format!(
-                "{text:?} has the unknown prefix {other:?}: expected dns+, dnssrv+, dnssrvnoa+ \
-                 or file+"
-            ));
+            return Err(JoinAddressError::UnknownPrefix {
+                address: text.to_owned(),
+                prefix: other.to_owned(),
+            });
         }
     })
 }
 
 /// Splits off the port. An IPv6 address with a port must be in brackets.
-fn split(text: &str) -> Result<(String, Option<u16>), String> {
+fn split(text: &str) -> Result<(String, Option<u16>), JoinAddressError> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok((address.ip().to_string(), Some(address.port())));
     }
@@ -158,10 +192,13 @@ fn split(text: &str) -> Result<(String, Option<u16>), String> {
         None => Ok((text.to_owned(), None)),
         Some((host, port)) if !host.is_empty() && !host.contains(':') => {
             let port = port.parse();
-            let port = port.map_err(|_| format!("{text:?} has an invalid port"))?;
+            let port = port.map_err(|source| JoinAddressError::InvalidPort {
+                address: text.to_owned(),
+                source,
+            })?;
             Ok((host.to_owned(), Some(port)))
         }
-        Some(_) => Err(format!("{text:?} is not a valid address")),
+        Some(_) => Err(JoinAddressError::Malformed(text.to_owned())),
     }
 }
 
@@ -192,7 +229,7 @@ async fn services(name: &str) -> Result<Vec<SocketAddr>, String> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<JoinAddresses, String> {
+    fn parse(text: &str) -> Result<JoinAddresses, JoinAddressError> {
         JoinAddresses::parse(text.split(','), 12345)
     }
 

@@ -12,13 +12,14 @@ use std::{
 };
 
 use crate::boxed;
+use crate::graph::{ComponentError, ErrorContext};
 
 /// Replaces the remote configuration; an empty string stops all its components. On error nothing
 /// changes, and the message lists every problem.
 pub type LoadRemoteConfig = Arc<dyn Fn(String) -> Running + Send + Sync>;
 
 /// The future that [`LoadRemoteConfig`] returns.
-pub type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+pub type Running = Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>>;
 
 /// Access to the remote configuration's graph. Cheap to clone.
 #[derive(Clone, Default)]
@@ -71,13 +72,11 @@ impl RemoteGraphState {
     }
 
     /// Loads a configuration. The caller must hold `changing`.
-    async fn change(&self, text: String) -> Result<(), String> {
+    async fn change(&self, text: String) -> Result<(), ComponentError> {
         let run = self.run().clone();
         match run {
             Some(run) => run(text).await,
-            None => {
-                Err("a remote configuration cannot run during validation or shutdown".to_owned())
-            }
+            None => Err("a remote configuration cannot run during validation or shutdown".into()),
         }
     }
 }
@@ -99,15 +98,14 @@ impl RemoteGraphHandle {
     /// # Errors
     /// Every problem in the configuration. Nothing changes then.
     #[boxed]
-    pub async fn run(&self, text: String) -> Result<(), String> {
+    pub async fn run(&self, text: String) -> Result<(), ComponentError> {
         let shared = self.shared.clone();
         // In its own task, so that a cancelled caller does not leave the change half done.
         let changed = tokio::spawn(async move {
             let _changing = shared.changing.lock().await;
             shared.change(text).await
         });
-        let failed = |error| Err(format!("failed to run the configuration: {error}"));
-        changed.await.unwrap_or_else(failed)
+        changed.await.context("failed to run the configuration")?
     }
 
     /// Whether this is the only handle.

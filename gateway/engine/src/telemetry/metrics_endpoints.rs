@@ -18,6 +18,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Uri};
 use percent_encoding::percent_decode_str;
 
+use crate::graph::ComponentError;
+
 /// The address of in-process targets. It is Alloy's, so that existing relabeling rules keep
 /// working. Nothing listens on it.
 pub const IN_PROCESS_ADDRESS: &str = "alloy.internal:12345";
@@ -81,7 +83,8 @@ impl ScrapeQuery {
 }
 
 /// The future of a scrape.
-pub type MetricsFuture = Pin<Box<dyn Future<Output = Result<MetricsEndpoint, String>> + Send>>;
+pub type MetricsFuture =
+    Pin<Box<dyn Future<Output = Result<MetricsEndpoint, ComponentError>> + Send>>;
 
 type Show = Arc<dyn Fn(&ScrapeQuery) -> MetricsFuture + Send + Sync>;
 
@@ -111,7 +114,7 @@ impl MetricsEndpoints {
         show: impl Fn(&ScrapeQuery) -> F + Send + Sync + 'static,
     ) -> EndpointGuard
     where
-        F: Future<Output = Result<MetricsEndpoint, String>> + Send + 'static,
+        F: Future<Output = Result<MetricsEndpoint, ComponentError>> + Send + 'static,
     {
         let path = Self::path_of(id);
         let number = self.shared.number.fetch_add(1, Ordering::Relaxed);
