@@ -62,6 +62,18 @@ impl EvalError {
     }
 }
 
+impl From<String> for EvalError {
+    fn from(message: String) -> Self {
+        Self::new(message)
+    }
+}
+
+impl From<&'static str> for EvalError {
+    fn from(message: &'static str) -> Self {
+        Self::new(message)
+    }
+}
+
 impl From<RegexError> for EvalError {
     fn from(error: RegexError) -> Self {
         Self::new(error.to_string())

@@ -121,8 +121,9 @@ pub enum ExpressionError {
     Failed {
         /// The expression's source.
         expression: String,
-        /// The interpreter's message.
-        reason: String,
+        /// The interpreter's error.
+        #[source]
+        reason: ottl::EvalError,
     },
     /// A condition did not return a boolean.
     #[error("the expression {expression:?} returned {value}, which is not a boolean")]

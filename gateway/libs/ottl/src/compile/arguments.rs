@@ -159,7 +159,9 @@ impl Compiler {
                     }
                     (ParameterKind::Pattern, value) => CompiledArgument::PatternOf(value, compile),
                     (ParameterKind::Glob, Expr::Literal(Value::Text(source))) => {
-                        CompiledArgument::Glob(Glob::new(&source).map_err(|error| invalid(&error))?)
+                        CompiledArgument::Glob(
+                            Glob::new(&source).map_err(|error| invalid(&error.to_string()))?,
+                        )
                     }
                     (ParameterKind::Glob, value) => CompiledArgument::GlobOf(value),
                     (_, value) => CompiledArgument::Value(value),

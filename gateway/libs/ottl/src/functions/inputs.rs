@@ -148,7 +148,7 @@ impl<'v> FunctionInputs<'v> {
             CompiledArgument::Glob(glob) => Ok(Cow::Borrowed(glob)),
             CompiledArgument::GlobOf(source) => {
                 let source = coerce::text(source.get(self.scope)?)?;
-                Glob::new(&source).map(Cow::Owned).map_err(EvalError::new)
+                Glob::new(&source).map(Cow::Owned)
             }
             _ => Err(EvalError::new("the pattern is missing")),
         }

@@ -221,7 +221,7 @@ fn replace_all_patterns(
 pub(crate) struct Glob(Regex);
 
 impl Glob {
-    pub(crate) fn new(pattern: &str) -> Result<Self, String> {
+    pub(crate) fn new(pattern: &str) -> Result<Self, EvalError> {
         let mut source = String::from("(?s)^(?:");
         let mut letters = pattern.chars().peekable();
         let mut open = 0;
@@ -259,7 +259,7 @@ impl Glob {
             }
         }
         source.push_str(")$");
-        let wrong = |_| format!("the pattern {pattern:?} is not a valid glob pattern");
+        let wrong = |_| format!("the pattern {pattern:?} is not a valid glob pattern").into();
         Regex::new(&source).map(Self).map_err(wrong)
     }
 

@@ -6,12 +6,11 @@ mod elf;
 mod leef;
 
 use super::{OttlFunction, ParameterKind, converter, literal_text, optional, required};
-use crate::EvalError;
 
 pub(super) const TABLE: &[OttlFunction] = &[
     converter("ParseCEF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
-        cef::parse(&text).map_err(EvalError::new)
+        cef::parse(&text)
     }),
     converter(
         "ParseCLF",
@@ -22,7 +21,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |inputs| {
             let text = inputs.text(0)?;
             let is_combined = &*inputs.text_or(1, "clf")? == "combined";
-            clf::parse(&text, is_combined).map_err(EvalError::new)
+            clf::parse(&text, is_combined)
         },
     )
     .checked(|arguments, _| match literal_text(arguments, 1) {
@@ -33,10 +32,10 @@ pub(super) const TABLE: &[OttlFunction] = &[
     }),
     converter("ParseELF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
-        elf::parse(&text).map_err(EvalError::new)
+        elf::parse(&text)
     }),
     converter("ParseLEEF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
-        leef::parse(&text).map_err(EvalError::new)
+        leef::parse(&text)
     }),
 ];

@@ -17,10 +17,10 @@ const TARGET: FunctionParameter = required("target", ParameterKind::Text);
 pub(super) const TABLE: &[OttlFunction] = &[
     converter("ParseXML", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
-        maps::whole(&text).map_err(EvalError::new)
+        maps::whole(&text)
     }),
     converter("ParseSimplifiedXML", super::text::TARGET, |inputs| {
-        maps::simplified(&document(inputs)?).map_err(EvalError::new)
+        maps::simplified(&document(inputs)?)
     }),
     converter(
         "GetXML",
@@ -78,7 +78,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
                 return Ok("".into());
             }
             let mut document = document(inputs)?;
-            let inserted = XmlDocument::new(&inputs.text(2)?).map_err(EvalError::new)?;
+            let inserted = XmlDocument::new(&inputs.text(2)?)?;
             // The inserted nodes can have only one parent, so only the first match receives them.
             let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
             match places.next() {

@@ -2,6 +2,8 @@
 
 use std::{borrow::Cow, cmp::Ordering, collections::HashSet};
 
+use ottl::EvalError;
+
 use super::{
     ExpressionNode,
     functions::{BuiltinFunction, function},
@@ -65,9 +67,9 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
     function("fromPairs", (1, 1), |values| {
         let pairs = list(&values[0])?.iter().map(|pair| match &list(pair)?[..] {
             [name, value] => Ok((key(name), value.clone())),
-            _ => Err(format!("expected a key and a value, got {pair}")),
+            _ => Err(format!("expected a key and a value, got {pair}").into()),
         });
-        Ok(pairs.collect::<Result<Map<_, _>, String>>()?.into())
+        Ok(pairs.collect::<Result<Map<_, _>, EvalError>>()?.into())
     }),
     function("get", (2, 2), |values| {
         let found = member(Cow::Borrowed(&*values[0]), &values[1], true);
@@ -117,10 +119,10 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
     }),
 ];
 
-pub(super) fn list(value: &Value) -> Result<&Vec<Value>, String> {
+pub(super) fn list(value: &Value) -> Result<&Vec<Value>, EvalError> {
     value
         .as_array()
-        .ok_or_else(|| format!("expected an array, got {value}"))
+        .ok_or_else(|| format!("expected an array, got {value}").into())
 }
 
 /// Converts a value to a map key. Keys must be strings in a log record.
@@ -144,14 +146,14 @@ fn leaves<'v>(values: impl IntoIterator<Item = &'v Value>) -> Vec<&'v Value> {
     leaves
 }
 
-fn numbers(values: &[Cow<'_, Value>]) -> Result<Vec<f64>, String> {
+fn numbers(values: &[Cow<'_, Value>]) -> Result<Vec<f64>, EvalError> {
     leaves(values.iter().map(|value| &**value))
         .into_iter()
         .map(number)
         .collect()
 }
 
-fn sum(values: &[Value]) -> Result<Value, String> {
+fn sum(values: &[Value]) -> Result<Value, EvalError> {
     let integers = values
         .iter()
         .try_fold(0_i64, |sum, value| Some(sum.wrapping_add(value.as_i64()?)));
@@ -162,14 +164,12 @@ fn sum(values: &[Value]) -> Result<Value, String> {
 }
 
 /// Sorts `values` by the corresponding `keys`.
-fn sort(values: &[Value], keys: &[Value], order: Option<&Value>) -> Result<Value, String> {
+fn sort(values: &[Value], keys: &[Value], order: Option<&Value>) -> Result<Value, EvalError> {
     let direction = match order.map_or(Ok("asc"), text)? {
         "asc" => std::convert::identity,
         "desc" => Ordering::reverse,
         other => {
-            return Err(format!(
-                "invalid order {other:?}: expected \"asc\" or \"desc\""
-            ));
+            return Err(format!("invalid order {other:?}: expected \"asc\" or \"desc\"").into());
         }
     };
     for key in keys {
@@ -195,7 +195,7 @@ pub(super) fn each(
     array: &Value,
     arguments: &[ExpressionNode],
     scope: &EvalScope<'_>,
-) -> Result<Value, String> {
+) -> Result<Value, EvalError> {
     let values = list(array)?;
     let extra = arguments.get(1).map(|node| node.owned(scope)).transpose()?;
     let evaluate = |scope: EvalScope<'_>, index: usize| match arguments.first() {

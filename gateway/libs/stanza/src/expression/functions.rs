@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use ottl::EvalError;
 
 use super::{
     collections::{self, PREDICATES, list},
@@ -16,13 +17,13 @@ pub(super) struct BuiltinFunction {
     pub(super) name: &'static str,
     /// The minimum and maximum number of arguments.
     pub(super) arguments: (usize, usize),
-    pub(super) run: fn(&[Cow<'_, Value>]) -> Result<Value, String>,
+    pub(super) run: fn(&[Cow<'_, Value>]) -> Result<Value, EvalError>,
 }
 
 pub(super) const fn function(
     name: &'static str,
     arguments: (usize, usize),
-    run: fn(&[Cow<'_, Value>]) -> Result<Value, String>,
+    run: fn(&[Cow<'_, Value>]) -> Result<Value, EvalError>,
 ) -> BuiltinFunction {
     BuiltinFunction {
         name,
@@ -76,7 +77,7 @@ static FUNCTIONS: &[BuiltinFunction] = &[
         Ok(String::from_utf8_lossy(&bytes).into())
     }),
     function("fromJSON", (1, 1), |values| {
-        crate::parse_json(text(&values[0])?).map_err(|error| error.to_string())
+        crate::parse_json(text(&values[0])?).map_err(|error| error.to_string().into())
     }),
     function("hasPrefix", (2, 2), |values| {
         Ok(text(&values[0])?.starts_with(text(&values[1])?).into())
@@ -103,7 +104,7 @@ static FUNCTIONS: &[BuiltinFunction] = &[
     }),
     function("keys", (1, 1), |values| match &*values[0] {
         Value::Object(entries) => Ok(entries.keys().cloned().collect::<Vec<_>>().into()),
-        other => Err(format!("expected a map, got {other}")),
+        other => Err(format!("expected a map, got {other}").into()),
     }),
     function("last", (1, 1), |values| {
         Ok(list(&values[0])?.last().cloned().unwrap_or_default())
@@ -130,9 +131,7 @@ static FUNCTIONS: &[BuiltinFunction] = &[
         if text.len().saturating_mul(count) <= REPEATED_BYTES_MAX {
             Ok(text.repeat(count).into())
         } else {
-            Err(format!(
-                "the result would exceed {REPEATED_BYTES_MAX} bytes"
-            ))
+            Err(format!("the result would exceed {REPEATED_BYTES_MAX} bytes").into())
         }
     }),
     function("replace", (3, 4), |values| {
@@ -201,7 +200,7 @@ static FUNCTIONS: &[BuiltinFunction] = &[
     }),
     function("values", (1, 1), |values| match &*values[0] {
         Value::Object(entries) => Ok(entries.values().cloned().collect::<Vec<_>>().into()),
-        other => Err(format!("expected a map, got {other}")),
+        other => Err(format!("expected a map, got {other}").into()),
     }),
 ];
 
@@ -230,24 +229,24 @@ pub(super) fn find(name: &str) -> Result<&'static BuiltinFunction, String> {
     })
 }
 
-fn bitwise(values: &[Cow<'_, Value>], apply: fn(i64, i64) -> i64) -> Result<Value, String> {
+fn bitwise(values: &[Cow<'_, Value>], apply: fn(i64, i64) -> i64) -> Result<Value, EvalError> {
     Ok(apply(int(&values[0])?, int(&values[1])?).into())
 }
 
-fn shift(values: &[Cow<'_, Value>], apply: fn(i64, u32) -> i64) -> Result<Value, String> {
+fn shift(values: &[Cow<'_, Value>], apply: fn(i64, u32) -> i64) -> Result<Value, EvalError> {
     let bits = u32::try_from(int(&values[1])?)
         .map_err(|_| format!("invalid shift count {}", values[1]))?;
     Ok(apply(int(&values[0])?, bits).into())
 }
 
 /// An optional count. As in Go, a negative one means no limit.
-fn limit(value: Option<&Cow<'_, Value>>) -> Result<usize, String> {
+fn limit(value: Option<&Cow<'_, Value>>) -> Result<usize, EvalError> {
     let count = value.map_or(Ok(-1), |value| int(value))?;
     Ok(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
 /// Splits like Go's `strings.SplitN` and `strings.SplitAfterN`.
-fn split(values: &[Cow<'_, Value>], keeps_separator: bool) -> Result<Value, String> {
+fn split(values: &[Cow<'_, Value>], keeps_separator: bool) -> Result<Value, EvalError> {
     let (all, separator, limit) = (text(&values[0])?, text(&values[1])?, limit(values.get(2))?);
     let mut parts = Vec::new();
     if limit == 0 || all.is_empty() && separator.is_empty() {
@@ -276,7 +275,7 @@ fn trimmed(
     values: &[Cow<'_, Value>],
     blanks: fn(&str) -> &str,
     given: for<'t> fn(&'t str, &str) -> &'t str,
-) -> Result<Value, String> {
+) -> Result<Value, EvalError> {
     let all = text(&values[0])?;
     Ok(match values.get(1) {
         None => blanks(all).into(),
@@ -285,7 +284,7 @@ fn trimmed(
 }
 
 /// The minimum or maximum of numbers and arrays of numbers.
-fn extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, String> {
+fn extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, EvalError> {
     let mut all = Vec::new();
     for value in values {
         match &**value {
@@ -304,7 +303,5 @@ fn extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, String> {
             found = Some(value);
         }
     }
-    found
-        .cloned()
-        .ok_or_else(|| "the array is empty".to_owned())
+    found.cloned().ok_or_else(|| "the array is empty".into())
 }

@@ -2,6 +2,8 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
+use ottl::EvalError;
+
 use super::{BinaryOperator, ExpressionNode, collections, parser::object, time};
 use crate::{LogEntry, Value};
 
@@ -54,7 +56,7 @@ impl<'e> EvalScope<'e> {
 
 const NULL: Value = Value::Null;
 
-type Evaluated<'e> = Result<Cow<'e, Value>, String>;
+type Evaluated<'e> = Result<Cow<'e, Value>, EvalError>;
 
 fn new<'e>(value: impl Into<Value>) -> Evaluated<'e> {
     Ok(Cow::Owned(value.into()))
@@ -119,7 +121,7 @@ impl ExpressionNode {
                     let name = text(&*name.value(scope)?)?.to_owned();
                     Ok((name, value.owned(scope)?))
                 });
-                new(object(pairs.collect::<Result<_, String>>()?))
+                new(object(pairs.collect::<Result<_, EvalError>>()?))
             }
             Self::Member {
                 of,
@@ -148,7 +150,7 @@ impl ExpressionNode {
                 match (&*node.value(scope)?, &*pattern.value(scope)?) {
                     (Value::Null, _) | (_, Value::Null) => new(false),
                     (value, pattern) => {
-                        let pattern = compile(text(pattern)?).map_err(|error| error.to_string())?;
+                        let pattern = compile(text(pattern)?)?;
                         new(pattern.is_match(text(value)?))
                     }
                 }
@@ -165,7 +167,7 @@ impl ExpressionNode {
                 let values = values.collect::<Result<Vec<_>, _>>()?;
                 let made = (function.run)(&values);
                 made.map(Cow::Owned)
-                    .map_err(|why| format!("{}: {why}", function.name))
+                    .map_err(|why| format!("{}: {why}", function.name).into())
             }
             Self::Each(predicate, list, arguments) => {
                 collections::each(*predicate, &*list.value(scope)?, arguments, scope)
@@ -175,7 +177,7 @@ impl ExpressionNode {
         }
     }
 
-    pub(super) fn owned<'e>(&'e self, scope: &EvalScope<'e>) -> Result<Value, String> {
+    pub(super) fn owned<'e>(&'e self, scope: &EvalScope<'e>) -> Result<Value, EvalError> {
         self.value(scope).map(Cow::into_owned)
     }
 }
@@ -196,7 +198,7 @@ fn binary<'e>(
     }
     let right = other.value(scope)?;
     let (left, right) = (&*left, &*right);
-    let texts = || Ok::<_, String>((text(left)?, text(right)?));
+    let texts = || Ok::<_, EvalError>((text(left)?, text(right)?));
     let has_nothing = left.is_null() || right.is_null();
     match operator {
         BinaryOperator::Equal => new(equal(left, right)),
@@ -205,9 +207,9 @@ fn binary<'e>(
             Value::Null => new(false),
             Value::Array(values) => new(values.iter().any(|value| equal(left, value))),
             Value::Object(values) => new(values.contains_key(text(left)?)),
-            other => Err(format!(
-                "the operator \"in\" needs an array or a map, got {other}"
-            )),
+            other => {
+                Err(format!("the operator \"in\" needs an array or a map, got {other}").into())
+            }
         },
         BinaryOperator::Contains | BinaryOperator::StartsWith | BinaryOperator::EndsWith
             if has_nothing =>
@@ -220,7 +222,7 @@ fn binary<'e>(
         BinaryOperator::Range => {
             let (from, to) = (int(left)?, int(right)?);
             if to.saturating_sub(from) > RANGE_MAX {
-                return Err(format!("a range has more than {RANGE_MAX} numbers"));
+                return Err(format!("a range has more than {RANGE_MAX} numbers").into());
             }
             new((from..=to).map(Value::from).collect::<Vec<_>>())
         }
@@ -242,7 +244,7 @@ fn calculate<'e>(operator: BinaryOperator, left: &Value, right: &Value) -> Evalu
             BinaryOperator::Plus => Some(one.wrapping_add(other)),
             BinaryOperator::Minus => Some(one.wrapping_sub(other)),
             BinaryOperator::Times => Some(one.wrapping_mul(other)),
-            BinaryOperator::Modulo if other == 0 => return Err("division by zero".to_owned()),
+            BinaryOperator::Modulo if other == 0 => return Err("division by zero".into()),
             BinaryOperator::Modulo => Some(one.wrapping_rem(other)),
             _ => None,
         };
@@ -257,7 +259,7 @@ fn calculate<'e>(operator: BinaryOperator, left: &Value, right: &Value) -> Evalu
         BinaryOperator::Times => one * other,
         BinaryOperator::Divided => one / other,
         BinaryOperator::Power => one.powf(other),
-        _ => return Err("the operator % needs integers".to_owned()),
+        _ => return Err("the operator % needs integers".into()),
     })
 }
 
@@ -277,7 +279,7 @@ pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) ->
             let letter = letter.ok_or("index out of range")?;
             return new(letter.to_string());
         }
-        (of, name) => return Err(format!("cannot get {name} from {of}")),
+        (of, name) => return Err(format!("cannot get {name} from {of}").into()),
     };
     Ok(match of {
         Cow::Borrowed(of) => of.get(&found).map_or(Cow::Owned(NULL), Cow::Borrowed),
@@ -323,7 +325,7 @@ pub(super) fn equal(one: &Value, other: &Value) -> bool {
     }
 }
 
-pub(super) fn compare(one: &Value, other: &Value) -> Result<Ordering, String> {
+pub(super) fn compare(one: &Value, other: &Value) -> Result<Ordering, EvalError> {
     let order = match (one, other) {
         (Value::Number(left), Value::Number(right)) => match (left.as_i64(), right.as_i64()) {
             (Some(left), Some(right)) => Some(left.cmp(&right)),
@@ -332,29 +334,29 @@ pub(super) fn compare(one: &Value, other: &Value) -> Result<Ordering, String> {
         (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
         _ => time::compare(one, other),
     };
-    order.ok_or_else(|| format!("{one} and {other} cannot be compared"))
+    order.ok_or_else(|| format!("{one} and {other} cannot be compared").into())
 }
 
-pub(super) fn truth(value: &Value) -> Result<bool, String> {
+pub(super) fn truth(value: &Value) -> Result<bool, EvalError> {
     value
         .as_bool()
-        .ok_or_else(|| format!("{value} is not a boolean"))
+        .ok_or_else(|| format!("{value} is not a boolean").into())
 }
 
-pub(super) fn text(value: &Value) -> Result<&str, String> {
+pub(super) fn text(value: &Value) -> Result<&str, EvalError> {
     value
         .as_str()
-        .ok_or_else(|| format!("{value} is not a string"))
+        .ok_or_else(|| format!("{value} is not a string").into())
 }
 
-pub(super) fn int(value: &Value) -> Result<i64, String> {
+pub(super) fn int(value: &Value) -> Result<i64, EvalError> {
     value
         .as_i64()
-        .ok_or_else(|| format!("{value} is not an integer"))
+        .ok_or_else(|| format!("{value} is not an integer").into())
 }
 
-pub(super) fn number(value: &Value) -> Result<f64, String> {
+pub(super) fn number(value: &Value) -> Result<f64, EvalError> {
     value
         .as_f64()
-        .ok_or_else(|| format!("{value} is not a number"))
+        .ok_or_else(|| format!("{value} is not a number").into())
 }

@@ -10,7 +10,7 @@ use jiff::{
     civil::DateTime,
     tz::{Offset, TimeZone},
 };
-use ottl::TimeFormat;
+use ottl::{EvalError, TimeFormat};
 use serde_json::json;
 
 use super::{
@@ -34,7 +34,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
         let text = text(&values[0])?;
         ottl::parse_duration(text)
             .map(from_duration)
-            .ok_or_else(|| format!("invalid duration {text:?}"))
+            .ok_or_else(|| format!("invalid duration {text:?}").into())
     }),
     function("now", (0, 0), |_| {
         Ok(from_time(&ottl::now().to_zoned(TimeZone::system())))
@@ -45,7 +45,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
 ];
 
 /// A method. The first argument is the receiver.
-pub(super) type Method = fn(&[Cow<'_, Value>]) -> Result<Value, String>;
+pub(super) type Method = fn(&[Cow<'_, Value>]) -> Result<Value, EvalError>;
 
 /// Looks up a method of Go's `time.Time` or `time.Duration`.
 pub(super) fn method(name: &str, arguments: usize) -> Result<Method, String> {
@@ -81,7 +81,7 @@ pub(super) fn method(name: &str, arguments: usize) -> Result<Method, String> {
         ("String", 0) => |values| {
             display(&values[0])
                 .map(Value::from)
-                .ok_or_else(|| format!("expected a time or duration, got {}", values[0]))
+                .ok_or_else(|| format!("expected a time or duration, got {}", values[0]).into())
         },
         _ => return Err(format!("unknown method {name} with {arguments} arguments")),
     };
@@ -115,28 +115,28 @@ fn as_duration(value: &Value) -> Option<i64> {
     value.get(DURATION)?.as_i64()
 }
 
-fn time(value: &Value) -> Result<Zoned, String> {
-    as_time(value).ok_or_else(|| format!("expected a time, got {value}"))
+fn time(value: &Value) -> Result<Zoned, EvalError> {
+    as_time(value).ok_or_else(|| format!("expected a time, got {value}").into())
 }
 
-fn instant(value: &Value) -> Result<Timestamp, String> {
+fn instant(value: &Value) -> Result<Timestamp, EvalError> {
     Ok(time(value)?.timestamp())
 }
 
-fn duration(value: &Value) -> Result<i64, String> {
-    as_duration(value).ok_or_else(|| format!("expected a duration, got {value}"))
+fn duration(value: &Value) -> Result<i64, EvalError> {
+    as_duration(value).ok_or_else(|| format!("expected a duration, got {value}").into())
 }
 
-fn zone(name: &Value) -> Result<TimeZone, String> {
+fn zone(name: &Value) -> Result<TimeZone, EvalError> {
     match text(name)? {
         "" | "UTC" => Ok(TimeZone::UTC),
         "Local" => Ok(TimeZone::system()),
-        name => TimeZone::get(name).map_err(|_| format!("unknown time zone {name:?}")),
+        name => TimeZone::get(name).map_err(|_| format!("unknown time zone {name:?}").into()),
     }
 }
 
 /// `date(string[, layout[, zone]])`. Without a layout, it accepts ISO 8601 and the RFC 822, 850 and 1123 formats.
-fn date(values: &[Cow<'_, Value>]) -> Result<Value, String> {
+fn date(values: &[Cow<'_, Value>]) -> Result<Value, EvalError> {
     const LAYOUTS: [&str; 3] = [
         "02 Jan 06 15:04 MST",
         "Monday, 02-Jan-06 15:04:05 MST",
@@ -146,7 +146,7 @@ fn date(values: &[Cow<'_, Value>]) -> Result<Value, String> {
     let zone = values.get(2).map_or(Ok(TimeZone::UTC), |name| zone(name))?;
     let parse = |layout: &str| TimeFormat::from_go_layout(layout).zoned(input, &zone);
     if let Some(layout) = values.get(1) {
-        let time = parse(text(layout)?).map_err(|error| error.to_string())?;
+        let time = parse(text(layout)?)?;
         return Ok(from_time(&time));
     }
     let with_offset = || {
@@ -164,10 +164,10 @@ fn date(values: &[Cow<'_, Value>]) -> Result<Value, String> {
         .or_else(|| input.parse::<DateTime>().ok()?.to_zoned(zone.clone()).ok())
         .or_else(|| LAYOUTS.iter().find_map(|layout| parse(layout).ok()))
         .map(|time| from_time(&time))
-        .ok_or_else(|| format!("invalid date {input:?}"))
+        .ok_or_else(|| format!("invalid date {input:?}").into())
 }
 
-fn add(time: &Zoned, nanoseconds: i64) -> Result<Value, String> {
+fn add(time: &Zoned, nanoseconds: i64) -> Result<Value, EvalError> {
     let sum = time.checked_add(SignedDuration::from_nanos(nanoseconds));
     Ok(from_time(&sum.map_err(|error| error.to_string())?))
 }
@@ -189,7 +189,7 @@ pub(super) fn calculate(
     operator: BinaryOperator,
     left: &Value,
     right: &Value,
-) -> Option<Result<Value, String>> {
+) -> Option<Result<Value, EvalError>> {
     Some(match (operator, as_duration(left), as_duration(right)) {
         (BinaryOperator::Plus, Some(one), Some(other)) => {
             Ok(from_duration(one.wrapping_add(other)))

@@ -1,6 +1,7 @@
 //! ArcSight's Common Event Format: `CEF:0|vendor|product|version|class|name|severity|key=value key=value`.
 
 use crate::Value;
+use crate::error::EvalError;
 use crate::value::{MapBuilder, OrderedMap};
 
 /// The header fields after the version.
@@ -13,9 +14,9 @@ const FIELDS: [&str; 6] = [
     "cef.severity",
 ];
 
-pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
+pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
     if text.is_empty() {
-        return Err("cannot parse empty CEF message".to_owned());
+        return Err("cannot parse empty CEF message".into());
     }
     let (_, message) = text
         .split_once("CEF:")
@@ -23,14 +24,15 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
     let mut result = OrderedMap::default();
     let (version, mut rest) = field(message);
     if version.is_empty() {
-        return Err("invalid CEF message: missing version".to_owned());
+        return Err("invalid CEF message: missing version".into());
     }
     result.set("cef.version", version.into());
     for (found, name) in (1..).zip(FIELDS) {
         let Some(behind) = rest else {
             return Err(format!(
                 "invalid CEF header: expected at least 7 pipe-delimited fields, got {found}"
-            ));
+            )
+            .into());
         };
         let (value, behind) = field(behind);
         result.set(name, value.into());

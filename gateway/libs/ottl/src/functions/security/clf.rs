@@ -1,11 +1,12 @@
 //! The Common Log Format, and the Combined Log Format, which adds the referrer and user agent.
 
 use crate::Value;
+use crate::error::EvalError;
 use crate::value::OrderedMap;
 
-pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, String> {
+pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, EvalError> {
     if text.is_empty() {
-        return Err("cannot parse empty CLF message".to_owned());
+        return Err("cannot parse empty CLF message".into());
     }
     let format = if is_combined { "combined" } else { "clf" };
     let wrong = || format!("invalid CLF message: does not match expected {format:?} format");
@@ -63,7 +64,7 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Str
     if rest.is_empty() {
         Ok(result.into())
     } else {
-        Err(wrong())
+        Err(wrong().into())
     }
 }
 

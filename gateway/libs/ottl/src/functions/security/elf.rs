@@ -1,6 +1,7 @@
 //! The W3C Extended Log Format: directives, followed by lines with the fields that they declare.
 
 use crate::Value;
+use crate::error::EvalError;
 use crate::value::OrderedMap;
 
 /// Directives that are extracted, and their keys.
@@ -13,9 +14,9 @@ const DIRECTIVES: [(&str, &str); 6] = [
     ("remark", "elf.remark"),
 ];
 
-pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
+pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
     if text.is_empty() {
-        return Err("cannot parse empty ELF message".to_owned());
+        return Err("cannot parse empty ELF message".into());
     }
     let mut result = OrderedMap::default();
     let mut entries: Vec<Value<'static>> = Vec::new();
@@ -25,7 +26,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
         if let Some(directive) = line.strip_prefix('#') {
             let Some((name, value)) = directive.split_once(':') else {
                 if directive.trim().to_ascii_lowercase().starts_with("fields") {
-                    return Err(format!("invalid ELF: malformed #Fields directive {line:?}"));
+                    return Err(format!("invalid ELF: malformed #Fields directive {line:?}").into());
                 }
                 continue;
             };
@@ -38,7 +39,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
             continue;
         }
         if fields.is_empty() {
-            return Err("invalid ELF: data entry found before #Fields directive".to_owned());
+            return Err("invalid ELF: data entry found before #Fields directive".into());
         }
         let values = split(line).ok_or_else(|| {
             format!("invalid ELF: unterminated quoted value in data line: {line:?}")
@@ -48,7 +49,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
         entries.push(OrderedMap::from_iter(fields.iter().cloned().zip(values)).into());
     }
     if result.get("elf.version").is_none() {
-        return Err("invalid ELF: missing #Version directive".to_owned());
+        return Err("invalid ELF: missing #Version directive".into());
     }
     result.set("elf.entries", Value::List(entries));
     result.set("elf.fields", fields.into());

@@ -1,6 +1,7 @@
 //! IBM's Log Event Extended Format: `LEEF:2.0|vendor|product|version|event|delimiter|key=value`.
 
 use crate::Value;
+use crate::error::EvalError;
 use crate::value::OrderedMap;
 
 /// The header fields after the version.
@@ -11,9 +12,9 @@ const FIELDS: [&str; 4] = [
     "leef.event.id",
 ];
 
-pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
+pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
     if text.is_empty() {
-        return Err("cannot parse empty LEEF message".to_owned());
+        return Err("cannot parse empty LEEF message".into());
     }
     let (_, message) = text
         .split_once("LEEF:")
@@ -22,9 +23,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
         .split_once('|')
         .ok_or("invalid LEEF message: missing pipe delimiter in header")?;
     if !matches!(version, "1.0" | "2.0") {
-        return Err(format!(
-            "unsupported LEEF version: {version} (supported: 1.0, 2.0)"
-        ));
+        return Err(format!("unsupported LEEF version: {version} (supported: 1.0, 2.0)").into());
     }
     let mut result = OrderedMap::default();
     result.set("leef.version", version.to_owned().into());
@@ -36,7 +35,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
                 return Err(format!(
                     "invalid LEEF {version} header: expected at least 4 fields (vendor, product, version, eventID), got {}",
                     index + 1
-                ));
+                ).into());
             }
         };
         result.set(*name, value.to_owned().into());
@@ -60,7 +59,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
     Ok(result.into())
 }
 
-fn read_delimiter(given: &str) -> Result<char, String> {
+fn read_delimiter(given: &str) -> Result<char, EvalError> {
     let wrong = |why: &str| format!("invalid LEEF 2.0 delimiter: {why}, got {given:?}");
     let digits = given
         .strip_prefix("0x")
@@ -68,15 +67,13 @@ fn read_delimiter(given: &str) -> Result<char, String> {
     if let Some(digits) = digits {
         return match crate::lexer::unhex(digits.as_bytes()).as_deref() {
             Some([byte]) => Ok(char::from(*byte)),
-            _ => Err(wrong("hex delimiter must decode to a single byte")),
+            _ => Err(wrong("hex delimiter must decode to a single byte").into()),
         };
     }
     let mut letters = given.chars();
     match (letters.next(), letters.next()) {
         (None, _) => Ok('\t'),
         (Some(letter), None) => Ok(letter),
-        _ => Err(wrong(
-            "it must be a single character or a 0x-prefixed hex value",
-        )),
+        _ => Err(wrong("it must be a single character or a 0x-prefixed hex value").into()),
     }
 }

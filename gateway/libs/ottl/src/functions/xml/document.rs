@@ -5,6 +5,8 @@ use quick_xml::{
     events::{BytesStart, Event},
 };
 
+use crate::error::EvalError;
+
 #[derive(Debug)]
 pub(super) struct XmlDocument {
     nodes: Vec<XmlNode>,
@@ -58,7 +60,7 @@ impl XmlNode {
 
 impl XmlDocument {
     /// Parses a document, or a fragment with several top-level nodes.
-    pub(super) fn new(text: &str) -> Result<Self, String> {
+    pub(super) fn new(text: &str) -> Result<Self, EvalError> {
         let root = XmlNode {
             kind: NodeKind::Document,
             parent: ROOT,
@@ -105,17 +107,17 @@ impl XmlDocument {
                 open.push(node);
             }
             if open.len() > DEPTH_MAX {
-                return Err(format!("exceeded maximum XML nesting depth of {DEPTH_MAX}"));
+                return Err(format!("exceeded maximum XML nesting depth of {DEPTH_MAX}").into());
             }
         }
         if let Some(name) = document.name(open[open.len() - 1]) {
-            return Err(format!("unexpected end of input: <{name}> is not closed"));
+            return Err(format!("unexpected end of input: <{name}> is not closed").into());
         }
         let mut top = document.nodes[ROOT].children.iter();
         if top.any(|node| document.name(*node).is_some()) {
             Ok(document)
         } else {
-            Err("invalid XML document: no root element".to_owned())
+            Err("invalid XML document: no root element".into())
         }
     }
 
@@ -245,12 +247,12 @@ fn string(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn element(tag: &BytesStart<'_>) -> Result<NodeKind, String> {
+fn element(tag: &BytesStart<'_>) -> Result<NodeKind, EvalError> {
     let name = string(tag.name().as_ref());
     // The reader accepts any name, so it would take `a < b > c` for a tag.
     let is_valid = |character: char| character.is_alphanumeric() || "_:.-".contains(character);
     if name.is_empty() || !name.chars().all(is_valid) {
-        return Err("expected element name after <".to_owned());
+        return Err("expected element name after <".into());
     }
     let mut attributes = Vec::new();
     // Go accepts duplicate attributes.
@@ -265,7 +267,7 @@ fn element(tag: &BytesStart<'_>) -> Result<NodeKind, String> {
     Ok(NodeKind::Element { name, attributes })
 }
 
-fn unescape(text: &str) -> Result<String, String> {
+fn unescape(text: &str) -> Result<String, EvalError> {
     let unescaped = quick_xml::escape::unescape(text);
     Ok(unescaped
         .map_err(|error| format!("invalid character entity: {error}"))?

@@ -4,16 +4,17 @@ use std::collections::HashMap;
 
 use super::document::{NodeKind, ROOT, XmlDocument};
 use crate::Value;
+use crate::error::EvalError;
 use crate::value::{MapBuilder, OrderedMap};
 
 /// Converts each element to a map of its tag, content, attributes and children.
-pub(super) fn whole(text: &str) -> Result<Value<'static>, String> {
+pub(super) fn whole(text: &str) -> Result<Value<'static>, EvalError> {
     let document = XmlDocument::new(text).map_err(|error| format!("unmarshal xml: {error}"))?;
     let children = &document.node(ROOT).children;
     let root = children.iter().find(|node| document.name(**node).is_some());
     let root = *root.ok_or("unmarshal xml: EOF")?;
     if children.last() != Some(&root) || !text.ends_with('>') {
-        return Err("trailing bytes after parsing xml".to_owned());
+        return Err("trailing bytes after parsing xml".into());
     }
     Ok(element(&document, root))
 }
@@ -51,7 +52,7 @@ fn element(document: &XmlDocument, node: usize) -> Value<'static> {
 }
 
 /// Converts elements to map entries by name, ignoring attributes. Repeated elements become a list.
-pub(super) fn simplified(document: &XmlDocument) -> Result<Value<'static>, String> {
+pub(super) fn simplified(document: &XmlDocument) -> Result<Value<'static>, EvalError> {
     Ok(fields(document, ROOT).into())
 }
 
