@@ -11,7 +11,40 @@ pub struct LabelsError {
     /// The start of the string.
     text: String,
     offset: usize,
-    reason: String,
+    #[source]
+    reason: LabelSyntaxError,
+}
+
+/// A syntax error in labels or in a selector.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LabelSyntaxError {
+    /// A token is missing.
+    #[error("expected {0}")]
+    Expected(&'static str),
+    /// The input ends inside a quoted value.
+    #[error("the value has no closing quote")]
+    UnclosedQuote,
+    /// The escape sequences of a value do not form UTF-8.
+    #[error("the value is not valid UTF-8")]
+    NotUtf8(#[source] std::string::FromUtf8Error),
+    /// A backslash precedes a character that starts no escape sequence.
+    #[error("invalid escape sequence \\{0}")]
+    UnknownEscape(char),
+    /// A numeric escape sequence is incomplete.
+    #[error("too few digits in escape sequence")]
+    ShortEscape,
+    /// A Unicode escape sequence is a surrogate or out of range.
+    #[error("escape sequence is not a valid Unicode code point")]
+    InvalidCodePoint,
+    /// An octal escape sequence does not fit in a byte.
+    #[error("octal escape sequence exceeds \\377")]
+    OctalOverflow,
+    /// A label name appears twice.
+    #[error("duplicate label {0:?}")]
+    DuplicateLabel(String),
+    /// The input continues after the labels.
+    #[error("unexpected text after the closing brace")]
+    TrailingText,
 }
 
 /// Prefix of internal labels, which are not sent to Loki.
@@ -123,7 +156,7 @@ impl<'t> LabelTokenizer<'t> {
         self.at
     }
 
-    fn labels(&mut self) -> Result<Labels, String> {
+    fn labels(&mut self) -> Result<Labels, LabelSyntaxError> {
         let mut labels = Labels::default();
         if let Some(name) = self.name() {
             labels.set("__name__", name);
@@ -135,12 +168,17 @@ impl<'t> LabelTokenizer<'t> {
         while !self.consume("}") {
             let name = match self.quoted()? {
                 Some(name) => name,
-                None => self.name().ok_or("expected a label name or }")?.to_owned(),
+                None => self
+                    .name()
+                    .ok_or(LabelSyntaxError::Expected("a label name or }"))?
+                    .to_owned(),
             };
             self.expect("=")?;
-            let value = self.quoted()?.ok_or("expected a quoted value")?;
+            let value = self
+                .quoted()?
+                .ok_or(LabelSyntaxError::Expected("a quoted value"))?;
             if labels.get(&name).is_some() {
-                return Err(format!("duplicate label {name:?}"));
+                return Err(LabelSyntaxError::DuplicateLabel(name));
             }
             // An empty value means that the label is absent.
             if !value.is_empty() {
@@ -154,7 +192,7 @@ impl<'t> LabelTokenizer<'t> {
         if self.is_done() {
             Ok(labels)
         } else {
-            Err("unexpected text after the closing brace".to_owned())
+            Err(LabelSyntaxError::TrailingText)
         }
     }
 
@@ -184,11 +222,11 @@ impl<'t> LabelTokenizer<'t> {
     ///
     /// # Errors
     /// Fails if something else is next.
-    pub fn expect(&mut self, sign: &str) -> Result<(), String> {
+    pub fn expect(&mut self, sign: &'static str) -> Result<(), LabelSyntaxError> {
         if self.consume(sign) {
             Ok(())
         } else {
-            Err(format!("expected {sign}"))
+            Err(LabelSyntaxError::Expected(sign))
         }
     }
 
@@ -210,7 +248,7 @@ impl<'t> LabelTokenizer<'t> {
     ///
     /// # Errors
     /// Fails on an unterminated string or an invalid escape.
-    pub fn quoted(&mut self) -> Result<Option<String>, String> {
+    pub fn quoted(&mut self) -> Result<Option<String>, LabelSyntaxError> {
         let rest = self.rest();
         let quote = match rest.chars().next() {
             Some(quote @ ('"' | '\'' | '`')) => quote,
@@ -223,9 +261,7 @@ impl<'t> LabelTokenizer<'t> {
                 end if end == quote => {
                     self.at += at + 1;
                     let text = String::from_utf8(out);
-                    return text
-                        .map(Some)
-                        .map_err(|_| "the value is not valid UTF-8".to_owned());
+                    return text.map(Some).map_err(LabelSyntaxError::NotUtf8);
                 }
                 '\\' if quote != '`' => {
                     let skipped = escape(&rest[at + 1..], &mut out)?;
@@ -236,14 +272,14 @@ impl<'t> LabelTokenizer<'t> {
                 other => out.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
             }
         }
-        Err("the value has no closing quote".to_owned())
+        Err(LabelSyntaxError::UnclosedQuote)
     }
 }
 
 /// Decodes one escape sequence into `out` and returns its length in characters.
-fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, String> {
+fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, LabelSyntaxError> {
     let Some(letter) = text.chars().next() else {
-        return Err("the value has no closing quote".to_owned());
+        return Err(LabelSyntaxError::UnclosedQuote);
     };
     let simple = match letter {
         'a' => 0x07,
@@ -260,17 +296,16 @@ fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, String> {
                 'u' => (1, 4, 16),
                 'U' => (1, 8, 16),
                 '0'..='7' => (0, 3, 8),
-                _ => return Err(format!("invalid escape sequence \\{letter}")),
+                _ => return Err(LabelSyntaxError::UnknownEscape(letter)),
             };
             let number = text.get(start..start + digits);
             let number = number.and_then(|digits| u32::from_str_radix(digits, radix).ok());
-            let number = number.ok_or("too few digits in escape sequence")?;
+            let number = number.ok_or(LabelSyntaxError::ShortEscape)?;
             if matches!(letter, 'u' | 'U') {
-                let character = char::from_u32(number)
-                    .ok_or("escape sequence is not a valid Unicode code point")?;
+                let character = char::from_u32(number).ok_or(LabelSyntaxError::InvalidCodePoint)?;
                 out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
             } else {
-                out.push(u8::try_from(number).map_err(|_| "octal escape sequence exceeds \\377")?);
+                out.push(u8::try_from(number).map_err(|_| LabelSyntaxError::OctalOverflow)?);
             }
             return Ok(start + digits);
         }

@@ -8,7 +8,7 @@ mod run;
 mod semver;
 mod value;
 
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt};
 
 use parser::TemplateTree;
 pub use value::TemplateValue;
@@ -28,13 +28,36 @@ pub enum TemplateError {
     Execute(String),
 }
 
+impl TemplateError {
+    fn parse(message: impl fmt::Display) -> Self {
+        Self::Parse(message.to_string())
+    }
+
+    fn execute(message: impl fmt::Display) -> Self {
+        Self::Execute(message.to_string())
+    }
+}
+
+/// A plain message is an execution error; the parser names its variant.
+impl From<String> for TemplateError {
+    fn from(message: String) -> Self {
+        Self::Execute(message)
+    }
+}
+
+impl From<&str> for TemplateError {
+    fn from(message: &str) -> Self {
+        Self::execute(message)
+    }
+}
+
 impl Template {
     /// Compiles a template.
     ///
     /// # Errors
     /// Fails on a syntax error or an unknown function.
     pub fn new(text: &str) -> Result<Self, TemplateError> {
-        parser::parse(text).map(Self).map_err(TemplateError::Parse)
+        parser::parse(text).map(Self)
     }
 
     /// Executes the template on name-value pairs. For duplicate names, the last value wins.
@@ -42,7 +65,7 @@ impl Template {
     /// # Errors
     /// Fails if a function rejects its arguments.
     pub fn run(&self, data: &[(&str, Cow<'_, str>)]) -> Result<String, TemplateError> {
-        run::run(&self.0, data).map_err(TemplateError::Execute)
+        run::run(&self.0, data)
     }
 
     /// Executes the template on an arbitrary value.
@@ -50,7 +73,7 @@ impl Template {
     /// # Errors
     /// See [`Template::run`].
     pub fn run_on(&self, value: &TemplateValue) -> Result<String, TemplateError> {
-        run::run_on(&self.0, value).map_err(TemplateError::Execute)
+        run::run_on(&self.0, value)
     }
 }
 

@@ -11,7 +11,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, ErrorContext},
     net::{
         ListenAddress, ServerConfig,
         listener::AddressError,
@@ -93,7 +93,7 @@ impl HttpServer {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn server(&self) -> Result<ServerConfig, String> {
+    pub fn server(&self) -> Result<ServerConfig, ComponentError> {
         self.identification(None)?;
         let mut limits = ServerLimits {
             idle_timeout: positive(self.server_idle_timeout),
@@ -107,7 +107,7 @@ impl HttpServer {
             limits.connections = usize::try_from(self.conn_limit).unwrap_or(usize::MAX);
         }
         let tls = self.tls.as_ref().map(HttpServerTls::server).transpose();
-        let tls = tls.map_err(|error| format!("http: tls: {error}"))?;
+        let tls = tls.context("http: tls")?;
         Ok(ServerConfig {
             limits,
             versions: HttpVersions::All,
@@ -122,9 +122,9 @@ impl HttpServer {
     pub fn identification(
         &self,
         tenant_header: Option<HeaderName>,
-    ) -> Result<ClientIdentifier, String> {
+    ) -> Result<ClientIdentifier, ComponentError> {
         let identification = ClientIdentifier::new(self.auth.as_ref(), false, tenant_header);
-        identification.map_err(|error| format!("http: auth: {error}"))
+        identification.context("http: auth")
     }
 
     /// Serves requests for a component until `stop` is cancelled.

@@ -11,7 +11,11 @@ use std::{
     time::Duration,
 };
 
-use engine::{batch::Labels, boxed, graph::ComponentError};
+use engine::{
+    batch::Labels,
+    boxed,
+    graph::{ComponentError, ErrorContext},
+};
 use tail::{FileRegistry, HostFileSystem, TailStart, Tailer};
 use tokio::{
     task::JoinSet,
@@ -147,7 +151,7 @@ impl<S: TailSource> TailedFiles<S> {
     }
 
     /// Opens the wanted files that are not tailed yet.
-    async fn begin(&mut self) -> Result<(), String> {
+    async fn begin(&mut self) -> Result<(), ComponentError> {
         let new = self.wanted.iter();
         let is_new =
             |key: &TailerKey| !self.running.contains_key(key) && !self.skipped.contains(key);
@@ -208,7 +212,7 @@ impl<S: TailSource> TailedFiles<S> {
             tails
         };
         let opened = tokio::task::spawn_blocking(open).await;
-        let opened = opened.map_err(|error| format!("failed to open files: {error}"))?;
+        let opened = opened.context("failed to open files")?;
         opened.into_iter().for_each(|tail| self.sort(tail));
         self.count();
         Ok(())
@@ -264,7 +268,7 @@ impl<S: TailSource> TailedFiles<S> {
     /// # Errors
     /// Fails if polling panics or the positions cannot be loaded from the WAL.
     #[boxed]
-    pub async fn poll_files(&mut self) -> Result<(), String> {
+    pub async fn poll_files(&mut self) -> Result<(), ComponentError> {
         // A file whose labels changed is reopened once its old tailer has finished.
         if self.running.len() + self.skipped.len() < self.wanted.len() {
             self.begin().await?;
@@ -281,7 +285,7 @@ impl<S: TailSource> TailedFiles<S> {
             tails
         };
         let tails = tokio::task::spawn_blocking(look).await;
-        let tails = tails.map_err(|error| format!("failed to poll files: {error}"))?;
+        let tails = tails.context("failed to poll files")?;
         tails.into_iter().for_each(|tail| self.sort(tail));
 
         let [shortest, longest] = self.source.work().pauses;

@@ -47,7 +47,7 @@ impl ClusterService {
     pub async fn follow(
         &self,
         names: bool,
-        found: &mut (dyn FnMut(Result<BTreeSet<String>, String>) + Send),
+        found: &mut (dyn FnMut(Result<BTreeSet<String>, ComponentError>) + Send),
     ) -> Result<(), ComponentError> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
@@ -72,7 +72,7 @@ impl ClusterService {
                 biased;
                 slices = seen.objects() => slices,
                 () = board.changed() => {
-                    board.problem().into_iter().for_each(|problem| found(Err(problem)));
+                    board.problem().into_iter().for_each(|problem| found(Err(problem.into())));
                     continue;
                 }
             };

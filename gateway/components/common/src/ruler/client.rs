@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::{boxed, graph::ComponentError};
+use engine::{
+    boxed,
+    graph::{ComponentError, ErrorContext},
+};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -49,7 +52,7 @@ impl RulerClient {
         }
         let response = self.check("failed to list rules", response)?;
         let text = String::from_utf8_lossy(response.body());
-        Ok(read(&text).map_err(|why| format!("invalid response from {}: {why}", self.url))?)
+        read(&text).with_context(|| format!("invalid response from {}", self.url))
     }
 
     /// Creates or replaces a rule group.

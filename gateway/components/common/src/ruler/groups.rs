@@ -134,12 +134,12 @@ impl PrometheusRule {
 ///
 /// # Errors
 /// Fails if the response has another format.
-pub(super) fn read(response: &str) -> Result<Groups, String> {
+pub(super) fn read(response: &str) -> Result<Groups, ComponentError> {
     let value = json(&parse_yaml_texts(response)?);
     if value.is_null() || value == "" {
         Ok(Groups::new())
     } else {
-        Groups::deserialize(value).map_err(|error| error.to_string())
+        Groups::deserialize(value).map_err(ComponentError::from)
     }
 }
 

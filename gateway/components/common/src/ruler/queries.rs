@@ -1,6 +1,8 @@
 //! Adds label matchers to the selectors of a query, like `promtool promql label-matchers set`. The
 //! rest of the query is unchanged.
 
+use engine::graph::ComponentError;
+
 /// A label matcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LabelMatcher {
@@ -54,7 +56,7 @@ pub(super) fn add_matchers(
     query: &str,
     matchers: &[LabelMatcher],
     language: QueryLanguage,
-) -> Result<String, String> {
+) -> Result<String, ComponentError> {
     let mut made = String::with_capacity(query.len());
     let mut rest = query;
     // Whether the next parenthesized list contains label names.
@@ -111,7 +113,7 @@ fn word_end(text: &str, belongs: impl Fn(char) -> bool) -> usize {
 }
 
 /// Returns the end of the quoted string at the start of `text`.
-fn text_end(text: &str) -> Result<usize, String> {
+fn text_end(text: &str) -> Result<usize, ComponentError> {
     let mut letters = text.char_indices();
     let quote = letters.next().map(|(_, quote)| quote);
     while let Some((at, letter)) = letters.next() {
@@ -122,11 +124,11 @@ fn text_end(text: &str) -> Result<usize, String> {
             letters.next();
         }
     }
-    Err("unterminated string".to_owned())
+    Err("unterminated string".into())
 }
 
 /// Returns the end of the braces at the start of `text`.
-fn braces_end(text: &str) -> Result<usize, String> {
+fn braces_end(text: &str) -> Result<usize, ComponentError> {
     let mut at = 1;
     while let Some(letter) = text[at..].chars().next() {
         match letter {
@@ -135,11 +137,11 @@ fn braces_end(text: &str) -> Result<usize, String> {
             other => at += other.len_utf8(),
         }
     }
-    Err("unclosed brace".to_owned())
+    Err("unclosed brace".into())
 }
 
 /// Builds a selector from the existing matchers in `inside` and the added ones.
-fn selector(inside: &str, matchers: &[LabelMatcher]) -> Result<String, String> {
+fn selector(inside: &str, matchers: &[LabelMatcher]) -> Result<String, ComponentError> {
     let mut conditions = Vec::new();
     let mut rest = inside;
     loop {
@@ -168,7 +170,7 @@ fn selector(inside: &str, matchers: &[LabelMatcher]) -> Result<String, String> {
 }
 
 /// Returns the position of the comma after the first matcher, or the end of `text`.
-fn condition_end(text: &str) -> Result<usize, String> {
+fn condition_end(text: &str) -> Result<usize, ComponentError> {
     let mut at = 0;
     while let Some(letter) = text[at..].chars().next() {
         match letter {
@@ -184,7 +186,7 @@ fn condition_end(text: &str) -> Result<usize, String> {
 mod tests {
     use super::*;
 
-    fn with(query: &str, language: QueryLanguage) -> Result<String, String> {
+    fn with(query: &str, language: QueryLanguage) -> Result<String, ComponentError> {
         let matcher = LabelMatcher {
             name: "c".to_owned(),
             operator: "=~".to_owned(),

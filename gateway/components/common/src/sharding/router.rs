@@ -13,7 +13,7 @@ use engine::{
         PeerHandler, PeerRequest, Ring, Workload,
     },
     delivery::{AcceptedBatch, Intake},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
 };
 use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
@@ -58,7 +58,7 @@ pub trait ShardFormat: Send + Sync + 'static {
     ///
     /// # Errors
     /// If it is malformed.
-    fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, String>;
+    fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, ComponentError>;
 }
 
 /// Connects a component to its instances on the other nodes.
@@ -307,7 +307,7 @@ impl ShardRouter {
         }
         // The peer has validated the request, so a failure here is not the client's fault.
         let payload = self.format.decode(signal, request.body);
-        let payload = payload.map_err(|error| Refusal::unavailable("peer", error))?;
+        let payload = payload.map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
         let context = BatchContext {
             tenant: request.tenant,
             metadata: request.metadata,

@@ -12,6 +12,7 @@ use std::cmp::Ordering;
 
 use syntax::go;
 
+use super::TemplateError;
 use super::value::TemplateValue;
 
 /// A template function.
@@ -25,7 +26,7 @@ impl PartialEq for TemplateFunction {
 }
 
 type Args<'d> = &'d [TemplateValue];
-type CallResult = Result<TemplateValue, String>;
+type CallResult = Result<TemplateValue, TemplateError>;
 
 /// Name, minimum and maximum argument count, and implementation.
 type FunctionEntry = (&'static str, usize, usize, fn(Args<'_>) -> CallResult);
@@ -70,19 +71,19 @@ const UNSUPPORTED: [&str; 14] = [
 ///
 /// # Errors
 /// Fails if it is unknown or unsupported.
-pub(super) fn function(name: &str) -> Result<TemplateFunction, String> {
+pub(super) fn function(name: &str) -> Result<TemplateFunction, TemplateError> {
     let mut rows = TABLES.iter().flat_map(|table| table.iter());
     if let Some(row) = rows.find(|(known, ..)| *known == name) {
         return Ok(TemplateFunction(row));
     }
-    Err(if UNSUPPORTED.contains(&name) {
+    Err(TemplateError::Parse(if UNSUPPORTED.contains(&name) {
         format!(
             "function {name:?} is not supported: cryptographic and network functions are too \
              slow to run for every line"
         )
     } else {
         format!("function {name:?} not defined")
-    })
+    }))
 }
 
 impl TemplateFunction {
@@ -103,9 +104,9 @@ impl TemplateFunction {
         let (name, least, most, call) = *self.0;
         if args.len() < least || args.len() > most {
             let count = args.len();
-            return Err(format!("wrong number of args for {name}: got {count}"));
+            return Err(format!("wrong number of args for {name}: got {count}").into());
         }
-        call(args).map_err(|error| format!("{name}: {error}"))
+        call(args).map_err(|error| format!("{name}: {error}").into())
     }
 }
 
@@ -119,16 +120,16 @@ fn letters(args: Args<'_>, change: impl FnOnce(&str) -> String) -> CallResult {
 }
 
 /// Checks an output size against the limit.
-fn check_size(bytes: usize) -> Result<(), String> {
+fn check_size(bytes: usize) -> Result<(), TemplateError> {
     if bytes > RESULT_BYTES_MAX {
-        Err(format!("the result would exceed {RESULT_BYTES_MAX} bytes"))
+        Err(format!("the result would exceed {RESULT_BYTES_MAX} bytes").into())
     } else {
         Ok(())
     }
 }
 
 /// Converts to a count, clamping negative values to 0.
-fn count(datum: &TemplateValue) -> Result<usize, String> {
+fn count(datum: &TemplateValue) -> Result<usize, TemplateError> {
     datum.int().map(|count| usize::try_from(count).unwrap_or(0))
 }
 
@@ -156,7 +157,7 @@ fn equal(args: Args<'_>) -> CallResult {
 fn index(args: Args<'_>) -> CallResult {
     let mut value = args[0].clone();
     for place in &args[1..] {
-        let out = || format!("index out of range: {place}");
+        let out = || TemplateError::Execute(format!("index out of range: {place}"));
         let at = || usize::try_from(place.int()?).map_err(|_| out());
         value = match &value {
             TemplateValue::Map(members) => {
@@ -167,8 +168,8 @@ fn index(args: Args<'_>) -> CallResult {
                 let byte = text.as_bytes().get(at()?).copied();
                 TemplateValue::Int(byte.ok_or_else(out)?.into())
             }
-            TemplateValue::Missing => return Err("index of untyped nil".to_owned()),
-            other => return Err(format!("can't index item of type {}", other.type_name())),
+            TemplateValue::Missing => return Err("index of untyped nil".into()),
+            other => return Err(format!("can't index item of type {}", other.type_name()).into()),
         };
     }
     Ok(value)
@@ -180,7 +181,7 @@ fn length(args: Args<'_>) -> CallResult {
         TemplateValue::Map(members) => members.len(),
         other => match other.items() {
             Ok(items) => items.len(),
-            Err(_) => return Err(format!("len of type {}", other.type_name())),
+            Err(_) => return Err(format!("len of type {}", other.type_name()).into()),
         },
     };
     Ok(TemplateValue::Int(
@@ -273,5 +274,5 @@ const BUILT_IN: &[FunctionEntry] = &[
     ("html", 0, ANY, |args| text(escape(&print(args), &HTML))),
     ("js", 0, ANY, |args| text(javascript(&print(args)))),
     ("urlquery", 0, ANY, |args| text(encodings::query(&print(args)))),
-    ("call", 1, ANY, |_| Err("function values are not supported".to_owned())),
+    ("call", 1, ANY, |_| Err("function values are not supported".into())),
 ];

@@ -1,6 +1,6 @@
 //! Splits a template into text and tokenized actions.
 
-use super::value::whole_number;
+use super::{TemplateError, value::whole_number};
 
 /// A piece of a template.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +31,7 @@ pub(super) enum ActionToken {
 ///
 /// # Errors
 /// Fails on an unclosed action or quote, or an unexpected character.
-pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, String> {
+pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, TemplateError> {
     let blank = |letter: char| matches!(letter, ' ' | '\t' | '\r' | '\n');
     let mut pieces = Vec::new();
     let mut rest = text;
@@ -53,7 +53,9 @@ pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, String> {
         }
         let (tokens, behind) = match action.strip_prefix("/*") {
             Some(comment) => {
-                let (_, behind) = comment.split_once("*/").ok_or("a comment is not closed")?;
+                let (_, behind) = comment
+                    .split_once("*/")
+                    .ok_or_else(|| TemplateError::parse("a comment is not closed"))?;
                 let trimmed = behind.trim_start_matches(blank);
                 trims = trimmed.starts_with("-}}");
                 let behind = trimmed.strip_prefix('-').unwrap_or(trimmed);
@@ -61,7 +63,7 @@ pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, String> {
                     None,
                     behind
                         .strip_prefix("}}")
-                        .ok_or("unexpected text after a comment")?,
+                        .ok_or_else(|| TemplateError::parse("unexpected text after a comment"))?,
                 )
             }
             None => {
@@ -85,7 +87,7 @@ pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, String> {
 }
 
 /// Returns an action's tokens, the remaining text, and whether to trim the whitespace that follows.
-fn action_tokens(text: &str) -> Result<(Vec<ActionToken>, &str, bool), String> {
+fn action_tokens(text: &str) -> Result<(Vec<ActionToken>, &str, bool), TemplateError> {
     let mut tokens = Vec::new();
     let mut rest = text;
     loop {
@@ -111,11 +113,11 @@ fn word(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-fn token(text: &str) -> Result<(ActionToken, &str), String> {
+fn token(text: &str) -> Result<(ActionToken, &str), TemplateError> {
     let first = text
         .chars()
         .next()
-        .ok_or("an action is not closed with }}")?;
+        .ok_or_else(|| TemplateError::parse("an action is not closed with }}"))?;
     let behind = &text[first.len_utf8()..];
     let is_signed = matches!(first, '-' | '+') && behind.starts_with(|c: char| c.is_ascii_digit());
     match first {
@@ -131,7 +133,9 @@ fn token(text: &str) -> Result<(ActionToken, &str), String> {
         }
         '"' | '\'' => quoted(text, first),
         '`' => {
-            let (raw, rest) = behind.split_once('`').ok_or("a quote is not closed")?;
+            let (raw, rest) = behind
+                .split_once('`')
+                .ok_or_else(|| TemplateError::parse("a quote is not closed"))?;
             Ok((ActionToken::Text(raw.to_owned()), rest))
         }
         _ if first.is_ascii_digit() || is_signed => number(text),
@@ -142,13 +146,14 @@ fn token(text: &str) -> Result<(ActionToken, &str), String> {
         _ => {
             let signs = [":=", "=", "|", "(", ")", ","];
             let sign = signs.into_iter().find(|sign| text.starts_with(sign));
-            let sign = sign.ok_or_else(|| format!("unexpected character {first:?}"))?;
+            let sign = sign
+                .ok_or_else(|| TemplateError::Parse(format!("unexpected character {first:?}")))?;
             Ok((ActionToken::Sign(sign), &text[sign.len()..]))
         }
     }
 }
 
-fn number(text: &str) -> Result<(ActionToken, &str), String> {
+fn number(text: &str) -> Result<(ActionToken, &str), TemplateError> {
     let is_part = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_');
     let mut end = text[1..]
         .find(|letter| !is_part(letter))
@@ -165,22 +170,27 @@ fn number(text: &str) -> Result<(ActionToken, &str), String> {
     let token = match (whole_number(digits), digits.replace('_', "").parse()) {
         (Some(int), _) => ActionToken::Int(int),
         (_, Ok(float)) => ActionToken::Float(float),
-        _ => return Err(format!("{digits:?} is not a valid number")),
+        _ => {
+            return Err(TemplateError::parse(format!(
+                "{digits:?} is not a valid number"
+            )));
+        }
     };
     Ok((token, rest))
 }
 
 /// Reads a double-quoted string, or a single-quoted character, which is a number.
-fn quoted(text: &str, quote: char) -> Result<(ActionToken, &str), String> {
+fn quoted(text: &str, quote: char) -> Result<(ActionToken, &str), TemplateError> {
     let mut escaped = false;
     let end = text.char_indices().skip(1).find_map(|(at, letter)| {
         let ends = letter == quote && !escaped;
         escaped = letter == '\\' && !escaped;
         ends.then_some(at)
     });
-    let end = end.ok_or("a quote is not closed")?;
+    let end = end.ok_or_else(|| TemplateError::parse("a quote is not closed"))?;
     let mut reader = crate::labels::LabelTokenizer::new(&text[..=end]);
-    let inner = reader.quoted()?.unwrap_or_default();
+    let inner = reader.quoted().map_err(TemplateError::parse)?;
+    let inner = inner.unwrap_or_default();
     let token = match (quote, inner.chars().next()) {
         ('\'', Some(letter)) => ActionToken::Int(i64::from(u32::from(letter))),
         _ => ActionToken::Text(inner),

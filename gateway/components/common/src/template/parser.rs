@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use super::{
+    TemplateError,
     functions::{TemplateFunction, function},
     lexer::{ActionToken, TemplateSegment, pieces},
     value::TemplateValue,
@@ -91,7 +92,7 @@ pub(super) enum Operand {
 ///
 /// # Errors
 /// Fails on a syntax error.
-pub(super) fn parse(text: &str) -> Result<TemplateTree, String> {
+pub(super) fn parse(text: &str) -> Result<TemplateTree, TemplateError> {
     let mut parser = TemplateParser {
         pieces: pieces(text)?.into_iter(),
         variables: vec![String::new()],
@@ -103,7 +104,7 @@ pub(super) fn parse(text: &str) -> Result<TemplateTree, String> {
     match end {
         ListTerminator::Text => Ok(TemplateTree { nodes, named }),
         ListTerminator::Block | ListTerminator::Else(_) => {
-            Err("unexpected {{end}} or {{else}}".to_owned())
+            Err(TemplateError::parse("unexpected {{end}} or {{else}}"))
         }
     }
 }
@@ -167,7 +168,7 @@ impl TokenCursor {
 }
 
 impl TemplateParser {
-    fn nodes(&mut self) -> Result<(Vec<TemplateNode>, ListTerminator), String> {
+    fn nodes(&mut self) -> Result<(Vec<TemplateNode>, ListTerminator), TemplateError> {
         let mut nodes = Vec::new();
         while let Some(piece) = self.pieces.next() {
             let tokens = match piece {
@@ -196,7 +197,9 @@ impl TemplateParser {
                 "break" => nodes.push(TemplateNode::Break),
                 "continue" => nodes.push(TemplateNode::Continue),
                 "define" if self.depth > 0 => {
-                    return Err("{{define}} is not allowed within another block".to_owned());
+                    return Err(TemplateError::parse(
+                        "{{define}} is not allowed within another block",
+                    ));
                 }
                 "define" | "template" | "block" => {
                     words.next();
@@ -208,7 +211,7 @@ impl TemplateParser {
         Ok((nodes, ListTerminator::Text))
     }
 
-    fn block(&mut self, keyword: &str, words: TokenCursor) -> Result<TemplateNode, String> {
+    fn block(&mut self, keyword: &str, words: TokenCursor) -> Result<TemplateNode, TemplateError> {
         self.deeper()?;
         let known = self.variables.len();
         let node = self.open(keyword, words);
@@ -222,19 +225,23 @@ impl TemplateParser {
         &mut self,
         keyword: &str,
         mut words: TokenCursor,
-    ) -> Result<Option<TemplateNode>, String> {
+    ) -> Result<Option<TemplateNode>, TemplateError> {
         let Some(ActionToken::Text(name)) = words.next() else {
-            return Err(format!("{{{{{keyword}}}}} needs a name in quotes"));
+            return Err(TemplateError::parse(format!(
+                "{{{{{keyword}}}}} needs a name in quotes"
+            )));
         };
         let point = match words.peek() {
             Some(_) if keyword != "define" => Some(self.pipeline(&mut words)?),
             _ => None,
         };
         if let Some(token) = words.next() {
-            return Err(format!("unexpected {token:?}"));
+            return Err(TemplateError::parse(format!("unexpected {token:?}")));
         }
         if keyword == "block" && point.is_none() {
-            return Err("{{block}} needs a value after its name".to_owned());
+            return Err(TemplateError::parse(
+                "{{block}} needs a value after its name",
+            ));
         }
         if keyword != "template" {
             // A named template cannot see the enclosing variables.
@@ -244,31 +251,47 @@ impl TemplateParser {
             self.depth -= 1;
             self.variables = known;
             if !matches!(end, ListTerminator::Block) {
-                return Err(format!("{{{{{keyword}}}}} has no {{{{end}}}}"));
+                return Err(TemplateError::parse(format!(
+                    "{{{{{keyword}}}}} has no {{{{end}}}}"
+                )));
             }
             self.named.insert(name.clone(), nodes);
         }
         Ok((keyword != "define").then_some(TemplateNode::Template(name, point)))
     }
 
-    fn deeper(&mut self) -> Result<(), String> {
+    fn deeper(&mut self) -> Result<(), TemplateError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            Err(format!("nesting exceeds the maximum depth of {DEPTH_MAX}"))
+            Err(TemplateError::parse(format!(
+                "nesting exceeds the maximum depth of {DEPTH_MAX}"
+            )))
         } else {
             Ok(())
         }
     }
 
-    fn open(&mut self, keyword: &str, mut words: TokenCursor) -> Result<TemplateNode, String> {
+    fn open(
+        &mut self,
+        keyword: &str,
+        mut words: TokenCursor,
+    ) -> Result<TemplateNode, TemplateError> {
         let (variables, pipeline) = self.declared(&mut words, keyword == "range")?;
         let (body, end) = self.nodes()?;
         let otherwise = match end {
             ListTerminator::Block => Vec::new(),
-            ListTerminator::Text => return Err(format!("{{{{{keyword}}}}} has no {{{{end}}}}")),
+            ListTerminator::Text => {
+                return Err(TemplateError::parse(format!(
+                    "{{{{{keyword}}}}} has no {{{{end}}}}"
+                )));
+            }
             ListTerminator::Else(tokens) if tokens.is_empty() => match self.nodes()? {
                 (nodes, ListTerminator::Block) => nodes,
-                _ => return Err(format!("{{{{{keyword}}}}} has no {{{{end}}}}")),
+                _ => {
+                    return Err(TemplateError::parse(format!(
+                        "{{{{{keyword}}}}} has no {{{{end}}}}"
+                    )));
+                }
             },
             ListTerminator::Else(tokens) => {
                 let mut words = TokenCursor::new(tokens);
@@ -276,7 +299,7 @@ impl TemplateParser {
                     Some(ActionToken::Name(next)) if matches!(next.as_str(), "if" | "with") => {
                         vec![self.block(&next, words)?]
                     }
-                    _ => return Err("unexpected text after {{else}}".to_owned()),
+                    _ => return Err(TemplateError::parse("unexpected text after {{else}}")),
                 }
             }
         };
@@ -296,7 +319,7 @@ impl TemplateParser {
         &mut self,
         words: &mut TokenCursor,
         several: bool,
-    ) -> Result<(Vec<String>, Pipeline), String> {
+    ) -> Result<(Vec<String>, Pipeline), TemplateError> {
         words.skip_spaces();
         let tokens: Vec<ActionToken> = words.tokens.clone().collect();
         let declares = tokens.contains(&ActionToken::Sign(":="));
@@ -308,20 +331,20 @@ impl TemplateParser {
                 break;
             }
             if !several || !words.consume(",") {
-                return Err("expected := after the variable".to_owned());
+                return Err(TemplateError::parse("expected := after the variable"));
             }
         }
         let pipeline = self.pipeline(words)?;
         self.variables.extend(variables.iter().cloned());
         match words.next() {
             None => Ok((variables, pipeline)),
-            Some(token) => Err(format!("unexpected {token:?}")),
+            Some(token) => Err(TemplateError::parse(format!("unexpected {token:?}"))),
         }
     }
 
-    fn action(&mut self, mut words: TokenCursor) -> Result<TemplateNode, String> {
+    fn action(&mut self, mut words: TokenCursor) -> Result<TemplateNode, TemplateError> {
         if words.peek().is_none() {
-            return Err("empty action".to_owned());
+            return Err(TemplateError::parse("empty action"));
         }
         let mut ahead = TokenCursor {
             tokens: words.tokens.clone(),
@@ -342,16 +365,16 @@ impl TemplateParser {
         let pipeline = self.pipeline(&mut words)?;
         match words.next() {
             None => Ok(TemplateNode::Print(pipeline)),
-            Some(token) => Err(format!("unexpected {token:?}")),
+            Some(token) => Err(TemplateError::parse(format!("unexpected {token:?}"))),
         }
     }
 
-    fn pipeline(&mut self, words: &mut TokenCursor) -> Result<Pipeline, String> {
+    fn pipeline(&mut self, words: &mut TokenCursor) -> Result<Pipeline, TemplateError> {
         let mut commands = vec![self.command(words)?];
         while words.consume("|") {
             let command = self.command(words)?;
             if matches!(command.first, Operand::Literal(_)) {
-                return Err("cannot pipe into a literal".to_owned());
+                return Err(TemplateError::parse("cannot pipe into a literal"));
             }
             commands.push(command);
         }
@@ -361,23 +384,23 @@ impl TemplateParser {
         })
     }
 
-    fn command(&mut self, words: &mut TokenCursor) -> Result<Command, String> {
+    fn command(&mut self, words: &mut TokenCursor) -> Result<Command, TemplateError> {
         let Some(first) = self.operand(words)? else {
-            return Err("missing command in pipeline".to_owned());
+            return Err(TemplateError::parse("missing command in pipeline"));
         };
         let mut arguments = Vec::new();
         while let Some(operand) = self.operand(words)? {
             arguments.push(operand);
         }
         match first {
-            Operand::Literal(literal) if !arguments.is_empty() => Err(format!(
-                "{literal:?} is not a function and takes no arguments"
+            Operand::Literal(literal) if !arguments.is_empty() => Err(TemplateError::parse(
+                format!("{literal:?} is not a function and takes no arguments"),
             )),
             first => Ok(Command { first, arguments }),
         }
     }
 
-    fn operand(&mut self, words: &mut TokenCursor) -> Result<Option<Operand>, String> {
+    fn operand(&mut self, words: &mut TokenCursor) -> Result<Option<Operand>, TemplateError> {
         let ends =
             |token: &ActionToken| matches!(token, ActionToken::Sign("|" | ")" | "," | ":=" | "="));
         if words.peek().is_none_or(ends) {
@@ -411,19 +434,21 @@ impl TemplateParser {
                 let pipeline = self.pipeline(words)?;
                 self.depth -= 1;
                 if !words.consume(")") {
-                    return Err("expected )".to_owned());
+                    return Err(TemplateError::parse("expected )"));
                 }
                 Ok(Some(Operand::Group(Box::new(pipeline), words.fields())))
             }
-            Some(token) => Err(format!("unexpected {token:?}")),
+            Some(token) => Err(TemplateError::parse(format!("unexpected {token:?}"))),
         }
     }
 
-    fn known(&self, name: &str) -> Result<(), String> {
+    fn known(&self, name: &str) -> Result<(), TemplateError> {
         if self.variables.iter().any(|known| known == name) {
             Ok(())
         } else {
-            Err(format!("variable ${name} is not defined"))
+            Err(TemplateError::parse(format!(
+                "variable ${name} is not defined"
+            )))
         }
     }
 }

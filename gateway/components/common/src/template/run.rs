@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::{
+    TemplateError,
     parser::{Command, Operand, Pipeline, TemplateNode, TemplateTree},
     value::TemplateValue,
 };
@@ -23,7 +24,7 @@ const ITERATIONS_MAX: usize = 1 << 20;
 ///
 /// # Errors
 /// Fails if a function rejects its arguments or a limit is exceeded.
-pub(super) fn run(tree: &TemplateTree, data: Data<'_>) -> Result<String, String> {
+pub(super) fn run(tree: &TemplateTree, data: Data<'_>) -> Result<String, TemplateError> {
     let mut run = TemplateExecutor::new(tree, data);
     run.nodes(&tree.nodes, None)?;
     Ok(run.out)
@@ -33,7 +34,7 @@ pub(super) fn run(tree: &TemplateTree, data: Data<'_>) -> Result<String, String>
 ///
 /// # Errors
 /// See [`run`].
-pub(super) fn run_on(tree: &TemplateTree, value: &TemplateValue) -> Result<String, String> {
+pub(super) fn run_on(tree: &TemplateTree, value: &TemplateValue) -> Result<String, TemplateError> {
     let mut run = TemplateExecutor::new(tree, &[]);
     run.root = Some(value.clone());
     run.nodes(&tree.nodes, Some(value))?;
@@ -80,7 +81,11 @@ impl<'d> TemplateExecutor<'d> {
 }
 
 impl TemplateExecutor<'_> {
-    fn nodes(&mut self, nodes: &[TemplateNode], point: Dot<'_>) -> Result<LoopControl, String> {
+    fn nodes(
+        &mut self,
+        nodes: &[TemplateNode],
+        point: Dot<'_>,
+    ) -> Result<LoopControl, TemplateError> {
         let known = self.variables.len();
         for node in nodes {
             let flow = self.node(node, point)?;
@@ -93,7 +98,7 @@ impl TemplateExecutor<'_> {
         Ok(LoopControl::Next)
     }
 
-    fn node(&mut self, node: &TemplateNode, point: Dot<'_>) -> Result<LoopControl, String> {
+    fn node(&mut self, node: &TemplateNode, point: Dot<'_>) -> Result<LoopControl, TemplateError> {
         match node {
             TemplateNode::Text(text) => self.print(text)?,
             TemplateNode::Print(pipeline) => match self.pipeline(pipeline, point)? {
@@ -149,7 +154,7 @@ impl TemplateExecutor<'_> {
                             .collect()
                     }
                     TemplateValue::Missing => Vec::new(),
-                    other => return Err(format!("range can't iterate over {other}")),
+                    other => return Err(format!("range can't iterate over {other}").into()),
                 };
                 if items.is_empty() {
                     return self.nodes(otherwise, point);
@@ -172,7 +177,7 @@ impl TemplateExecutor<'_> {
         names: &[String],
         items: Vec<(TemplateValue, TemplateValue)>,
         body: &[TemplateNode],
-    ) -> Result<(), String> {
+    ) -> Result<(), TemplateError> {
         for (index, item) in items {
             self.spend(1)?;
             let known = self.variables.len();
@@ -194,17 +199,17 @@ impl TemplateExecutor<'_> {
     }
 
     /// Counts `range` iterations against the limit.
-    fn spend(&mut self, rounds: usize) -> Result<(), String> {
+    fn spend(&mut self, rounds: usize) -> Result<(), TemplateError> {
         self.rounds = self.rounds.saturating_add(rounds);
         if self.rounds > ITERATIONS_MAX {
-            Err(format!("range exceeds {ITERATIONS_MAX} iterations"))
+            Err(format!("range exceeds {ITERATIONS_MAX} iterations").into())
         } else {
             Ok(())
         }
     }
 
     /// Calls a named template with `value` as both dot and `$`.
-    fn template(&mut self, name: &str, value: TemplateValue) -> Result<(), String> {
+    fn template(&mut self, name: &str, value: TemplateValue) -> Result<(), TemplateError> {
         let tree = self.tree;
         let nodes = tree
             .named
@@ -212,9 +217,7 @@ impl TemplateExecutor<'_> {
             .ok_or_else(|| format!("template {name:?} not defined"))?;
         self.templates += 1;
         if self.templates > TEMPLATES_MAX {
-            return Err(format!(
-                "exceeded the maximum template depth of {TEMPLATES_MAX}"
-            ));
+            return Err(format!("exceeded the maximum template depth of {TEMPLATES_MAX}").into());
         }
         let variables = std::mem::take(&mut self.variables);
         let root = self.root.replace(value.clone());
@@ -224,16 +227,20 @@ impl TemplateExecutor<'_> {
         Ok(())
     }
 
-    fn print(&mut self, text: &str) -> Result<(), String> {
+    fn print(&mut self, text: &str) -> Result<(), TemplateError> {
         self.out.push_str(text);
         if self.out.len() > OUTPUT_BYTES_MAX {
-            Err(format!("output exceeds {OUTPUT_BYTES_MAX} bytes"))
+            Err(format!("output exceeds {OUTPUT_BYTES_MAX} bytes").into())
         } else {
             Ok(())
         }
     }
 
-    fn condition(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<TemplateValue, String> {
+    fn condition(
+        &mut self,
+        pipeline: &Pipeline,
+        point: Dot<'_>,
+    ) -> Result<TemplateValue, TemplateError> {
         let value = self.pipeline(pipeline, point)?;
         if let Some(name) = &pipeline.variable {
             self.variables.push((name.clone(), value.clone()));
@@ -241,7 +248,11 @@ impl TemplateExecutor<'_> {
         Ok(value)
     }
 
-    fn pipeline(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<TemplateValue, String> {
+    fn pipeline(
+        &mut self,
+        pipeline: &Pipeline,
+        point: Dot<'_>,
+    ) -> Result<TemplateValue, TemplateError> {
         let mut last = None;
         for command in &pipeline.commands {
             last = Some(self.command(command, last, point)?);
@@ -255,7 +266,7 @@ impl TemplateExecutor<'_> {
         Command { first, arguments }: &Command,
         piped: Option<TemplateValue>,
         point: Dot<'_>,
-    ) -> Result<TemplateValue, String> {
+    ) -> Result<TemplateValue, TemplateError> {
         if arguments.is_empty() && piped.is_none() {
             return self.operand(first, point);
         }
@@ -277,7 +288,7 @@ impl TemplateExecutor<'_> {
             values.push(self.operand(argument, point)?);
         }
         values.extend(piped);
-        let no_function = || "cannot pass arguments to a non-function".to_owned();
+        let no_function = || TemplateError::execute("cannot pass arguments to a non-function");
         let (value, method) = match first {
             Operand::Call(function, fields) if fields.is_empty() => return function.call(&values),
             Operand::Call(function, fields) => {
@@ -301,7 +312,11 @@ impl TemplateExecutor<'_> {
         value.field(method, &values)
     }
 
-    fn operand(&mut self, operand: &Operand, point: Dot<'_>) -> Result<TemplateValue, String> {
+    fn operand(
+        &mut self,
+        operand: &Operand,
+        point: Dot<'_>,
+    ) -> Result<TemplateValue, TemplateError> {
         match operand {
             Operand::Literal(literal) => Ok(literal.datum()),
             Operand::Point(names) => self.point(names, point),
@@ -311,14 +326,14 @@ impl TemplateExecutor<'_> {
         }
     }
 
-    fn point(&self, names: &[String], point: Dot<'_>) -> Result<TemplateValue, String> {
+    fn point(&self, names: &[String], point: Dot<'_>) -> Result<TemplateValue, TemplateError> {
         match point {
             Some(value) => fields_of(value.clone(), names),
             None => self.data(names),
         }
     }
 
-    fn variable(&self, name: &str, names: &[String]) -> Result<TemplateValue, String> {
+    fn variable(&self, name: &str, names: &[String]) -> Result<TemplateValue, TemplateError> {
         if name.is_empty() {
             return match &self.root {
                 Some(root) => fields_of(root.clone(), names),
@@ -334,7 +349,7 @@ impl TemplateExecutor<'_> {
     }
 
     /// Returns the top-level data, or a field of it.
-    fn data(&self, names: &[String]) -> Result<TemplateValue, String> {
+    fn data(&self, names: &[String]) -> Result<TemplateValue, TemplateError> {
         let text = |text: &Cow<'_, str>| TemplateValue::Text(text.clone().into_owned());
         let Some((first, names)) = names.split_first() else {
             let members = self.data.iter();
@@ -351,7 +366,7 @@ impl TemplateExecutor<'_> {
     }
 }
 
-fn fields_of(value: TemplateValue, names: &[String]) -> Result<TemplateValue, String> {
+fn fields_of(value: TemplateValue, names: &[String]) -> Result<TemplateValue, TemplateError> {
     names
         .iter()
         .try_fold(value, |value, name| value.field(name, &[]))

@@ -2,6 +2,7 @@
 
 use std::{cmp::Ordering, fmt};
 
+use super::TemplateError;
 use super::value::TemplateValue;
 
 /// A semantic version. Missing numbers are 0.
@@ -32,10 +33,10 @@ impl SemanticVersion {
     ///
     /// # Errors
     /// Fails if the version is invalid.
-    pub(super) fn new(text: &str) -> Result<Self, String> {
+    pub(super) fn new(text: &str) -> Result<Self, TemplateError> {
         match read(text) {
             Some((VersionPrecision { is_exact: true, .. }, version)) => Ok(version),
-            _ => Err(format!("{text:?} is not a valid semantic version")),
+            _ => Err(format!("{text:?} is not a valid semantic version").into()),
         }
     }
 
@@ -136,7 +137,7 @@ struct VersionConstraint {
 ///
 /// # Errors
 /// Fails if a constraint is invalid.
-pub(super) fn satisfies(demands: &str, version: &SemanticVersion) -> Result<bool, String> {
+pub(super) fn satisfies(demands: &str, version: &SemanticVersion) -> Result<bool, TemplateError> {
     let mut is_met = false;
     for all in demands.split("||") {
         let all = parse_constraints(all).ok_or_else(|| format!("improper constraint: {all:?}"))?;

@@ -11,6 +11,7 @@ use std::{
 use jiff::{Zoned, tz::TimeZone};
 use syntax::go::{self, Argument};
 
+use super::TemplateError;
 use super::semver::SemanticVersion;
 use crate::time::TimeLayout;
 
@@ -62,7 +63,7 @@ impl TemplateValue {
     ///
     /// # Errors
     /// Fails if the nesting is too deep.
-    pub(super) fn list(items: impl IntoIterator<Item = Self>) -> Result<Self, String> {
+    pub(super) fn list(items: impl IntoIterator<Item = Self>) -> Result<Self, TemplateError> {
         let items: Rc<[Self]> = items.into_iter().map(Self::into_inner).collect();
         let depth = items.iter().map(Self::depth).max().unwrap_or(0) + 1;
         let kind = ANY_LIST;
@@ -96,7 +97,7 @@ impl TemplateValue {
     ///
     /// # Errors
     /// Fails if the nesting is too deep.
-    pub fn map(members: impl IntoIterator<Item = (String, Self)>) -> Result<Self, String> {
+    pub fn map(members: impl IntoIterator<Item = (String, Self)>) -> Result<Self, TemplateError> {
         let map = TemplateMap(Rc::default());
         for (name, value) in members {
             map.set(name, value)?;
@@ -201,15 +202,15 @@ impl TemplateValue {
         }
     }
 
-    fn expected<T>(&self, what: &str) -> Result<T, String> {
-        Err(format!("expected {what}; got {}", self.type_name()))
+    fn expected<T>(&self, what: &str) -> Result<T, TemplateError> {
+        Err(format!("expected {what}; got {}", self.type_name()).into())
     }
 
     /// Returns the string.
     ///
     /// # Errors
     /// Fails for other types.
-    pub(super) fn text(&self) -> Result<&str, String> {
+    pub(super) fn text(&self) -> Result<&str, TemplateError> {
         match self {
             Self::Text(text) => Ok(text),
             other => other.expected("string"),
@@ -220,7 +221,7 @@ impl TemplateValue {
     ///
     /// # Errors
     /// Fails for other types.
-    pub(super) fn int(&self) -> Result<i64, String> {
+    pub(super) fn int(&self) -> Result<i64, TemplateError> {
         match self {
             Self::Int(number) | Self::Long(number) => Ok(*number),
             #[expect(clippy::cast_possible_truncation, reason = "the value is integral")]
@@ -233,7 +234,7 @@ impl TemplateValue {
     ///
     /// # Errors
     /// Fails for other types.
-    pub(super) fn items(&self) -> Result<&[Self], String> {
+    pub(super) fn items(&self) -> Result<&[Self], TemplateError> {
         match self {
             Self::List(list) => Ok(&list.items),
             other => other.expected("a list"),
@@ -244,7 +245,7 @@ impl TemplateValue {
     ///
     /// # Errors
     /// Fails for other types.
-    pub(super) fn members(&self) -> Result<&TemplateMap, String> {
+    pub(super) fn members(&self) -> Result<&TemplateMap, TemplateError> {
         match self {
             Self::Map(map) => Ok(map),
             other => other.expected("map[string]interface {}"),
@@ -286,7 +287,7 @@ impl TemplateValue {
     ///
     /// # Errors
     /// Fails if the kinds differ.
-    pub(super) fn compare(&self, other: &Self) -> Result<Ordering, String> {
+    pub(super) fn compare(&self, other: &Self) -> Result<Ordering, TemplateError> {
         match (self, other) {
             (Self::Int(one) | Self::Long(one), Self::Int(two) | Self::Long(two)) => {
                 Ok(one.cmp(two))
@@ -300,7 +301,8 @@ impl TemplateValue {
                 "incompatible types for comparison: {} and {}",
                 one.type_name(),
                 two.type_name()
-            )),
+            )
+            .into()),
         }
     }
 
@@ -308,7 +310,7 @@ impl TemplateValue {
     ///
     /// # Errors
     /// Fails if the type has neither.
-    pub(super) fn field(&self, name: &str, args: &[Self]) -> Result<Self, String> {
+    pub(super) fn field(&self, name: &str, args: &[Self]) -> Result<Self, TemplateError> {
         let found = match (self, args) {
             (Self::Missing, []) => Some(Self::Missing),
             (Self::Map(map), []) => Some(map.get(name).unwrap_or(Self::Missing)),
@@ -316,12 +318,14 @@ impl TemplateValue {
             (Self::Version(version), []) => version.field(name),
             _ => None,
         };
-        found.ok_or_else(|| format!("can't evaluate field {name} in type {}", self.type_name()))
+        found.ok_or_else(|| {
+            format!("can't evaluate field {name} in type {}", self.type_name()).into()
+        })
     }
 }
 
-fn too_deep() -> String {
-    format!("lists and maps are nested more than {DEPTH_MAX} levels deep")
+fn too_deep() -> TemplateError {
+    format!("lists and maps are nested more than {DEPTH_MAX} levels deep").into()
 }
 
 impl TemplateMap {
@@ -339,7 +343,7 @@ impl TemplateMap {
     ///
     /// # Errors
     /// Fails if the nesting is too deep.
-    pub(super) fn set(&self, name: String, value: TemplateValue) -> Result<(), String> {
+    pub(super) fn set(&self, name: String, value: TemplateValue) -> Result<(), TemplateError> {
         let value = value.into_inner();
         let depth = value.depth() + 1;
         if depth > DEPTH_MAX {
@@ -411,7 +415,7 @@ fn of_time(
     time: &Zoned,
     name: &str,
     args: &[TemplateValue],
-) -> Result<Option<TemplateValue>, String> {
+) -> Result<Option<TemplateValue>, TemplateError> {
     let in_zone = |zone| TemplateValue::Time(Box::new(time.with_time_zone(zone)));
     Ok(Some(match (name, args) {
         ("Format", [layout]) => TemplateValue::Text(TimeLayout::new(layout.text()?).format(time)),

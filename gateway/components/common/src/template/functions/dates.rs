@@ -6,7 +6,11 @@ use jiff::{SignedDuration, Timestamp, Zoned, tz::TimeZone};
 use syntax::{format_duration, parse_duration};
 
 use super::{Args, CallResult, FunctionEntry, text};
-use crate::{clock, template::value::TemplateValue, time::TimeLayout};
+use crate::{
+    clock,
+    template::{TemplateError, value::TemplateValue},
+    time::TimeLayout,
+};
 
 /// Converts a value to a time, falling back to the current time.
 fn time(value: &TemplateValue) -> Zoned {
@@ -33,13 +37,12 @@ fn shown(layout: &str, value: &TemplateValue, zone: &str) -> CallResult {
 const HTML_DATE: &str = "2006-01-02";
 
 /// Parses a possibly negative duration.
-fn signed(duration: &str) -> Result<SignedDuration, String> {
+fn signed(duration: &str) -> Result<SignedDuration, TemplateError> {
     let (is_negative, size) = match duration.strip_prefix('-') {
         Some(size) => (true, size),
         None => (false, duration),
     };
-    let size =
-        SignedDuration::try_from(parse_duration(size)?).map_err(|error| error.to_string())?;
+    let size = SignedDuration::try_from(parse_duration(size)?).map_err(TemplateError::execute)?;
     Ok(if is_negative { -size } else { size })
 }
 
@@ -47,10 +50,10 @@ fn signed(duration: &str) -> Result<SignedDuration, String> {
 /// otherwise.
 fn later(args: Args<'_>, is_strict: bool) -> CallResult {
     let TemplateValue::Time(time) = &args[1] else {
-        return Err(format!("expected time.Time; got {}", args[1].type_name()));
+        return Err(format!("expected time.Time; got {}", args[1].type_name()).into());
     };
-    let moved = signed(args[0].text()?)
-        .and_then(|by| time.checked_add(by).map_err(|error| error.to_string()));
+    let moved =
+        signed(args[0].text()?).and_then(|by| time.checked_add(by).map_err(TemplateError::execute));
     match moved {
         Ok(moved) => Ok(TemplateValue::Time(Box::new(moved))),
         Err(error) if is_strict => Err(error),
@@ -58,13 +61,13 @@ fn later(args: Args<'_>, is_strict: bool) -> CallResult {
     }
 }
 
-fn parsed(args: Args<'_>) -> Result<Zoned, String> {
+fn parsed(args: Args<'_>) -> Result<Zoned, TemplateError> {
     let zone = TimeZone::system();
     let layout = TimeLayout::new(args[0].text()?);
     let nanoseconds = layout
         .parse(args[1].text()?, &zone, clock::timestamp())
-        .map_err(|error| error.to_string())?;
-    let time = Timestamp::from_nanosecond(nanoseconds.into()).map_err(|error| error.to_string())?;
+        .map_err(TemplateError::execute)?;
+    let time = Timestamp::from_nanosecond(nanoseconds.into()).map_err(TemplateError::execute)?;
     Ok(time.to_zoned(zone))
 }
 
@@ -137,7 +140,7 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("mustToDate", 2, 2, |args| Ok(TemplateValue::Time(Box::new(parsed(args)?)))),
     ("unixEpoch", 1, 1, |args| match &args[0] {
         TemplateValue::Time(time) => text(time.timestamp().as_second().to_string()),
-        other => Err(format!("expected time.Time; got {}", other.type_name())),
+        other => Err(format!("expected time.Time; got {}", other.type_name()).into()),
     }),
     ("ago", 1, 1, |args| {
         text(seconds(since(&time(&args[0])).round(jiff::Unit::Second).unwrap_or_default()))

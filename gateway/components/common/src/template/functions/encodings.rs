@@ -11,7 +11,10 @@ use sha2::{Digest, Sha256, Sha512};
 use super::{Args, CallResult, FunctionEntry, check_size, count, text};
 use crate::{
     go_json,
-    template::value::{TemplateMap, TemplateValue, hex},
+    template::{
+        TemplateError,
+        value::{TemplateMap, TemplateValue, hex},
+    },
 };
 
 /// Quotes a string like Go's `%q`.
@@ -97,7 +100,7 @@ fn from_json(json: Json) -> CallResult {
         }
         Json::Object(members) => {
             let members = members.into_iter();
-            let members: Result<Vec<_>, String> = members
+            let members: Result<Vec<_>, TemplateError> = members
                 .map(|(name, json)| Ok((name, from_json(json)?)))
                 .collect();
             TemplateValue::map(members?)?
@@ -106,7 +109,7 @@ fn from_json(json: Json) -> CallResult {
 }
 
 fn read_json(args: Args<'_>) -> CallResult {
-    let json = serde_json::from_str(args[0].text()?).map_err(|error| error.to_string())?;
+    let json = serde_json::from_str(args[0].text()?).map_err(TemplateError::execute)?;
     from_json(json)
 }
 
@@ -177,7 +180,7 @@ fn url_parse(args: Args<'_>) -> CallResult {
     };
     let (scheme, rest) = match rest.split_once(':') {
         Some((scheme, rest)) if is_scheme(scheme) => (scheme.to_ascii_lowercase(), rest),
-        Some(("", _)) => return Err("missing protocol scheme".to_owned()),
+        Some(("", _)) => return Err("missing protocol scheme".into()),
         _ => (String::new(), rest),
     };
     let (mut authority, mut path, mut opaque) = ("", rest, "");
@@ -225,7 +228,7 @@ const IN_PATHS: AsciiSet = NON_ALPHANUMERIC
     .remove(b'@');
 
 fn url_join(args: Args<'_>) -> CallResult {
-    fn part(map: &TemplateMap, name: &str) -> Result<String, String> {
+    fn part(map: &TemplateMap, name: &str) -> Result<String, TemplateError> {
         let found = map.get(name).unwrap_or(TemplateValue::Text(String::new()));
         let text = found
             .text()

@@ -1,6 +1,7 @@
 //! List, map and default-value functions.
 
 use super::{ANY, Args, CallResult, FunctionEntry, RESULT_BYTES_MAX, check_size, count, text};
+use crate::template::TemplateError;
 use crate::template::value::{TemplateMap, TemplateValue};
 
 fn is_empty(value: &TemplateValue) -> bool {
@@ -76,7 +77,7 @@ fn slice(args: Args<'_>) -> CallResult {
 fn chunk(args: Args<'_>) -> CallResult {
     let size = count(&args[0])?;
     if size == 0 {
-        return Err("the size must be greater than 0".to_owned());
+        return Err("the size must be greater than 0".into());
     }
     let parts = args[1].items()?.chunks(size);
     let parts: Result<Vec<_>, _> = parts
@@ -140,7 +141,8 @@ fn keys(args: Args<'_>) -> CallResult {
 
 /// Implements `pick` (`named`) and `omit`.
 fn chosen(args: Args<'_>, named: bool) -> CallResult {
-    let names: Result<Vec<&str>, String> = args[1..].iter().map(TemplateValue::text).collect();
+    let names: Result<Vec<&str>, TemplateError> =
+        args[1..].iter().map(TemplateValue::text).collect();
     let names = names?;
     let mut members = args[0].members()?.all();
     members.retain(|(name, _)| names.contains(&name.as_str()) == named);
@@ -150,7 +152,7 @@ fn chosen(args: Args<'_>, named: bool) -> CallResult {
 /// Recursively merges maps into the first. Existing non-empty values are kept unless `overwrites`
 /// is set.
 fn merge(args: Args<'_>, overwrites: bool) -> CallResult {
-    fn into(map: &TemplateMap, other: &TemplateMap, overwrites: bool) -> Result<(), String> {
+    fn into(map: &TemplateMap, other: &TemplateMap, overwrites: bool) -> Result<(), TemplateError> {
         for (name, value) in other.all() {
             let present = map.get(&name);
             if let (Some(TemplateValue::Map(present)), TemplateValue::Map(other)) =
@@ -175,7 +177,7 @@ fn merge(args: Args<'_>, overwrites: bool) -> CallResult {
 
 fn dig(args: Args<'_>) -> CallResult {
     let [names @ .., missing, map] = args else {
-        return Err("needs at least three arguments".to_owned());
+        return Err("needs at least three arguments".into());
     };
     let mut value = map.clone();
     for name in names {
@@ -188,7 +190,7 @@ fn dig(args: Args<'_>) -> CallResult {
 }
 
 /// Returns the integers from `from` up to, but excluding, `to`.
-fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, String> {
+fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, TemplateError> {
     if step == 0 || (to < from) != (step < 0) {
         return Ok(Vec::new());
     }
@@ -210,7 +212,7 @@ fn until(args: Args<'_>) -> CallResult {
 }
 
 fn seq(args: Args<'_>) -> CallResult {
-    let numbers: Result<Vec<i64>, String> = args.iter().map(TemplateValue::int).collect();
+    let numbers: Result<Vec<i64>, TemplateError> = args.iter().map(TemplateValue::int).collect();
     let (from, step, to) = match numbers?.as_slice() {
         [to] => (1, None, *to),
         [from, to] => (*from, None, *to),
@@ -302,7 +304,7 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("any", 0, ANY, |args| boolean(!args.iter().all(is_empty))),
     ("ternary", 3, 3, |args| match &args[2] {
         TemplateValue::Bool(is_true) => Ok(args[usize::from(!is_true)].clone()),
-        other => Err(format!("expected bool; got {}", other.type_name())),
+        other => Err(format!("expected bool; got {}", other.type_name()).into()),
     }),
     ("typeOf", 1, 1, |args| text(args[0].type_name())),
     ("typeIs", 2, 2, |args| boolean(args[0].text()? == args[1].type_name())),

@@ -20,7 +20,7 @@ fn whole(args: Args<'_>, start: Option<i64>, step: fn(i64, i64) -> i64) -> CallR
 
 fn divided(args: Args<'_>, step: fn(i64, i64) -> i64) -> CallResult {
     match args[1].to_int() {
-        0 => Err("integer divide by zero".to_owned()),
+        0 => Err("integer divide by zero".into()),
         _ => whole(args, None, step),
     }
 }
@@ -130,7 +130,7 @@ fn random(args: Args<'_>) -> CallResult {
     if least < end {
         Ok(TemplateValue::Int(rand::rng().random_range(least..end)))
     } else {
-        Err("the maximum must be greater than the minimum".to_owned())
+        Err("the maximum must be greater than the minimum".into())
     }
 }
 
@@ -154,7 +154,7 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("add1f", 1, 1, |args| decimal(&[args[0].clone(), TemplateValue::Int(1)], Decimal::add, |one, two| one + two)),
     ("subf", 1, ANY, |args| decimal(args, subtract, |one, two| one - two)),
     ("mulf", 1, ANY, |args| decimal(args, Decimal::multiply, |one, two| one * two)),
-    ("divf", 1, ANY, |args| if args[1..].iter().any(|by| by.to_float() == 0.0) { Err("decimal division by 0".to_owned()) } else { decimal(args, Decimal::divide, |one, two| one / two) }),
+    ("divf", 1, ANY, |args| if args[1..].iter().any(|by| by.to_float() == 0.0) { Err("decimal division by 0".into()) } else { decimal(args, Decimal::divide, |one, two| one / two) }),
     ("maxf", 1, ANY, |args| float(args, f64::max)),
     ("minf", 1, ANY, |args| float(args, f64::min)),
     ("ceil", 1, 1, |args| Ok(TemplateValue::Float(args[0].to_float().ceil()))),

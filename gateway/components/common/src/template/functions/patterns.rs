@@ -7,6 +7,7 @@ use regex::{NoExpand, Regex};
 use syntax::pattern::quote;
 
 use super::{Args, CallResult, FunctionEntry, letters, text};
+use crate::template::TemplateError;
 use crate::template::value::TemplateValue;
 
 /// Size of the per-thread regex cache. Patterns built from log lines are not worth caching.
@@ -17,13 +18,13 @@ thread_local! {
     static PATTERNS: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();
 }
 
-fn pattern(source: &TemplateValue) -> Result<Rc<Regex>, String> {
+fn pattern(source: &TemplateValue) -> Result<Rc<Regex>, TemplateError> {
     let source = source.text()?;
     PATTERNS.with_borrow_mut(|known| {
         if let Some(regex) = known.get(source) {
             return Ok(Rc::clone(regex));
         }
-        let regex = Rc::new(search(source).map_err(|error| error.to_string())?);
+        let regex = Rc::new(search(source).map_err(TemplateError::execute)?);
         if known.len() >= PATTERNS_MAX {
             known.clear();
         }
@@ -58,7 +59,7 @@ fn find(args: Args<'_>) -> CallResult {
 }
 
 /// Converts a match limit. A negative value means no limit.
-fn most(count: &TemplateValue) -> Result<usize, String> {
+fn most(count: &TemplateValue) -> Result<usize, TemplateError> {
     count
         .int()
         .map(|count| usize::try_from(count).unwrap_or(usize::MAX))

@@ -230,7 +230,7 @@ pub(super) const TABLE: &[FunctionEntry] = &[
         Ok(TemplateValue::string_list(split_list(args[0].text()?, args[1].text()?, -1)))
     }),
     ("toString", 1, 1, |args| text(args[0].shown())),
-    ("fail", 1, 1, |args| Err(args[0].text()?.to_owned())),
+    ("fail", 1, 1, |args| Err(args[0].text()?.into())),
     ("env", 1, 1, |args| text(std::env::var(args[0].text()?).unwrap_or_default())),
     ("expandenv", 1, 1, |args| letters(args, words::with_variables)),
     ("base", 1, 1, |args| letters(args, words::base)),

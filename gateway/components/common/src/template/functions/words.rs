@@ -2,6 +2,7 @@
 
 use super::check_size;
 use crate::go_text::{lower, upper};
+use crate::template::TemplateError;
 
 /// Uppercases the first letter of each word.
 pub(super) fn title(from: &str) -> String {
@@ -172,7 +173,12 @@ pub(super) fn camel_case(from: &str) -> String {
 ///
 /// # Errors
 /// Fails if the result would be too large.
-pub(super) fn wrap(from: &str, width: usize, end: &str, cuts: bool) -> Result<String, String> {
+pub(super) fn wrap(
+    from: &str,
+    width: usize,
+    end: &str,
+    cuts: bool,
+) -> Result<String, TemplateError> {
     let (width, end) = (width.max(1), if end.is_empty() { "\n" } else { end });
     check_size(
         from.len()
