@@ -190,7 +190,11 @@ impl FileDiscovery {
     ///
     /// # Errors
     /// Fails if a path is invalid.
-    pub fn new(arguments: Arguments, id: Arc<str>, errors: Counter) -> Result<Self, String> {
+    pub fn new(
+        arguments: Arguments,
+        id: Arc<str>,
+        errors: Counter,
+    ) -> Result<Self, ComponentError> {
         let patterns = arguments.files.iter().map(|file| PathPattern::new(file));
         let patterns: Result<Vec<PathPattern>, _> = patterns.collect();
         Ok(Self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use common::blocks::http_client::HttpClient;
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target, join_host_port, sanitize},
-    graph::ComponentError,
+    graph::{ComponentError, ErrorContext},
 };
 use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::Value;
@@ -18,26 +18,32 @@ pub(super) async fn fetch(client: &HttpClient, url: &Uri) -> Result<Value, Compo
     let json = HeaderValue::from_static("application/json");
     let headers = HeaderMap::from_iter([(header::ACCEPT, json)]);
     let answer = client.get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
-    Ok(read(url, &answer.await?)?)
+    read(url, &answer.await?)
 }
 
 /// Parses a JSON response.
 ///
 /// # Errors
 /// Fails on an error status or invalid JSON.
-pub(super) fn read(url: &Uri, answer: &http::Response<bytes::Bytes>) -> Result<Value, String> {
+pub(super) fn read(
+    url: &Uri,
+    answer: &http::Response<bytes::Bytes>,
+) -> Result<Value, ComponentError> {
     if !answer.status().is_success() {
-        return Err(format!("{url} returned {}", answer.status()));
+        return Err(format!("{url} returned {}", answer.status()).into());
     }
-    serde_json::from_slice(answer.body())
-        .map_err(|error| format!("invalid response from {url}: {error}"))
+    serde_json::from_slice(answer.body()).with_context(|| format!("invalid response from {url}"))
 }
 
 /// Appends a path and query parameters to a base URL.
 ///
 /// # Errors
 /// Fails if the result is invalid.
-pub(super) fn below(base: &Uri, path: &str, parameters: &[(&str, &str)]) -> Result<Uri, String> {
+pub(super) fn below(
+    base: &Uri,
+    path: &str,
+    parameters: &[(&str, &str)],
+) -> Result<Uri, ComponentError> {
     let encode = |text: &str| {
         percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
     };
@@ -48,7 +54,7 @@ pub(super) fn below(base: &Uri, path: &str, parameters: &[(&str, &str)]) -> Resu
     let mark = if query.is_empty() { "" } else { "?" };
     let text = format!("{}{path}{mark}{query}", base.trim_end_matches('/'));
     text.parse()
-        .map_err(|_| format!("{text} is not a valid URL"))
+        .map_err(|_| format!("{text} is not a valid URL").into())
 }
 
 /// Returns an array's elements, or none for other values.

@@ -31,7 +31,10 @@ use engine::{
         Batch, CommitEffects, Consumer, LokiEntry, LokiPayload, LokiStream, Payload, Refusal,
         offload,
     },
-    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
+    graph::{
+        ComponentContext, ComponentError, ComponentPort, ErrorContext, Processor,
+        ProcessorComponent,
+    },
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -113,7 +116,7 @@ impl Processor for SecretRedactor {
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let rules = match arguments.gitleaks_config.as_str() {
             "" => rules::built_in(),
-            path => file::read(path).map_err(|why| format!("gitleaks_config: {why}"))?,
+            path => file::read(path).context("gitleaks_config")?,
         };
         let metric = |name, help| counter(ctx, name, help);
         let filter = SecretFilter {

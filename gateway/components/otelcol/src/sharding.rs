@@ -6,6 +6,7 @@ pub use common::sharding::ShardRouter as Sharing;
 use engine::{
     batch::{self, OtlpPayload, Payload, Refusal},
     cluster::Workload,
+    graph::ComponentError,
 };
 use protos::{Resource, Signal, Span, SplitGranularity};
 use ring::{Ring, RingKey};
@@ -126,9 +127,9 @@ impl ShardFormat for ShardingKeys {
         Ok((otlp.signal(), body))
     }
 
-    fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, String> {
+    fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, ComponentError> {
         let budget = protos::Budget::for_bodies(body.len() as u64);
-        let counts = protos::check(signal, &body, &budget).map_err(|error| error.to_string())?;
+        let counts = protos::check(signal, &body, &budget)?;
         Ok(Payload::Otlp(OtlpPayload::plain(
             signal,
             counts.items,

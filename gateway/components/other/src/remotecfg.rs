@@ -159,7 +159,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn follower(&self, beside: Arc<RemoteGraphHandle>) -> Result<ConfigPoller, String> {
+    fn follower(&self, beside: Arc<RemoteGraphHandle>) -> Result<ConfigPoller, ComponentError> {
         let Arguments {
             id,
             name,

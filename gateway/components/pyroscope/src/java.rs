@@ -47,7 +47,7 @@ use engine::{
         PyroscopePayload,
     },
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
 };
 use futures::future::join_all;
 use profiler::AsyncProfiler;
@@ -258,7 +258,7 @@ impl Component {
     async fn profiler(&self, stop: &CancellationToken) -> Option<AsyncProfiler> {
         let mut said = String::new();
         loop {
-            match AsyncProfiler::find(&self.arguments.dist) {
+            match AsyncProfiler::find(&self.arguments.dist).map_err(|error| error.to_string()) {
                 Ok(profiler) => {
                     self.ctx.report(Health::healthy("profiling processes"));
                     return Some(profiler);
@@ -321,7 +321,7 @@ impl JfrRecorder<'_> {
         pid: u32,
         labels: &Labels,
         stop: &CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let from = SystemTime::now();
         let interval = self.config.interval;
         let options = self.config.options();
@@ -341,9 +341,7 @@ impl JfrRecorder<'_> {
         };
         // The next recording waits, because this one is not stored anywhere else.
         let taken = self.outlet.forward(&batch, length, interval, stop).await;
-        taken.map_err(|refusal| {
-            format!("dropping a recording because no downstream component accepted it: {refusal}")
-        })?;
+        taken.context("dropping a recording because no downstream component accepted it")?;
         self.forwarded.inc();
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Profile labels and their `/ingest` encoding, `service{name=value,other=value}`.
 
 use engine::batch::Labels;
+use engine::graph::ComponentError;
 
 /// The label for the profile type. In `/ingest` requests it holds the service name.
 pub(super) const NAME: &str = "__name__";
@@ -30,15 +31,15 @@ const SHOWN_BYTES: usize = 50;
 ///
 /// # Errors
 /// A message that describes the invalid name.
-pub(super) fn read(text: &str) -> Result<Labels, String> {
+pub(super) fn read(text: &str) -> Result<Labels, ComponentError> {
     let (name, rest) = text.split_once('{').unwrap_or((text, ""));
     let name = name.trim();
     let is_name = |character: char| is_label(character) || matches!(character, '-' | '/');
     if name.is_empty() {
-        return Err("the service name is missing".to_owned());
+        return Err("the service name is missing".into());
     }
     if !name.chars().all(is_name) {
-        return Err(format!("{:?} is not a valid service name", cut(name)));
+        return Err(format!("{:?} is not a valid service name", cut(name)).into());
     }
     let mut labels: Labels = [(NAME, name)].into_iter().collect();
     let inside = rest.split('}').next().unwrap_or_default();
@@ -86,13 +87,13 @@ pub(super) fn shown(labels: &Labels, external: &Labels) -> Labels {
 ///
 /// # Errors
 /// A message that describes the invalid name.
-pub(super) fn check(labels: &Labels) -> Result<(), String> {
+pub(super) fn check(labels: &Labels) -> Result<(), ComponentError> {
     if labels.is_empty() {
-        return Err("the profile has no labels; a service name is required".to_owned());
+        return Err("the profile has no labels; a service name is required".into());
     }
     for (name, _) in labels.iter() {
         if name.is_empty() || !name.chars().all(is_label) {
-            return Err(format!("{:?} is not a valid label name", cut(name)));
+            return Err(format!("{:?} is not a valid label name", cut(name)).into());
         }
     }
     Ok(())
@@ -104,16 +105,16 @@ pub(super) fn check(labels: &Labels) -> Result<(), String> {
 /// If a limit is exceeded.
 pub(super) fn check_size<'l>(
     labels: impl Iterator<Item = (&'l str, &'l str)>,
-) -> Result<(), String> {
+) -> Result<(), ComponentError> {
     for (number, (name, value)) in labels.enumerate() {
         if number >= LABELS_MAX {
-            return Err(format!("the profile has more than {LABELS_MAX} labels"));
+            return Err(format!("the profile has more than {LABELS_MAX} labels").into());
         }
         if name.len().max(value.len()) > LABEL_BYTES_MAX {
             let name = cut(name);
-            return Err(format!(
-                "profile label {name:?} is longer than {LABEL_BYTES_MAX} bytes"
-            ));
+            return Err(
+                format!("profile label {name:?} is longer than {LABEL_BYTES_MAX} bytes").into(),
+            );
         }
     }
     Ok(())
@@ -145,10 +146,10 @@ mod tests {
                 &[("__name__", "app"), ("a", "b=c"), ("d.e", "f g")],
             ),
         ] {
-            assert_eq!(read(text), Ok(labels(expected)), "{text}");
+            assert_eq!(read(text).unwrap(), labels(expected), "{text}");
         }
         for (text, reason) in [("", "missing"), ("a b", "not a valid service name")] {
-            let error = read(text).unwrap_err();
+            let error = read(text).unwrap_err().to_string();
             assert!(error.contains(reason), "{text}: {error}");
         }
     }
@@ -174,19 +175,26 @@ mod tests {
         let shown = shown(&all, &labels(&[("env", "b"), ("zone", "c")]));
         let expected = r#"{__delta__="false", __name__="memory", env="b", zone="c"}"#;
         assert_eq!(shown.to_string(), expected);
-        assert_eq!(check(&shown), Ok(()));
+        check(&shown).unwrap();
         assert!(check(&Labels::default()).is_err());
-        assert!(check(&labels(&[("a-b", "c")])).unwrap_err().contains("a-b"));
+        assert!(
+            check(&labels(&[("a-b", "c")]))
+                .unwrap_err()
+                .to_string()
+                .contains("a-b")
+        );
     }
 
     #[test]
     fn rejects_labels_over_the_limits() {
         let name = |number: usize| format!("l{number}");
         let many: Labels = (0..=LABELS_MAX).map(|number| (name(number), "x")).collect();
-        let error = check_size(many.iter()).unwrap_err();
+        let error = check_size(many.iter()).unwrap_err().to_string();
         assert!(error.contains("more than 256 labels"), "{error}");
         let long = "x".repeat(LABEL_BYTES_MAX + 1);
-        let error = check_size([("a", long.as_str())].into_iter()).unwrap_err();
+        let error = check_size([("a", long.as_str())].into_iter())
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("16384 bytes"), "{error}");
     }
 }

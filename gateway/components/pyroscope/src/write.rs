@@ -170,7 +170,7 @@ impl Component {
     /// # Errors
     /// If the profile's labels are invalid.
     fn request(&self, profile: &LabeledProfile) -> Result<(RequestMetadata, Bytes), String> {
-        labels::check(&profile.labels)?;
+        labels::check(&profile.labels).map_err(|error| error.to_string())?;
         match &profile.content {
             ProfileContent::Pprof { id, bytes } => {
                 let labels = labels::shown(&profile.labels, &self.external_labels);

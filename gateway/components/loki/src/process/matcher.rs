@@ -1,7 +1,11 @@
 //! `stage.match`: applies stages to entries that match a LogQL selector.
 
 use common::ArgumentError;
-use engine::{batch::Labels, graph::ComponentError, relabel::RelabelPattern};
+use engine::{
+    batch::Labels,
+    graph::{ComponentError, ErrorContext},
+    relabel::RelabelPattern,
+};
 use regex::Regex;
 
 use super::{
@@ -143,13 +147,13 @@ enum LineFilter {
 }
 
 impl LogSelector {
-    fn new(text: &str) -> Result<Self, String> {
+    fn new(text: &str) -> Result<Self, ComponentError> {
         let mut reader = LabelTokenizer::new(text);
         let selector = Self::read(&mut reader);
-        selector.map_err(|error| format!("{text:?} at byte {}: {error}", reader.at()))
+        selector.with_context(|| format!("{text:?} at byte {}", reader.at()))
     }
 
-    fn read(reader: &mut LabelTokenizer<'_>) -> Result<Self, String> {
+    fn read(reader: &mut LabelTokenizer<'_>) -> Result<Self, ComponentError> {
         let mut labels = Vec::new();
         reader.expect("{")?;
         while !reader.consume("}") {
@@ -160,7 +164,7 @@ impl LogSelector {
             let value = reader.quoted()?.ok_or("expected a quoted value")?;
             let wanted = !sign.starts_with('!');
             let test = if sign.ends_with('~') {
-                let pattern = RelabelPattern::new(&value).map_err(|error| error.to_string())?;
+                let pattern = RelabelPattern::new(&value)?;
                 LabelMatcher::Matches(pattern, wanted)
             } else {
                 LabelMatcher::Is(value, wanted)
@@ -180,7 +184,7 @@ impl LogSelector {
             let value = reader.quoted()?.ok_or("expected a quoted string")?;
             let wanted = sign.starts_with('|');
             lines.push(if sign.ends_with('~') {
-                let regex = pattern("filter", &value).map_err(|error| error.to_string())?;
+                let regex = pattern("filter", &value)?;
                 LineFilter::Matches(regex, wanted)
             } else {
                 LineFilter::Contains(value, wanted)
@@ -244,7 +248,7 @@ mod tests {
             (r#"{app=~"("}"#, "missing closing )"),
             (r#"{app="x"} |= y"#, "quoted string"),
         ] {
-            let error = LogSelector::new(selector).unwrap_err();
+            let error = LogSelector::new(selector).unwrap_err().to_string();
             assert!(error.contains(words), "{selector}: {error}");
         }
     }

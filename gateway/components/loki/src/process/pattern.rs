@@ -2,6 +2,7 @@
 
 use super::{super::labels::is_name, line::PipelineLine, stage::LineStage};
 use common::ArgumentError;
+use engine::graph::ComponentError;
 
 /// Extracts values with a LogQL pattern.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -43,7 +44,7 @@ impl PatternStage {
 
     /// # Errors
     /// Fails if the pattern is invalid.
-    pub(super) fn build(&self) -> Result<PatternExtractor, String> {
+    pub(super) fn build(&self) -> Result<PatternExtractor, ComponentError> {
         Ok(PatternExtractor {
             parts: parts(&self.pattern)?,
             labels_from_groups: self.labels_from_groups,
@@ -52,7 +53,7 @@ impl PatternStage {
     }
 }
 
-fn parts(pattern: &str) -> Result<Vec<PatternPart>, String> {
+fn parts(pattern: &str) -> Result<Vec<PatternPart>, ComponentError> {
     let mut parts: Vec<PatternPart> = Vec::new();
     let mut names: Vec<&str> = Vec::new();
     let mut rest = pattern;
@@ -70,12 +71,12 @@ fn parts(pattern: &str) -> Result<Vec<PatternPart>, String> {
             continue;
         };
         if matches!(parts.last(), Some(PatternPart::Value(_))) {
-            return Err("has two consecutive captures without a literal between them".to_owned());
+            return Err("has two consecutive captures without a literal between them".into());
         }
         let wanted = Some(name).filter(|name| *name != "_");
         if let Some(name) = wanted {
             if names.contains(&name) {
-                return Err(format!("has <{name}> twice"));
+                return Err(format!("has <{name}> twice").into());
             }
             names.push(name);
         }
@@ -83,7 +84,7 @@ fn parts(pattern: &str) -> Result<Vec<PatternPart>, String> {
         rest = &rest[name.len() + 2..];
     }
     if names.is_empty() {
-        Err("must have at least one named capture, such as <name>".to_owned())
+        Err("must have at least one named capture, such as <name>".into())
     } else {
         Ok(parts)
     }
@@ -176,7 +177,10 @@ mod tests {
             ("<_> x", "at least one"),
             ("<a> <a>", "twice"),
         ] {
-            assert!(parts(pattern).unwrap_err().contains(words), "{pattern}");
+            assert!(
+                parts(pattern).unwrap_err().to_string().contains(words),
+                "{pattern}"
+            );
         }
     }
 }

@@ -11,6 +11,7 @@ use common::{
     time::{TimeLayout, named},
 };
 use engine::batch::Labels;
+use engine::graph::ComponentError;
 use jiff::{Timestamp, tz::TimeZone};
 
 use super::{line::PipelineLine, stage::PipelinePass};
@@ -170,7 +171,7 @@ impl TimestampStage {
 
     /// # Errors
     /// Fails if the time zone is unknown.
-    pub(super) fn build(&self) -> Result<TimestampParser, String> {
+    pub(super) fn build(&self) -> Result<TimestampParser, ComponentError> {
         let zone = match self.location.as_deref() {
             None | Some("" | "UTC") => TimeZone::UTC,
             Some("Local") => TimeZone::system(),

@@ -2,6 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
+use engine::graph::{ComponentError, ErrorContext};
 use serde::Deserialize;
 use toml::{Table, Value};
 
@@ -68,14 +69,14 @@ struct AllowlistTable {
 ///
 /// # Errors
 /// Fails if a file is unreadable or invalid.
-pub(super) fn read(path: &str) -> Result<SecretRules, String> {
+pub(super) fn read(path: &str) -> Result<SecretRules, ComponentError> {
     read_at(Path::new(path), 0)
 }
 
-fn read_at(path: &Path, depth: usize) -> Result<SecretRules, String> {
+fn read_at(path: &Path, depth: usize) -> Result<SecretRules, ComponentError> {
     let name = path.display();
     let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| format!("failed to read {name}: {error}"))?;
+    let text = text.with_context(|| format!("failed to read {name}"))?;
     // Do not quote the line: the reader of the error may not be allowed to read the file.
     let failed = |error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start));
@@ -89,17 +90,18 @@ fn read_at(path: &Path, depth: usize) -> Result<SecretRules, String> {
     if file.extend.usedefault && !file.extend.path.is_empty() {
         return Err(format!(
             "{name}: extend.path and extend.useDefault are mutually exclusive; set only one"
-        ));
+        )
+        .into());
     }
     let base = match file.extend.path.as_str() {
         _ if file.extend.usedefault => built_in(),
         "" => SecretRules::default(),
         _ if depth >= EXTEND_DEPTH_MAX => {
-            return Err(format!("{name}: extend.path is nested too deeply"));
+            return Err(format!("{name}: extend.path is nested too deeply").into());
         }
         other => read_at(Path::new(other), depth + 1)?,
     };
-    file.on(base).map_err(|why| format!("{name}: {why}"))
+    file.on(base).context(name)
 }
 
 /// Lowercases all table keys.
@@ -117,13 +119,12 @@ fn lowercase_keys(value: Value) -> Value {
 
 impl GitleaksConfig {
     /// Applies this file on top of `rules`. A rule with an existing ID modifies that rule.
-    fn on(self, mut rules: SecretRules) -> Result<SecretRules, String> {
+    fn on(self, mut rules: SecretRules) -> Result<SecretRules, ComponentError> {
         let disabled = self.extend.disabledrules;
         rules.rules.retain(|rule| !disabled.contains(&rule.name));
         for table in self.rules {
             let name = table.id.clone();
-            let failed = |why| format!("rule {name:?}: {why}");
-            let rule = table.rule().map_err(failed)?;
+            let rule = table.rule().with_context(|| format!("rule {name:?}"))?;
             match rules.rules.iter_mut().find(|known| known.name == rule.name) {
                 Some(known) => known.change(rule),
                 None if rule.pattern.is_none() => {
@@ -156,9 +157,9 @@ impl GitleaksConfig {
 }
 
 impl RuleTable {
-    fn rule(self) -> Result<SecretRule, String> {
+    fn rule(self) -> Result<SecretRule, ComponentError> {
         if self.id.trim().is_empty() {
-            return Err("the rule has no id".to_owned());
+            return Err("the rule has no id".into());
         }
         let pattern = match self.regex.as_str() {
             "" => None,
@@ -169,7 +170,7 @@ impl RuleTable {
         let groups = pattern.as_ref().and_then(|pattern| pattern.regex());
         let groups = groups.map_or(usize::MAX, |regex| regex.captures_len());
         if self.secretgroup >= groups {
-            return Err(format!("its regex has no group {}", self.secretgroup));
+            return Err(format!("its regex has no group {}", self.secretgroup).into());
         }
         let lists = self.allowlists.into_iter().chain(self.allowlist);
         let exceptions = lists.filter_map(|list| list.exception().transpose());
@@ -208,14 +209,12 @@ impl SecretRule {
 
 impl AllowlistTable {
     /// Converts the allowlist. Returns `None` if it only applies to paths or commits.
-    fn exception(self) -> Result<Option<CompiledAllowlist>, String> {
+    fn exception(self) -> Result<Option<CompiledAllowlist>, ComponentError> {
         let needs_all = match self.condition.to_uppercase().as_str() {
             "" | "OR" | "||" => false,
             "AND" | "&&" => true,
             other => {
-                return Err(format!(
-                    "invalid allowlist condition {other:?}: use AND or OR"
-                ));
+                return Err(format!("invalid allowlist condition {other:?}: use AND or OR").into());
             }
         };
         let target = match self.regextarget.as_str() {
@@ -224,13 +223,13 @@ impl AllowlistTable {
             "line" => AllowlistTarget::Line,
             other => {
                 let known = "use \"secret\", \"match\" or \"line\"";
-                return Err(format!("invalid allowlist regexTarget {other:?}: {known}"));
+                return Err(format!("invalid allowlist regexTarget {other:?}: {known}").into());
             }
         };
         let speaks_of_files = !self.commits.is_empty() || !self.paths.is_empty();
         let has_other = !self.regexes.is_empty() || !self.stopwords.is_empty();
         if !speaks_of_files && !has_other {
-            return Err("an allowlist is empty".to_owned());
+            return Err("an allowlist is empty".into());
         }
         if !has_other || (needs_all && speaks_of_files) {
             return Ok(None);
@@ -254,7 +253,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("rules.toml");
         std::fs::write(&path, text).unwrap();
-        read(path.to_str().unwrap())
+        read(path.to_str().unwrap()).map_err(|error| error.to_string())
     }
 
     fn names(text: &str, line: &str) -> Vec<String> {

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, LazyLock, OnceLock},
 };
 
+use engine::graph::{ComponentError, ErrorContext};
 use engine::relabel::search;
 use regex::Regex;
 
@@ -87,8 +88,8 @@ impl LazyRegex {
     }
 
     /// Compiles a user-supplied pattern immediately.
-    pub(super) fn new(source: &str) -> Result<Self, String> {
-        let regex = search(source).map_err(|why| format!("{source:?}: {why}"))?;
+    pub(super) fn new(source: &str) -> Result<Self, ComponentError> {
+        let regex = search(source).with_context(|| format!("{source:?}"))?;
         Ok(Self {
             source: source.to_owned(),
             regex: OnceLock::from(Some(regex)),

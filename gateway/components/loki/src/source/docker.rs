@@ -212,7 +212,7 @@ impl graph::Component for Component {
 
 impl Component {
     /// Imports positions from Alloy's storage directory, or else from `legacy_positions_file`.
-    async fn imported(&self) -> Result<HashMap<String, String>, String> {
+    async fn imported(&self) -> Result<HashMap<String, String>, ComponentError> {
         let imported = positions_file::cursors_of_alloy(&self.ctx).await?;
         if !imported.is_empty() {
             return Ok(imported);

@@ -377,7 +377,11 @@ struct LegacyOffsets {
 
 impl LegacyOffsets {
     /// Imports offsets from Alloy's storage directory, or else from `legacy_positions_file`.
-    async fn find(path: &str, ctx: &ComponentContext, first_run: u64) -> Result<Self, String> {
+    async fn find(
+        path: &str,
+        ctx: &ComponentContext,
+        first_run: u64,
+    ) -> Result<Self, ComponentError> {
         let left = positions_file::of_alloy(ctx).await?;
         if !left.is_empty() {
             return Ok(Self::new(left, first_run));

@@ -245,7 +245,10 @@ impl Component {
 
 impl LegacyPosition {
     /// Returns the imported cursor, or `None` if the file or the job does not exist.
-    async fn cursor(&self, ctx: &ComponentContext) -> Result<Option<JournalCursor>, String> {
+    async fn cursor(
+        &self,
+        ctx: &ComponentContext,
+    ) -> Result<Option<JournalCursor>, ComponentError> {
         Ok(self.find(positions_file::named(ctx, &self.file).await?))
     }
 

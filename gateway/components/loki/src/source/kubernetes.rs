@@ -120,6 +120,6 @@ impl graph::Component for Component {
         let kept = self.ctx.reload_state::<TailerState>();
         let mut readers = kept.readers(&self.ctx, options).await?;
         readers.set(targets(&self.containers)).await;
-        Ok(readers.run(&stop).await?)
+        readers.run(&stop).await
     }
 }

@@ -200,7 +200,7 @@ impl graph::Component for Component {
         }
         let targets = namespaces.into_iter().map(|name| (name.clone(), name));
         readers.set(targets.collect()).await;
-        Ok(readers.run(&stop).await?)
+        readers.run(&stop).await
     }
 }
 

@@ -12,7 +12,7 @@
 
 use std::{collections::HashMap, io::ErrorKind, path::Path};
 
-use engine::graph::ComponentContext;
+use engine::graph::{ComponentContext, ComponentError};
 use saphyr_parser::{Event, Parser};
 
 /// Prefix of positions that are not file offsets.
@@ -33,7 +33,7 @@ pub(super) struct PositionEntry {
 ///
 /// # Errors
 /// Fails if the file exists but cannot be read.
-pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<PositionEntry>, String> {
+pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<PositionEntry>, ComponentError> {
     let Some(storage) = ctx.services().storage() else {
         return Ok(Vec::new());
     };
@@ -52,7 +52,7 @@ pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<PositionEntry
 /// Fails if the file exists but cannot be read.
 pub(super) async fn cursors_of_alloy(
     ctx: &ComponentContext,
-) -> Result<HashMap<String, String>, String> {
+) -> Result<HashMap<String, String>, ComponentError> {
     Ok(cursors(of_alloy(ctx).await?))
 }
 
@@ -72,7 +72,7 @@ pub(super) fn cursors(entries: Vec<PositionEntry>) -> HashMap<String, String> {
 pub(super) async fn named(
     ctx: &ComponentContext,
     path: &str,
-) -> Result<Vec<PositionEntry>, String> {
+) -> Result<Vec<PositionEntry>, ComponentError> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
@@ -88,7 +88,7 @@ pub(super) async fn named(
 ///
 /// # Errors
 /// Fails if the file exists but cannot be read.
-async fn read_file(path: &Path) -> Result<Vec<PositionEntry>, String> {
+async fn read_file(path: &Path) -> Result<Vec<PositionEntry>, ComponentError> {
     match tokio::fs::read(path).await {
         Ok(text) => {
             let text = String::from_utf8_lossy(&text);
@@ -103,7 +103,7 @@ async fn read_file(path: &Path) -> Result<Vec<PositionEntry>, String> {
             Ok(entries)
         }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+        Err(error) => Err(format!("cannot read {}: {error}", path.display()).into()),
     }
 }
 

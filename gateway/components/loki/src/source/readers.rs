@@ -202,10 +202,10 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     ///
     /// # Errors
     /// Fails if a reader panics.
-    pub(super) async fn run(mut self, stop: &CancellationToken) -> Result<(), String> {
+    pub(super) async fn run(mut self, stop: &CancellationToken) -> Result<(), ComponentError> {
         tokio::select! {
             () = stop.cancelled() => {}
-            failed = self.work() => return Err(failed),
+            failed = self.work() => return Err(failed.into()),
         }
         self.end().await;
         Ok(())

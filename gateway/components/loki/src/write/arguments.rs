@@ -9,6 +9,7 @@ use common::{
 use engine::{
     batch::{Codec, MergeSettings, Tenant},
     delivery::{CatchUp, DeliverySettings, EndpointSet, QueueSettings, QueueSize},
+    graph::ComponentError,
 };
 use syntax::ByteSize;
 
@@ -120,10 +121,10 @@ impl Arguments {
     }
 
     /// Maps the endpoints to the queues of this component.
-    pub(super) fn queues(&self, component: &Arc<str>) -> Result<Arc<EndpointSet>, String> {
+    pub(super) fn queues(&self, component: &Arc<str>) -> Result<Arc<EndpointSet>, ComponentError> {
         let endpoints = self.endpoints.iter();
         let endpoints = endpoints.map(|endpoint| (&endpoint.push, endpoint.tenant_id.as_str()));
-        push_endpoint::endpoints(component, endpoints)
+        Ok(push_endpoint::endpoints(component, endpoints)?)
     }
 }
 
@@ -159,8 +160,8 @@ impl EndpointBlock {
     ///
     /// # Errors
     /// Fails if `tenant_id` is not a valid tenant name.
-    pub(super) fn tenant(&self) -> Result<Tenant, String> {
-        Tenant::new(&self.tenant_id).map_err(|error| error.to_string())
+    pub(super) fn tenant(&self) -> Result<Tenant, ComponentError> {
+        Tenant::new(&self.tenant_id).map_err(ComponentError::from)
     }
 
     /// The delivery settings.

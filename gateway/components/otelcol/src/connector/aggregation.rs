@@ -28,7 +28,7 @@ use engine::{
         StagedWrites, Tenant, offload,
     },
     delivery::{InputBacklog, Intake, body_of},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
 };
 
 /// Maximum size of a metrics request, within the default limits of backends.
@@ -124,10 +124,10 @@ impl<A: SpanAggregator> SpanAggregation<A> {
     }
 
     /// Aggregates and flushes until cancelled, then flushes once more.
-    pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), String> {
+    pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), ComponentError> {
         let work =
             |key, queue| AggregationWorker::run(self.shared.clone(), key, queue, stop.clone());
-        self.backlog.run(stop.clone(), work).await
+        Ok(self.backlog.run(stop.clone(), work).await?)
     }
 }
 

@@ -220,7 +220,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (sender, backends) = watch::channel(BTreeSet::new());
         let mut has_failed = false;
-        let found = |found: Result<BTreeSet<String>, String>| match found {
+        let found = |found: Result<BTreeSet<String>, ComponentError>| match found {
             Ok(found) => {
                 if std::mem::take(&mut has_failed) {
                     self.ctx.report(Health::healthy("resolved backends"));

@@ -198,7 +198,7 @@ enum StrategyProvider {
 }
 
 impl StrategyProvider {
-    async fn strategy(&self, service: &str) -> Result<SamplingStrategy, String> {
+    async fn strategy(&self, service: &str) -> Result<SamplingStrategy, ComponentError> {
         match self {
             Self::Document(current) => Ok(current.load().strategy(service)),
             Self::Remote(remote) => remote.strategy(service).await,
@@ -373,6 +373,6 @@ impl GrpcService {
         let question = StrategyRequest::decode(question);
         let question = question.map_err(|error| grpc::invalid(&error.to_string()))?;
         let strategy = self.provider.strategy(&question.service).await;
-        strategy.map_err(|error| Status::unavailable(grpc::shorten(&error)))
+        strategy.map_err(|error| Status::unavailable(grpc::shorten(&error.to_string())))
     }
 }

@@ -162,16 +162,16 @@ impl Arguments {
         usize::try_from(size.unwrap_or(self.num_traces)).unwrap_or(usize::MAX)
     }
 
-    fn policies(&self) -> Result<(PolicyConditions, SamplingPolicies), String> {
+    fn policies(&self) -> Result<(PolicyConditions, SamplingPolicies), ComponentError> {
         let (mut conditions, mut names) = (PolicyConditions::new(), HashSet::new());
         let mut policies = Vec::new();
         for policy in &self.policies {
             let name = policy.name();
             if name.is_empty() {
-                return Err("policy name cannot be empty".to_owned());
+                return Err("policy name cannot be empty".into());
             }
             if !names.insert(name) {
-                return Err(format!("duplicate policy name {name:?}"));
+                return Err(format!("duplicate policy name {name:?}").into());
             }
             policies.push((name.to_owned(), policy.build(&mut conditions)?));
         }
@@ -222,7 +222,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
-        Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
+        Self::new(&arguments, ctx, Arc::new(outputs))
     }
 
     fn exports(&self) -> Exports {
@@ -261,7 +261,7 @@ impl Component {
         arguments: &Arguments,
         ctx: ComponentContext,
         output: Arc<dyn Consumer>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let (conditions, policies) = arguments.policies()?;
         let backlog = Arc::new(InputBacklog::new(ctx.clone()));
         let intake = Intake::behind_backlog(&ctx);

@@ -7,6 +7,7 @@ use common::{ArgumentError, charset::Charset};
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, X_USER_DEFINED};
 use engine::{
     batch::{OtlpPayload, Payload},
+    graph::{ComponentError, ErrorContext},
     relabel::search,
 };
 use protos::Signal;
@@ -88,11 +89,9 @@ impl MultilineBlock {
         }
     }
 
-    fn boundary(&self) -> Result<EntryBoundary, String> {
+    fn boundary(&self) -> Result<EntryBoundary, ComponentError> {
         // `^` and `$` match at line boundaries.
-        let compile = |source: &str| {
-            search(&format!("(?m){source}")).map_err(|error| format!("is invalid: {error}"))
-        };
+        let compile = |source: &str| search(&format!("(?m){source}")).context("is invalid");
         match self.line_start_pattern.as_str() {
             "" => compile(&self.line_end_pattern).map(EntryBoundary::End),
             pattern => compile(pattern).map(EntryBoundary::Start),
@@ -109,7 +108,7 @@ impl WhitespaceTrimming {
         self,
         multiline: Option<&MultilineBlock>,
         bytes_max: usize,
-    ) -> Result<SplitConfig, String> {
+    ) -> Result<SplitConfig, ComponentError> {
         let boundary = multiline.map(MultilineBlock::boundary).transpose()?;
         Ok(SplitConfig {
             boundary: boundary.unwrap_or_default(),

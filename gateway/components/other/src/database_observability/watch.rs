@@ -22,7 +22,7 @@ use engine::{
     batch::{Labels, LokiEntry, LokiPayload},
     cluster::RingKey,
     discovery::Target,
-    graph::{ComponentContext, Health},
+    graph::{ComponentContext, ComponentError, Health},
     telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints},
 };
 use futures::{
@@ -75,7 +75,7 @@ pub(super) struct MonitoredDatabase<O> {
     pub(super) look: Mutex<Option<WeakShared<IdentityLookup>>>,
 }
 
-type IdentityLookup = BoxFuture<'static, Result<MetricsEndpoint, String>>;
+type IdentityLookup = BoxFuture<'static, Result<MetricsEndpoint, ComponentError>>;
 
 impl<O: DatabaseObserver> DatabaseMonitor<O> {
     pub(super) fn new(

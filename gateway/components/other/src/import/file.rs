@@ -41,7 +41,7 @@ impl Arguments {
         Ok(())
     }
 
-    fn module(&self) -> Result<ModuleContent, String> {
+    fn module(&self) -> Result<ModuleContent, ComponentError> {
         module(Path::new(&self.filename))
     }
 }
@@ -50,7 +50,7 @@ impl Arguments {
 ///
 /// # Errors
 /// Fails if the path cannot be read.
-pub fn module(path: &Path) -> Result<ModuleContent, String> {
+pub fn module(path: &Path) -> Result<ModuleContent, ComponentError> {
     let files = super::read(path, |path| path.display().to_string())?;
     let folder = if path.is_dir() {
         path
@@ -108,7 +108,7 @@ impl graph::Component for Component {
 
 impl graph::ModuleSource for Component {
     fn read(arguments: &Arguments, _: &str) -> Option<Result<ModuleContent, ComponentError>> {
-        Some(arguments.module().map_err(Into::into))
+        Some(arguments.module())
     }
 }
 
@@ -120,9 +120,9 @@ impl graph::FetchExports for Component {
 }
 
 impl Component {
-    async fn read(&self) -> Result<ModuleContent, String> {
+    async fn read(&self) -> Result<ModuleContent, ComponentError> {
         let arguments = self.arguments.clone();
         let read = tokio::task::spawn_blocking(move || arguments.module()).await;
-        read.unwrap_or_else(|error| Err(format!("reading the module failed: {error}")))
+        read.unwrap_or_else(|error| Err(format!("reading the module failed: {error}").into()))
     }
 }

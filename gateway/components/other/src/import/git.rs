@@ -143,7 +143,7 @@ impl Arguments {
 
     /// Returns the repository, with a separate directory under `storage` per revision so that a
     /// revision that fails to load does not remove the previous one's files.
-    fn repository(&self, storage: PathBuf, id: &str) -> Result<GitRepository, String> {
+    fn repository(&self, storage: PathBuf, id: &str) -> Result<GitRepository, ComponentError> {
         let place = RepositoryUrl::of(&self.repository)?;
         let sum = Sha256::digest(format!("{place}\n{}", self.revision));
         let sum: String = sum
@@ -167,7 +167,7 @@ impl Arguments {
     }
 
     /// Reads the module from the current checkout.
-    fn module(&self, repository: &GitRepository) -> Result<ModuleContent, String> {
+    fn module(&self, repository: &GitRepository) -> Result<ModuleContent, ComponentError> {
         let files = repository.files();
         let inside = files.join(checkout::inside(&self.path)?);
         let shown = |path: &std::path::Path| {
@@ -257,7 +257,7 @@ impl graph::FetchExports for Component {
 
 impl Component {
     /// Pulls the repository and reads the module.
-    async fn pull(&self) -> Result<ModuleContent, String> {
+    async fn pull(&self) -> Result<ModuleContent, ComponentError> {
         let (arguments, repository) = (self.arguments.clone(), self.repository()?);
         let stop = CancellationToken::new();
         // Dropping this future cancels the pull.
@@ -268,10 +268,10 @@ impl Component {
         });
         match timeout(PULL_TIMEOUT, pulled).await {
             Ok(Ok(pulled)) => pulled,
-            Ok(Err(error)) => Err(format!("pulling the repository failed: {error}")),
-            Err(_) => Err(format!(
-                "pulling the repository timed out after {PULL_TIMEOUT:?}"
-            )),
+            Ok(Err(error)) => Err(format!("pulling the repository failed: {error}").into()),
+            Err(_) => {
+                Err(format!("pulling the repository timed out after {PULL_TIMEOUT:?}").into())
+            }
         }
     }
 
@@ -282,7 +282,7 @@ impl Component {
         self.arguments.module(&repository).ok()
     }
 
-    fn repository(&self) -> Result<GitRepository, String> {
+    fn repository(&self) -> Result<GitRepository, ComponentError> {
         let ctx = &self.held.ctx;
         let storage = ctx.services().storage();
         let storage = storage.ok_or("import.git requires a storage directory (--storage.path)")?;

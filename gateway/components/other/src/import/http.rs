@@ -58,7 +58,7 @@ impl graph::Component for Component {
             }
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                fetched = self.fetch_module() => self.held.update(fetched.map_err(|error| error.to_string())),
+                fetched = self.fetch_module() => self.held.update(fetched),
             }
         }
     }

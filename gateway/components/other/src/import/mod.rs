@@ -12,7 +12,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use engine::graph::{ComponentContext, Health, ModuleContent};
+use engine::graph::{ComponentContext, ComponentError, Health, ModuleContent};
 use syntax::SourceFile;
 
 /// Maximum number of files read from a directory. The engine enforces and reports the limit across
@@ -50,7 +50,7 @@ impl ModuleSlot {
     }
 
     /// Stores the result of a refresh and reports it to the engine.
-    fn update(&self, fetched: Result<ModuleContent, String>) {
+    fn update(&self, fetched: Result<ModuleContent, ComponentError>) {
         match fetched {
             Ok(module) => {
                 self.ctx.report(Health::healthy("module loaded"));
@@ -69,7 +69,7 @@ impl ModuleSlot {
 
 /// Reads a module from a file or from all `*.alloy` files in a directory. `shown` returns each
 /// file's display name.
-fn read(path: &Path, shown: impl Fn(&Path) -> String) -> Result<Vec<SourceFile>, String> {
+fn read(path: &Path, shown: impl Fn(&Path) -> String) -> Result<Vec<SourceFile>, ComponentError> {
     let unreadable = |error| format!("cannot read {}: {error}", shown(path));
     if !fs::metadata(path).map_err(unreadable)?.is_dir() {
         return Ok(vec![read_file(path, shown(path))?]);
@@ -90,7 +90,7 @@ fn read(path: &Path, shown: impl Fn(&Path) -> String) -> Result<Vec<SourceFile>,
     files.iter().map(read).collect()
 }
 
-fn read_file(path: &Path, name: String) -> Result<SourceFile, String> {
+fn read_file(path: &Path, name: String) -> Result<SourceFile, ComponentError> {
     let unreadable = |error| format!("cannot read {name}: {error}");
     let file = fs::File::open(path).map_err(unreadable)?;
     let mut bytes = Vec::new();

@@ -6,6 +6,7 @@ use std::{
     time::SystemTime,
 };
 
+use engine::graph::{ComponentError, ErrorContext};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -27,7 +28,7 @@ struct InstanceSeed {
 ///
 /// # Errors
 /// Fails if a new ID cannot be saved.
-pub(super) fn identifier(storage: &Path) -> Result<String, String> {
+pub(super) fn identifier(storage: &Path) -> Result<String, ComponentError> {
     let path = storage.join(SEED);
     if let Ok(text) = fs::read(&path)
         && let Ok(seed) = serde_json::from_slice::<InstanceSeed>(&text)
@@ -40,7 +41,7 @@ pub(super) fn identifier(storage: &Path) -> Result<String, String> {
         created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let text = serde_json::to_vec(&seed).map_err(|error| error.to_string())?;
+    let text = serde_json::to_vec(&seed)?;
     write(&path, &text).map_err(|error| {
         let path = path.display();
         format!("cannot save the gateway's identifier to {path}: {error}; set id instead")
@@ -90,13 +91,13 @@ impl ConfigCache {
     ///
     /// # Errors
     /// Fails if the file exists but cannot be read.
-    pub(super) async fn read(&self) -> Result<Option<String>, String> {
+    pub(super) async fn read(&self) -> Result<Option<String>, ComponentError> {
         match tokio::fs::read_to_string(&self.path).await {
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => {
                 let path = self.path.display();
-                Err(format!("cannot read the configuration in {path}: {error}"))
+                Err(format!("cannot read the configuration in {path}: {error}").into())
             }
         }
     }
@@ -105,11 +106,11 @@ impl ConfigCache {
     ///
     /// # Errors
     /// Fails if the file cannot be written. The previous one is left intact.
-    pub(super) async fn write(&self, text: String) -> Result<(), String> {
+    pub(super) async fn write(&self, text: String) -> Result<(), ComponentError> {
         let path = self.path.clone();
         let written = tokio::task::spawn_blocking(move || write(&path, text.as_bytes())).await;
         let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.map_err(|error| format!("cannot write {}: {error}", self.path.display()))
+        written.with_context(|| format!("cannot write {}", self.path.display()))
     }
 }
 
@@ -155,12 +156,18 @@ mod tests {
             ConfigCache::new(folder.path(), "a"),
             ConfigCache::new(folder.path(), "b"),
         );
-        assert_eq!(one.read().await, Ok(None));
+        assert_eq!(one.read().await.unwrap(), None);
         one.write("logging { }".to_owned()).await.unwrap();
         one.write("tracing { }".to_owned()).await.unwrap();
-        assert_eq!(one.read().await, Ok(Some("tracing { }".to_owned())));
-        assert_eq!(other.read().await, Ok(None));
+        assert_eq!(one.read().await.unwrap().as_deref(), Some("tracing { }"));
+        assert_eq!(other.read().await.unwrap(), None);
         fs::write(&one.path, [0xff]).unwrap();
-        assert!(one.read().await.unwrap_err().contains("cannot read"));
+        assert!(
+            one.read()
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("cannot read")
+        );
     }
 }

@@ -338,7 +338,10 @@ impl ConfigPoller {
     /// Replaces the running configuration. As in Alloy, an empty one changes nothing.
     async fn load(&mut self, text: &str) -> Result<(), String> {
         if !text.is_empty() {
-            self.beside.run(text.to_owned()).await?;
+            self.beside
+                .run(text.to_owned())
+                .await
+                .map_err(|error| error.to_string())?;
             self.effective.now = Some(effective(text));
         }
         let sum = sum(text);

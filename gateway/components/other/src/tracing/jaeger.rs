@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use common::{ArgumentError, bucket::TokenBucket};
 use engine::{
+    graph::{ComponentError, ErrorContext},
     net::{
         client::{ClientSettings, PooledClient},
         dial,
@@ -58,18 +59,15 @@ impl JaegerRemote {
     ///
     /// # Errors
     /// Fails if `url` is not a valid HTTP or HTTPS URL.
-    pub(super) fn uri(&self) -> Result<Uri, String> {
+    pub(super) fn uri(&self) -> Result<Uri, ComponentError> {
         let separator = if self.url.contains('?') { '&' } else { '?' };
         let address = format!("{}{separator}service={SERVICE_NAME}", self.url);
         let uri: Uri = address
             .parse()
-            .map_err(|error| format!("{:?} is not a URL: {error}", self.url))?;
+            .with_context(|| format!("{:?} is not a URL", self.url))?;
         match uri.scheme_str() {
             Some("http" | "https") => Ok(uri),
-            _ => Err(format!(
-                "{:?} does not begin with http:// or https://",
-                self.url
-            )),
+            _ => Err(format!("{:?} does not begin with http:// or https://", self.url).into()),
         }
     }
 
@@ -77,16 +75,15 @@ impl JaegerRemote {
     ///
     /// # Errors
     /// Fails like [`JaegerRemote::uri`], or if the system has no CA certificates.
-    pub(super) fn strategies(&self, fraction: f64) -> Result<Arc<SamplingStrategies>, String> {
+    pub(super) fn strategies(
+        &self,
+        fraction: f64,
+    ) -> Result<Arc<SamplingStrategies>, ComponentError> {
         let uri = self.uri()?;
         let encrypts = uri.scheme_str() == Some("https");
         let tls = || ClientTls::new(tls::TlsSettings::default(), false, &["h2", "http/1.1"]);
         let dial = dial::DialSettings {
-            tls: encrypts
-                .then(tls)
-                .transpose()
-                .map_err(|error| error.to_string())?
-                .map(Arc::new),
+            tls: encrypts.then(tls).transpose()?.map(Arc::new),
             proxy: Some(ProxyConfig::from_environment()),
             ..dial::DialSettings::default()
         };
@@ -157,19 +154,17 @@ impl SamplingStrategies {
         }
     }
 
-    async fn fetch_strategies(&self) -> Result<StrategyResponse, String> {
-        let request = Request::get(self.uri.clone())
-            .body(Full::new(Bytes::new()))
-            .map_err(|error| error.to_string())?;
+    async fn fetch_strategies(&self) -> Result<StrategyResponse, ComponentError> {
+        let request = Request::get(self.uri.clone()).body(Full::new(Bytes::new()))?;
         let answer = self.client.send(request, TIMEOUT).await;
-        let answer = answer.map_err(|error| error.to_string())?;
+        let answer = answer?;
         if !answer.status.is_success() {
-            return Err(format!("the server returned {}", answer.status));
+            return Err(format!("the server returned {}", answer.status).into());
         }
-        let answer: StrategyResponse = serde_json::from_slice(&answer.body)
-            .map_err(|error| format!("invalid Jaeger sampling response: {error}"))?;
+        let answer: StrategyResponse =
+            serde_json::from_slice(&answer.body).context("invalid Jaeger sampling response")?;
         if answer == StrategyResponse::default() {
-            return Err("the response contains no strategy".to_owned());
+            return Err("the response contains no strategy".into());
         }
         Ok(answer)
     }

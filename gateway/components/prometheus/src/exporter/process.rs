@@ -37,7 +37,7 @@ use collectors::processes::{
 };
 use common::{
     ArgumentError, ArgumentWarning,
-    template::{Template, TemplateValue},
+    template::{Template, TemplateError, TemplateValue},
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
@@ -161,7 +161,7 @@ fn namer(template: &str) -> Result<Name, ComponentError> {
 fn fields(
     about: &ProcessAttributes,
     captured: &BTreeMap<String, String>,
-) -> Result<TemplateValue, String> {
+) -> Result<TemplateValue, TemplateError> {
     let text = |text: &str| TemplateValue::Text(text.to_owned());
     let captured = captured.iter();
     let captured = captured.map(|(name, value)| (name.clone(), text(value)));

@@ -59,7 +59,7 @@ impl graph::Component for Component {
                     content_type: OPEN_METRICS,
                     body: text.into(),
                 });
-                ready(exhibit.map_err(|_| "failed to encode metrics".to_owned()))
+                ready(exhibit.map_err(|_| "failed to encode metrics".into()))
             });
         stop.cancelled().await;
         Ok(())

@@ -77,7 +77,7 @@ pub struct ExporterComponent<S> {
     shared: Arc<CollectionCache<S>>,
 }
 
-type CollectionFuture = BoxFuture<'static, Result<MetricsEndpoint, String>>;
+type CollectionFuture = BoxFuture<'static, Result<MetricsEndpoint, ComponentError>>;
 type Collection = Shared<CollectionFuture>;
 
 struct CollectionCache<S> {
@@ -164,12 +164,11 @@ impl<S: MetricsSource> CollectionCache<S> {
         &self,
         query: &ScrapeQuery,
         ctx: &ComponentContext,
-    ) -> Result<MetricsEndpoint, String> {
+    ) -> Result<MetricsEndpoint, ComponentError> {
         let (at, begun) = (SystemTime::now(), Instant::now());
         let mut page = Exposition::new();
         let result = self.source.collect(query, &mut page).await;
-        let result = result.map_err(|error| error.to_string());
-        let error = result.as_ref().err().cloned();
+        let error = result.as_ref().err().map(ToString::to_string);
         ctx.report(match &error {
             Some(error) => Health::unhealthy(error.clone()),
             None => Health::healthy("serving metrics"),

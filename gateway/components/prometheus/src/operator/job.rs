@@ -7,7 +7,11 @@ use common::{
     kubernetes::{RelabelConfig, references::ReferenceResolver},
 };
 use discovery::kubernetes::DiscoveryRole;
-use engine::{discovery::Target, graph::ComponentError, relabel::RelabelRules};
+use engine::{
+    discovery::Target,
+    graph::{ComponentError, ErrorContext},
+    relabel::RelabelRules,
+};
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
@@ -185,13 +189,16 @@ impl<'a> JobBuilder<'a> {
         rules: &mut RuleList,
         field: &str,
         own: &[RelabelConfig],
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         rules.add_blocks(self.class.map_or(&[][..], |class| &class.rules))?;
         rules.extend(field, own)
     }
 
     /// Returns the series rules of the resource, followed by those of its scrape class.
-    pub(super) fn series_rules(&self, own: &[RelabelConfig]) -> Result<RelabelRules, String> {
+    pub(super) fn series_rules(
+        &self,
+        own: &[RelabelConfig],
+    ) -> Result<RelabelRules, ComponentError> {
         let mut rules = RuleList::default();
         rules.extend("metricRelabelings", own)?;
         rules.add_blocks(self.class.map_or(&[][..], |class| &class.series_rules))?;
@@ -207,7 +214,7 @@ impl<'a> JobBuilder<'a> {
     }
 
     /// The rules that every job starts with.
-    pub(super) fn rules(&self) -> Result<RuleList, String> {
+    pub(super) fn rules(&self) -> Result<RuleList, ComponentError> {
         RuleList::begin(&self.arguments.rules)
     }
 
@@ -263,7 +270,7 @@ impl<'a> JobBuilder<'a> {
 }
 
 impl ScrapeLimits {
-    fn put(&self, scrape: &mut scrape::Arguments) -> Result<(), String> {
+    fn put(&self, scrape: &mut scrape::Arguments) -> Result<(), ComponentError> {
         if let Some(limit) = self.sample_limit.filter(|limit| *limit > 0) {
             scrape.sample_limit = limit;
         }
@@ -290,6 +297,6 @@ impl ScrapeLimits {
 }
 
 /// Parses a duration field.
-pub(super) fn time(field: &str, text: &str) -> Result<Duration, String> {
-    duration::parse(text).map_err(|why| format!("{field}: {why}"))
+pub(super) fn time(field: &str, text: &str) -> Result<Duration, ComponentError> {
+    duration::parse(text).context(field)
 }

@@ -156,7 +156,7 @@ async fn follow(list: DiscoveryConfig, said: DiscoverySink) {
             let search = file::FileDiscovery::new(arguments, "".into(), Counter::default());
             match search.map(Arc::new) {
                 Ok(search) => match search.follow(&said).await {},
-                Err(why) => why,
+                Err(error) => error.to_string(),
             }
         }
         DiscoveryConfig::Cluster(arguments) => {

@@ -164,7 +164,7 @@ impl ProbeSpec {
         listed: &StaticTargets,
         builder: &JobBuilder<'_>,
         rules: &mut RuleList,
-    ) -> Result<JobTargets, String> {
+    ) -> Result<JobTargets, ComponentError> {
         rules.copy("__address__", "__param_target")?;
         rules.copy("__param_target", "instance")?;
         rules.set("__address__", &self.prober.url)?;
@@ -182,7 +182,7 @@ impl ProbeSpec {
         ingress: &IngressTargets,
         builder: &JobBuilder<'_>,
         rules: &mut RuleList,
-    ) -> Result<JobTargets, String> {
+    ) -> Result<JobTargets, ComponentError> {
         let selection = LabelSelection::new(&ingress.selector, "ingress", rules)?;
         rules.add(RuleSettings {
             source_labels: [

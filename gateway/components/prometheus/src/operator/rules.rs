@@ -1,6 +1,7 @@
 //! Builds the ordered list of relabel rules for a job.
 
 use common::{blocks::rule::RuleBlock, kubernetes::RelabelConfig};
+use engine::graph::{ComponentError, ErrorContext};
 use engine::relabel::{RelabelAction, RelabelRule, RelabelRules, RuleSettings};
 
 use super::monitor::PortReference;
@@ -15,7 +16,7 @@ pub(super) struct RuleList(Vec<RelabelRule>);
 impl RuleList {
     /// Starts a list with the component's rules, and saves the job name in
     /// `__tmp_prometheus_job_name` for later rules.
-    pub(super) fn begin(blocks: &[RuleBlock]) -> Result<Self, String> {
+    pub(super) fn begin(blocks: &[RuleBlock]) -> Result<Self, ComponentError> {
         let mut rules = Self::default();
         rules.add_blocks(blocks)?;
         rules.copy("job", "__tmp_prometheus_job_name")?;
@@ -23,33 +24,38 @@ impl RuleList {
     }
 
     /// Appends the rules of `rule` blocks.
-    pub(super) fn add_blocks(&mut self, blocks: &[RuleBlock]) -> Result<(), String> {
+    pub(super) fn add_blocks(&mut self, blocks: &[RuleBlock]) -> Result<(), ComponentError> {
         for block in blocks {
             let rule = block.compile();
-            self.0.push(rule.map_err(|error| format!("rule: {error}"))?);
+            self.0.push(rule.context("rule")?);
         }
         Ok(())
     }
 
     /// Appends a rule.
-    pub(super) fn add(&mut self, settings: RuleSettings) -> Result<(), String> {
-        let rule = RelabelRule::new(settings).map_err(|error| error.to_string())?;
+    pub(super) fn add(&mut self, settings: RuleSettings) -> Result<(), ComponentError> {
+        let rule = RelabelRule::new(settings)?;
         self.0.push(rule);
         Ok(())
     }
 
     /// Copies a label, even if it is empty.
-    pub(super) fn copy(&mut self, from: &str, to: &str) -> Result<(), String> {
+    pub(super) fn copy(&mut self, from: &str, to: &str) -> Result<(), ComponentError> {
         self.replace(&[from], "(.*)", to)
     }
 
     /// Copies a label unless it is empty.
-    pub(super) fn copy_some(&mut self, from: &str, to: &str) -> Result<(), String> {
+    pub(super) fn copy_some(&mut self, from: &str, to: &str) -> Result<(), ComponentError> {
         self.replace(&[from], ANYTHING, to)
     }
 
     /// Sets `to` to the first capture group of `regex`, matched against the `from` labels.
-    pub(super) fn replace(&mut self, from: &[&str], regex: &str, to: &str) -> Result<(), String> {
+    pub(super) fn replace(
+        &mut self,
+        from: &[&str],
+        regex: &str,
+        to: &str,
+    ) -> Result<(), ComponentError> {
         self.add(RuleSettings {
             source_labels: from.iter().map(|name| (*name).to_owned()).collect(),
             regex: regex.to_owned(),
@@ -59,12 +65,12 @@ impl RuleList {
     }
 
     /// Keeps targets whose `label` matches `regex`.
-    pub(super) fn keep(&mut self, label: &str, regex: &str) -> Result<(), String> {
+    pub(super) fn keep(&mut self, label: &str, regex: &str) -> Result<(), ComponentError> {
         self.filter(RelabelAction::Keep, label, regex)
     }
 
     /// Keeps targets on a container port.
-    pub(super) fn keep_port(&mut self, port: &PortReference) -> Result<(), String> {
+    pub(super) fn keep_port(&mut self, port: &PortReference) -> Result<(), ComponentError> {
         match port {
             PortReference::Name(name) if name.is_empty() => Ok(()),
             PortReference::Number(0) => Ok(()),
@@ -79,12 +85,17 @@ impl RuleList {
     }
 
     /// Drops the targets of terminated pods.
-    pub(super) fn drop_ended_pods(&mut self) -> Result<(), String> {
+    pub(super) fn drop_ended_pods(&mut self) -> Result<(), ComponentError> {
         let label = "__meta_kubernetes_pod_phase";
         self.filter(RelabelAction::Drop, label, "(Failed|Succeeded)")
     }
 
-    fn filter(&mut self, action: RelabelAction, label: &str, regex: &str) -> Result<(), String> {
+    fn filter(
+        &mut self,
+        action: RelabelAction,
+        label: &str,
+        regex: &str,
+    ) -> Result<(), ComponentError> {
         self.add(RuleSettings {
             action,
             source_labels: vec![label.to_owned()],
@@ -94,7 +105,7 @@ impl RuleList {
     }
 
     /// Sets a label to a fixed value.
-    pub(super) fn set(&mut self, label: &str, text: &str) -> Result<(), String> {
+    pub(super) fn set(&mut self, label: &str, text: &str) -> Result<(), ComponentError> {
         self.add(RuleSettings {
             target_label: label.to_owned(),
             replacement: text.to_owned(),
@@ -103,11 +114,14 @@ impl RuleList {
     }
 
     /// Appends the rules of a resource field.
-    pub(super) fn extend(&mut self, field: &str, rules: &[RelabelConfig]) -> Result<(), String> {
+    pub(super) fn extend(
+        &mut self,
+        field: &str,
+        rules: &[RelabelConfig],
+    ) -> Result<(), ComponentError> {
         for (at, rule) in rules.iter().enumerate() {
             let rule = rule.compile();
-            self.0
-                .push(rule.map_err(|why| format!("{field}[{at}]: {why}"))?);
+            self.0.push(rule.with_context(|| format!("{field}[{at}]"))?);
         }
         Ok(())
     }

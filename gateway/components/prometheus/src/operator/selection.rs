@@ -4,6 +4,7 @@
 use discovery::kubernetes::LabelLookup;
 use engine::{
     discovery::sanitize,
+    graph::{ComponentError, ErrorContext},
     relabel::{RelabelAction, RelabelPattern, RuleSettings},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -32,7 +33,7 @@ impl LabelSelection {
         selector: &LabelSelector,
         kind: &str,
         rules: &mut RuleList,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let mut conditions = Vec::new();
         let mut add = |label: &str, values: Option<&[String]>, is_wanted: bool| {
             let name = sanitize(label);
@@ -60,10 +61,10 @@ impl LabelSelection {
                 .transpose();
             conditions.push(LabelCondition {
                 label: label.to_owned(),
-                value: value.map_err(|why| format!("selector: {why}"))?,
+                value: value.context("selector")?,
                 is_wanted,
             });
-            Ok::<_, String>(())
+            Ok::<_, ComponentError>(())
         };
         for (label, value) in selector.match_labels.iter().flatten() {
             add(label, Some(std::slice::from_ref(value)), true)?;
@@ -79,7 +80,8 @@ impl LabelSelection {
                     return Err(format!(
                         "invalid selector operator {other:?}: expected In, NotIn, Exists or \
                          DoesNotExist"
-                    ));
+                    )
+                    .into());
                 }
             }
         }

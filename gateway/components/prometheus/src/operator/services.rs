@@ -29,7 +29,10 @@ pub(super) trait SdConfig {
 }
 
 /// Parses `refreshInterval`.
-pub(super) fn interval(text: &Option<String>, default: Duration) -> Result<Duration, String> {
+pub(super) fn interval(
+    text: &Option<String>,
+    default: Duration,
+) -> Result<Duration, ComponentError> {
     let text = text.as_deref();
     text.map_or(Ok(default), |text| time("refreshInterval", text))
 }

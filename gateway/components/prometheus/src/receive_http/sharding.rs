@@ -7,6 +7,7 @@ use common::sharding::ShardFormat;
 use engine::{
     batch::{self, Payload, PrometheusPayload, Refusal},
     cluster::{Ring, RingKey, Workload},
+    graph::ComponentError,
 };
 use protos::{
     Budget, Signal,
@@ -77,9 +78,9 @@ impl ShardFormat for SeriesShards {
         Ok((Signal::Metrics, payload.prometheus()?.body().clone()))
     }
 
-    fn decode(&self, _: Signal, body: Bytes) -> Result<Payload, String> {
+    fn decode(&self, _: Signal, body: Bytes) -> Result<Payload, ComponentError> {
         let budget = Budget::for_bodies(body.len() as u64);
-        check_write(Version::V1, &body, &budget).map_err(|error| error.to_string())?;
+        check_write(Version::V1, &body, &budget)?;
         let mut written = Written {
             metadata: prometheus::metadata(&body).count() as u64,
             ..Written::default()

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use common::blocks::rule::RuleBlock;
 use engine::{
     batch::RequestMetadata,
+    graph::{ComponentError, ErrorContext},
     relabel::{RelabelRule, RelabelRules, RelabelScratch},
 };
 use protos::prometheus::{LabelSet, Parts, SeriesWriter, metadata, series};
@@ -29,13 +30,15 @@ pub(super) struct BacklogRules {
 }
 
 impl BacklogRules {
-    pub(super) fn new(blocks: &[RuleBlock]) -> Result<Self, String> {
+    pub(super) fn new(blocks: &[RuleBlock]) -> Result<Self, ComponentError> {
         let compile = |block: &RuleBlock| {
-            let rule = block.compile().map_err(|error| format!("rule: {error}"))?;
+            let rule = block.compile().context("rule")?;
             Ok((hash(block), rule))
         };
-        let rules: Vec<(String, RelabelRule)> =
-            blocks.iter().map(compile).collect::<Result<_, String>>()?;
+        let rules: Vec<(String, RelabelRule)> = blocks
+            .iter()
+            .map(compile)
+            .collect::<Result<_, ComponentError>>()?;
         let hashes: Vec<&str> = rules.iter().map(|(hash, _)| hash.as_str()).collect();
         let applied = RequestMetadata::new([(APPLIED_RULES.to_owned(), hashes.join(","))]);
         Ok(Self { rules, applied })

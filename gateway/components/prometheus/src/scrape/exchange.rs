@@ -106,7 +106,8 @@ impl ScrapeClient {
         let shown = self.metrics_endpoints.scrape(&target.url, headers);
         let exhibit = shown
             .ok_or_else(|| "no component serves metrics at this path".to_owned())?
-            .await?;
+            .await
+            .map_err(|error| error.to_string())?;
         let mut reader = ResponseReader {
             parser: Parser::new(format(exhibit.content_type, self.fallback)?, self.options),
             bytes_max: self.body_bytes_max,

@@ -3,6 +3,7 @@
 use std::{io::ErrorKind, process, thread::sleep, time::Duration};
 
 use common::clock;
+use engine::graph::ComponentError;
 use profiler::{DemangleMode, Profiler};
 use protos::pprof::Times;
 use tokio::time::Instant;
@@ -28,7 +29,10 @@ const LOOK: RenderOptions = RenderOptions {
 ///
 /// # Errors
 /// If sampling is unavailable. The message explains the fix.
-pub fn profile(duration: Duration, is_wanted: impl Fn() -> bool) -> Result<Vec<u8>, String> {
+pub fn profile(
+    duration: Duration,
+    is_wanted: impl Fn() -> bool,
+) -> Result<Vec<u8>, ComponentError> {
     let (begun, taken_at) = (Instant::now(), clock::nanoseconds());
     let mut profiler = Profiler::start_own(RATE).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => format!(

@@ -10,6 +10,7 @@ use std::{
     path::Path,
 };
 
+use engine::graph::{ComponentError, ErrorContext};
 use rustix::{
     fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, renameat, unlinkat},
     io::Errno,
@@ -25,7 +26,7 @@ pub(super) fn is_there(pid: u32) -> bool {
 }
 
 /// Makes a library available to a process. Returns its path if it had to be copied.
-pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, String> {
+pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, ComponentError> {
     if has_our_root(pid)? {
         return Ok(None);
     }
@@ -69,7 +70,7 @@ pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, String> {
 }
 
 /// Reads a file that a process has written, and removes it.
-pub(super) fn take_recording(pid: u32, path: &str) -> Result<Vec<u8>, String> {
+pub(super) fn take_recording(pid: u32, path: &str) -> Result<Vec<u8>, ComponentError> {
     let failed = |error: std::io::Error| format!("cannot read the recording {path}: {error}");
     let (folder, name) = path.rsplit_once('/').unwrap_or(("/", path));
     let flags = OFlags::RDONLY | OFlags::DIRECTORY;
@@ -79,7 +80,7 @@ pub(super) fn take_recording(pid: u32, path: &str) -> Result<Vec<u8>, String> {
     let file = file.map_err(|error| failed(error.into()))?;
     let about = fstat(&file).map_err(|error| failed(error.into()))?;
     if FileType::from_raw_mode(about.st_mode) != FileType::RegularFile {
-        return Err(format!("the recording {path} is not a regular file"));
+        return Err(format!("the recording {path} is not a regular file").into());
     }
     let mut recorded = Vec::new();
     let read = File::from(file)
@@ -88,16 +89,16 @@ pub(super) fn take_recording(pid: u32, path: &str) -> Result<Vec<u8>, String> {
     let _ = unlinkat(&folder, name, AtFlags::empty());
     read.map_err(failed)?;
     if recorded.len() as u64 > RECORDING_BYTES_MAX {
-        Err(format!("the recording {path} is too large"))
+        Err(format!("the recording {path} is too large").into())
     } else {
         Ok(recorded)
     }
 }
 
 /// Whether a process has the same root directory as Corten.
-fn has_our_root(pid: u32) -> Result<bool, String> {
+fn has_our_root(pid: u32) -> Result<bool, ComponentError> {
     let place = |path: &str| {
-        let about = fs::metadata(path).map_err(|error| format!("failed to stat {path}: {error}"));
+        let about = fs::metadata(path).with_context(|| format!("failed to stat {path}"));
         about.map(|about| (about.dev(), about.ino()))
     };
     Ok(place(&format!("/proc/{pid}/root/"))? == place("/")?)
@@ -135,6 +136,7 @@ mod tests {
         assert!(
             take_recording(own, &at("folder"))
                 .unwrap_err()
+                .to_string()
                 .contains("not a regular file")
         );
         assert!(take_recording(own, &at("missing")).is_err());
@@ -143,7 +145,7 @@ mod tests {
     #[test]
     fn library_is_not_copied_for_same_root() {
         let own = std::process::id();
-        assert_eq!(lend(own, Path::new("/nonexistent")), Ok(None));
+        assert_eq!(lend(own, Path::new("/nonexistent")).unwrap(), None);
         assert!(is_there(own) && !is_there(u32::MAX));
         assert!(lend(u32::MAX, Path::new("/nonexistent")).is_err());
     }

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use engine::graph::{ComponentError, ErrorContext};
 use tokio::{process::Command, time::timeout};
 
 use super::files;
@@ -33,7 +34,7 @@ pub(super) struct JfrRecording<'p> {
 
 impl AsyncProfiler {
     /// Finds async-profiler in `dist`, or in `PATH`.
-    pub(super) fn find(dist: &str) -> Result<Self, String> {
+    pub(super) fn find(dist: &str) -> Result<Self, ComponentError> {
         let program = match dist {
             "" => {
                 let path = env::var_os("PATH").unwrap_or_default();
@@ -48,17 +49,17 @@ impl AsyncProfiler {
         };
         // Resolve symlinks to locate the library.
         let real = program.canonicalize();
-        let real = real.map_err(|error| format!("cannot use {}: {error}", program.display()))?;
+        let real = real.with_context(|| format!("cannot use {}", program.display()))?;
         let folder = real.parent().and_then(Path::parent).unwrap_or(&real);
         let library = folder.join("lib/libasyncProfiler.so");
         if library.is_file() {
             Ok(Self { program, library })
         } else {
-            Err(format!("{} is missing", library.display()))
+            Err(format!("{} is missing", library.display()).into())
         }
     }
 
-    async fn run(&self, arguments: &[&str]) -> Result<(), String> {
+    async fn run(&self, arguments: &[&str]) -> Result<(), ComponentError> {
         let mut command = Command::new(&self.program);
         command
             .args(arguments)
@@ -66,14 +67,14 @@ impl AsyncProfiler {
             .kill_on_drop(true);
         let output = timeout(LIMIT, command.output()).await;
         let output = output.map_err(|_| format!("asprof timed out after {LIMIT:?}"))?;
-        let output = output.map_err(|error| format!("cannot run asprof: {error}"))?;
+        let output = output.context("cannot run asprof")?;
         if output.status.success() {
             return Ok(());
         }
         let said = [&output.stderr[..], &output.stdout].concat();
         let said = String::from_utf8_lossy(&said);
         let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-        Err(format!("asprof failed with {}: {said}", output.status))
+        Err(format!("asprof failed with {}: {said}", output.status).into())
     }
 
     /// Starts a recording that stops automatically after `interval`.
@@ -82,10 +83,10 @@ impl AsyncProfiler {
         pid: u32,
         options: &[String],
         interval: Duration,
-    ) -> Result<JfrRecording<'_>, String> {
+    ) -> Result<JfrRecording<'_>, ComponentError> {
         let library = self.library.clone();
         let copied = tokio::task::spawn_blocking(move || files::lend(pid, &library)).await;
-        let copied = copied.map_err(|error| error.to_string())??;
+        let copied = copied??;
         let file = format!("/tmp/asprof-{}-{pid}.jfr", std::process::id());
         let (process, seconds) = (pid.to_string(), interval.as_secs().max(1).to_string());
         let mut arguments = vec!["-f", &*file, "-o", "jfr"];
@@ -97,7 +98,7 @@ impl AsyncProfiler {
         let mut started = self.run(&arguments).await;
         // A killed profiler left its recording running.
         if let Err(why) = &started
-            && why.contains("already started")
+            && why.to_string().contains("already started")
         {
             self.run(&["stop", "-o", "jfr", &process]).await?;
             started = self.run(&arguments).await;
@@ -114,13 +115,13 @@ impl AsyncProfiler {
 
 impl JfrRecording<'_> {
     /// Stops the recording and returns its data.
-    pub(super) async fn finish(mut self) -> Result<Vec<u8>, String> {
+    pub(super) async fn finish(mut self) -> Result<Vec<u8>, ComponentError> {
         let pid = self.pid.to_string();
         let stopped = self.profiler.run(&["stop", "-o", "jfr", &pid]).await;
         self.is_finished = true;
         let (pid, file) = (self.pid, self.file.clone());
         let taken = tokio::task::spawn_blocking(move || files::take_recording(pid, &file)).await;
-        let taken = taken.map_err(|error| error.to_string())?;
+        let taken = taken?;
         // Stopping fails if the recording just timed out, but the file is still valid.
         match (taken, stopped) {
             (Ok(recorded), _) => Ok(recorded),
@@ -192,7 +193,9 @@ exit 0
     #[tokio::test]
     async fn reports_missing_profiler_and_failures() {
         let folder = tempfile::tempdir().unwrap();
-        let missing = AsyncProfiler::find(folder.path().to_str().unwrap()).unwrap_err();
+        let missing = AsyncProfiler::find(folder.path().to_str().unwrap())
+            .unwrap_err()
+            .to_string();
         assert!(missing.contains("bin/asprof"), "{missing}");
         let profiler = stand_in(folder.path());
         fs::write(
@@ -202,7 +205,7 @@ exit 0
         .unwrap();
         let own = std::process::id();
         let failed = profiler.start(own, &[], Duration::from_secs(1)).await;
-        let why = failed.map(drop).unwrap_err();
+        let why = failed.map(drop).unwrap_err().to_string();
         assert!(why.contains("no JVM"), "{why}");
     }
 }

@@ -145,7 +145,7 @@ impl PushReader<'_> {
             return Err(Refusal::invalid("too_many_profiles", message));
         }
         let checked = check_size(labels.clone())
-            .map_err(|message| Refusal::invalid("invalid_labels", message))
+            .map_err(|error| Refusal::invalid("invalid_labels", error.to_string()))
             // The profile is forwarded unchanged.
             .and_then(|()| self.check(&bytes));
         let profile = match checked {

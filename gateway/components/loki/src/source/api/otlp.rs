@@ -4,6 +4,7 @@
 //! becomes structured metadata.
 
 use engine::batch::{Labels, LokiEntry, LokiStream, SERVICE_NAME};
+use engine::graph::ComponentError;
 use protos::{
     Accepted, Attribute, AttributeValue, Budget, FormatError, LogRecord, Resource, Scope, Signal,
     json, resources,
@@ -47,10 +48,10 @@ pub(super) fn read_json(body: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatE
 ///
 /// # Errors
 /// If it is not an OTLP logs request.
-pub(super) fn accept(body: &[u8]) -> Result<Accepted, String> {
+pub(super) fn accept(body: &[u8]) -> Result<Accepted, ComponentError> {
     let budget = Budget::for_bodies(body.len() as u64);
     let accepted = protos::accept(Signal::Logs, body, &budget);
-    accepted.map_err(|error| error.to_string())
+    accepted.map_err(ComponentError::from)
 }
 
 /// Returns the memory, in bytes, that the entries of a validated request need. Resource and scope

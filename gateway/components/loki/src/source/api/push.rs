@@ -6,6 +6,7 @@
 use std::{borrow::Cow, fmt};
 
 use engine::batch::{Labels, LokiEntry, LokiStream};
+use engine::graph::ComponentError;
 use serde::{
     Deserialize, Deserializer,
     de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor},
@@ -44,8 +45,8 @@ pub(super) struct DecodedPush {
 ///
 /// # Errors
 /// If it is not a valid push request.
-pub(super) fn weigh_protobuf(body: &[u8]) -> Result<u64, String> {
-    let counts = protos::loki::check(body).map_err(|error| error.to_string())?;
+pub(super) fn weigh_protobuf(body: &[u8]) -> Result<u64, ComponentError> {
+    let counts = protos::loki::check(body)?;
     let beside = counts.entries * ENTRY_BYTES + (counts.pairs + counts.streams) * PAIR_BYTES;
     Ok(body.len() as u64 + beside)
 }

@@ -12,7 +12,7 @@ use engine::{
         MemoryBudget, Payload, Refusal, Tenant, WithEffects,
     },
     delivery::{AcceptedBatch, Intake},
-    graph::Fanout,
+    graph::{ComponentError, Fanout},
     net::{
         body::{self, PacedBodyReader},
         reservation::RequestReservation,
@@ -194,7 +194,7 @@ impl PushService {
             let inflated = codec.inflate(&plain, self.body_max, &mut |bytes| share.try_grow(bytes));
             plain = inflated.map_err(|error| share.undo(&error))?.bytes;
         }
-        let malformed = |message: String| Refusal::invalid("malformed", message);
+        let malformed = |error: ComponentError| Refusal::invalid("malformed", error.to_string());
         if (form, is_json) == (PushFormat::Otlp, true) {
             let held = share.bytes();
             let translated =
@@ -221,7 +221,7 @@ impl PushService {
             (PushFormat::Raw, _) => return Ok((self.raw(&plain, times), share)),
             (PushFormat::Otlp, _) => otlp::read(&plain, now()),
             (PushFormat::Push, true) => {
-                push::read_json(&plain).map_err(|error| malformed(error.to_string()))?
+                push::read_json(&plain).map_err(|error| malformed(error.into()))?
             }
             (PushFormat::Push, false) => push::read_protobuf(&plain),
         };

@@ -8,6 +8,7 @@ use engine::{
     batch::{self, Batch, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, Payload, Refusal},
     cluster::{Ring, RingKey, Workload},
     delivery::{AcceptedBatch, Intake},
+    graph::ComponentError,
 };
 use prost::Message;
 use protos::Signal;
@@ -119,8 +120,8 @@ impl ShardFormat for StreamShards {
         Ok((Signal::Logs, WireShard { streams }.encode_to_vec().into()))
     }
 
-    fn decode(&self, _: Signal, body: Bytes) -> Result<Payload, String> {
-        let shard = WireShard::decode(body).map_err(|error| error.to_string())?;
+    fn decode(&self, _: Signal, body: Bytes) -> Result<Payload, ComponentError> {
+        let shard = WireShard::decode(body)?;
         let pair = |pair: WirePair| (pair.name, pair.value);
         let entry = |entry: WireEntry| LokiEntry {
             timestamp_nanoseconds: entry.timestamp_nanoseconds,

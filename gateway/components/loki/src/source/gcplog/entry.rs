@@ -8,7 +8,7 @@ use std::{
 
 use engine::{
     batch::{Labels, LokiEntry},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
 use serde::{Deserialize, Deserializer};
@@ -84,8 +84,8 @@ impl EntryConverter {
         &mut self,
         data: &[u8],
         known: &[(String, String)],
-    ) -> Result<Option<(Arc<Labels>, LokiEntry)>, String> {
-        let entry: LogEntry = serde_json::from_slice(data).map_err(|error| error.to_string())?;
+    ) -> Result<Option<(Arc<Labels>, LokiEntry)>, ComponentError> {
+        let entry: LogEntry = serde_json::from_slice(data)?;
         let time = if self.keeps_time {
             time(&entry)?
         } else {
@@ -124,7 +124,7 @@ impl EntryConverter {
     }
 }
 
-fn time(entry: &LogEntry) -> Result<i64, String> {
+fn time(entry: &LogEntry) -> Result<i64, ComponentError> {
     let time = match entry.timestamp.as_str() {
         "" => &entry.receive_timestamp,
         time => time,
@@ -181,7 +181,10 @@ mod tests {
         let ctx = ComponentContext::alone("loki.source.gcplog.x", services);
         let rules = RelabelRules::default();
         let mut lines = EntryConverter::new(&ctx, &BTreeMap::new(), &rules, keeps_time, is_whole);
-        let (labels, entry) = lines.line(data.as_bytes(), &[])?.unwrap();
+        let (labels, entry) = lines
+            .line(data.as_bytes(), &[])
+            .map_err(|error| error.to_string())?
+            .unwrap();
         assert_eq!(labels.to_string(), r#"{job="loki.source.gcplog.x"}"#);
         Ok(entry)
     }

@@ -117,7 +117,7 @@ pub(super) async fn run(
         let (mut converted, mut drops) = (Vec::new(), Drops::new());
         for received in &messages {
             let data = STANDARD.decode(&received.message.data);
-            let data = data.map_err(|_| "message data is not valid base64".to_owned());
+            let data = data.map_err(|_| "message data is not valid base64".into());
             match data.and_then(|data| lines.line(&data, &[])) {
                 Ok(Some(line)) => converted.push(line),
                 Ok(None) => *drops.entry("relabel").or_default() += 1,

@@ -122,7 +122,9 @@ impl PushService {
         let (data, known) = request.read().map_err(malformed)?;
         let line = {
             let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-            lines.line(&data, &known).map_err(malformed)?
+            lines
+                .line(&data, &known)
+                .map_err(|error| malformed(error.to_string()))?
         };
         if let Some(line) = line {
             let context = BatchContext {

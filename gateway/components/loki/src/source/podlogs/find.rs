@@ -82,7 +82,7 @@ impl ClusterSnapshot {
                     };
                     search.run(&mut found, &mut report);
                 }
-                Err(why) => report.error = Some(why),
+                Err(why) => report.error = Some(why.to_string()),
             }
             reports.push(report);
         }
@@ -139,7 +139,7 @@ impl PodSelection<'_> {
                 let result = read.as_ref().map(|read| read.labels.clone());
                 seen.push(SelectedContainer {
                     discovered: discovered.clone(),
-                    result: result.map_err(Clone::clone),
+                    result: result.map_err(ToString::to_string),
                 });
                 found.extend(read.map(|read| (read, discovered)));
             }

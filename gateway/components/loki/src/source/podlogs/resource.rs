@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use common::kubernetes::RelabelConfig;
+use engine::graph::{ComponentError, ErrorContext};
 use engine::relabel::RelabelRules;
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -74,15 +75,15 @@ impl PodLogs {
     ///
     /// # Errors
     /// Fails if a selector or rule is invalid.
-    pub(super) fn wanted(&self) -> Result<CompiledPodLogs, String> {
+    pub(super) fn wanted(&self) -> Result<CompiledPodLogs, ComponentError> {
         let selector = |name: &str, selector: &LabelSelector| {
             let read = Selector::try_from(selector.clone());
-            read.map_err(|error| format!("{name}: {error}"))
+            read.context(name)
         };
         let rules = self.spec.relabelings.iter().enumerate();
         let rules = rules.map(|(at, rule)| {
             let rule = rule.compile();
-            rule.map_err(|error| format!("relabelings[{at}]: {error}"))
+            rule.with_context(|| format!("relabelings[{at}]"))
         });
         Ok(CompiledPodLogs {
             pods: selector("selector", &self.spec.selector)?,
@@ -99,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    fn wanted(spec: serde_json::Value) -> Result<CompiledPodLogs, String> {
+    fn wanted(spec: serde_json::Value) -> Result<CompiledPodLogs, ComponentError> {
         let object = json!({ "metadata": { "name": "a" }, "spec": spec });
         serde_json::from_value::<PodLogs>(object).unwrap().wanted()
     }
@@ -148,7 +149,7 @@ mod tests {
                 "relabelings[0]",
             ),
         ] {
-            let error = wanted(spec).unwrap_err();
+            let error = wanted(spec).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");
         }
     }

@@ -1,6 +1,6 @@
 //! Derives a container's identity and entry labels from a target.
 
-use engine::{batch::Labels, discovery::Target};
+use engine::{batch::Labels, discovery::Target, graph::ComponentError};
 
 use crate::labels::INTERNAL;
 
@@ -41,7 +41,7 @@ impl Container {
         target: &Target,
         job: &str,
         keeps_meta: bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let part = |what: &str, names: [&str; 2]| {
             let mut values = names.iter().filter_map(|name| target.get(name));
             let value = values.find(|value| !value.is_empty());
@@ -114,7 +114,9 @@ mod tests {
         let kept = Container::new(&target(&[("__tmp", "x")]), "a.b", true).unwrap();
         assert_eq!(kept.labels.get("__meta_kubernetes_pod_name"), Some("web-1"));
         assert_eq!(kept.labels.get("__tmp"), None);
-        let error = Container::new(&Target::new([("__pod_name__", "a")]), "", false).unwrap_err();
+        let error = Container::new(&Target::new([("__pod_name__", "a")]), "", false)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("__meta_kubernetes_namespace"), "{error}");
     }
 }

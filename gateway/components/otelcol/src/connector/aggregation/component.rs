@@ -77,7 +77,7 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        Ok(self.aggregation.run(stop).await?)
+        self.aggregation.run(stop).await
     }
 }
 

@@ -200,7 +200,7 @@ struct TestInstance {
     input: TestInput,
     intake: Intake,
     stop: CancellationToken,
-    running: JoinHandle<Result<(), String>>,
+    running: JoinHandle<Result<(), ComponentError>>,
 }
 
 fn batch(tenant: &str, headers: &[(&str, &str)]) -> Batch {

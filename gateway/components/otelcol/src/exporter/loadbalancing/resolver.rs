@@ -140,12 +140,12 @@ impl ResolverBlock {
     /// Fails if discovery stops permanently.
     pub(super) async fn follow(
         &self,
-        mut found: impl FnMut(Result<BTreeSet<String>, String>) + Send,
+        mut found: impl FnMut(Result<BTreeSet<String>, ComponentError>) + Send,
     ) -> Result<(), ComponentError> {
         if let Some(kubernetes) = &self.kubernetes {
             let service = ClusterService::new(&kubernetes.service);
             let with_ports = |hosts: BTreeSet<String>| kubernetes.backends(&hosts);
-            let mut found = |hosts: Result<_, String>| found(hosts.map(with_ports));
+            let mut found = |hosts: Result<_, ComponentError>| found(hosts.map(with_ports));
             return service
                 .follow(kubernetes.return_hostnames, &mut found)
                 .await;
@@ -189,12 +189,13 @@ impl DnsResolver {
         Ok(())
     }
 
-    async fn look_up(&self) -> Result<BTreeSet<String>, String> {
-        let failed = |why: String| format!("failed to resolve {}: {why}", self.hostname);
+    async fn look_up(&self) -> Result<BTreeSet<String>, ComponentError> {
+        let failed =
+            |error: ComponentError| error.context(format!("failed to resolve {}", self.hostname));
         let lookup = timeout(self.timeout, lookup_host((&*self.hostname, 0)));
         let addresses = match lookup.await {
-            Ok(addresses) => addresses.map_err(|error| failed(error.to_string()))?,
-            Err(_) => return Err(failed(format!("timed out after {:?}", self.timeout))),
+            Ok(addresses) => addresses.map_err(|error| failed(error.into()))?,
+            Err(_) => return Err(failed(format!("timed out after {:?}", self.timeout).into())),
         };
         let port = &self.port;
         Ok(addresses

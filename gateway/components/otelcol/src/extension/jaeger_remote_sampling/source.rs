@@ -164,7 +164,7 @@ impl RemoteStrategyClient {
     ///
     /// # Errors
     /// Fails if the call fails or the response is invalid.
-    pub(super) async fn strategy(&self, service: &str) -> Result<SamplingStrategy, String> {
+    pub(super) async fn strategy(&self, service: &str) -> Result<SamplingStrategy, ComponentError> {
         let service = service.to_owned();
         if let Some(strategy) = self.cached(&service) {
             return Ok(strategy);
@@ -186,8 +186,7 @@ impl RemoteStrategyClient {
             CallError::NoAnswer(fault) => fault.to_string(),
         })?;
         let strategy = SamplingStrategy::decode(answer);
-        let strategy =
-            strategy.map_err(|error| format!("invalid strategy in the response: {error}"))?;
+        let strategy = strategy.context("invalid strategy in the response")?;
         self.remember(service, &strategy);
         Ok(strategy)
     }

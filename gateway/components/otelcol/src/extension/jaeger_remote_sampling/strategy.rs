@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use engine::graph::{ComponentError, ErrorContext};
 use serde_json::{Value as Json, json};
 
 /// The default sampling probability.
@@ -121,14 +122,13 @@ impl StrategyDocument {
     ///
     /// # Errors
     /// Fails on invalid JSON or an unexpected structure.
-    pub(super) fn read(text: &[u8]) -> Result<Self, String> {
-        let wrong =
-            |why: &dyn std::fmt::Display| format!("is not a valid strategies document: {why}");
-        let document: Json = serde_json::from_slice(text).map_err(|error| wrong(&error))?;
-        Self::of(&document).map_err(|error| wrong(&error))
+    pub(super) fn read(text: &[u8]) -> Result<Self, ComponentError> {
+        let invalid = "is not a valid strategies document";
+        let document: Json = serde_json::from_slice(text).context(invalid)?;
+        Self::of(&document).context(invalid)
     }
 
-    fn of(document: &Json) -> Result<Self, String> {
+    fn of(document: &Json) -> Result<Self, ComponentError> {
         let others = match part(document, "default_strategy")? {
             Some(strategy) => service(strategy)?,
             None => SamplingStrategy::share(DEFAULT_PROBABILITY),
@@ -173,7 +173,7 @@ fn inherit(service: &mut SamplingStrategy, others: &SamplingStrategy) {
     }
 }
 
-fn service(strategy: &Json) -> Result<SamplingStrategy, String> {
+fn service(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
     let mut found = rule(strategy)?;
     let rules = list(strategy, "operation_strategies")?;
     if rules.is_empty() {
@@ -200,7 +200,7 @@ fn service(strategy: &Json) -> Result<SamplingStrategy, String> {
     Ok(found)
 }
 
-fn rule(strategy: &Json) -> Result<SamplingStrategy, String> {
+fn rule(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
     let parameter = match &strategy["param"] {
         Json::Null => 0.0,
         parameter => parameter
@@ -228,27 +228,27 @@ fn rule(strategy: &Json) -> Result<SamplingStrategy, String> {
 }
 
 /// Returns an optional member that must be an object.
-fn part<'a>(object: &'a Json, name: &str) -> Result<Option<&'a Json>, String> {
+fn part<'a>(object: &'a Json, name: &str) -> Result<Option<&'a Json>, ComponentError> {
     match &object[name] {
         Json::Null if object.is_object() || object.is_null() => Ok(None),
         part if part.is_object() => Ok(Some(part)),
-        _ => Err(format!("{name} must be an object")),
+        _ => Err(format!("{name} must be an object").into()),
     }
 }
 
-fn list<'a>(object: &'a Json, name: &str) -> Result<&'a [Json], String> {
+fn list<'a>(object: &'a Json, name: &str) -> Result<&'a [Json], ComponentError> {
     match &object[name] {
         Json::Null => Ok(&[]),
         Json::Array(parts) if parts.iter().all(Json::is_object) => Ok(parts),
-        _ => Err(format!("{name} must be a list of objects")),
+        _ => Err(format!("{name} must be a list of objects").into()),
     }
 }
 
-fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, String> {
+fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, ComponentError> {
     match &object[name] {
         Json::Null => Ok(""),
         Json::String(text) => Ok(text),
-        _ => Err(format!("{name} must be a string")),
+        _ => Err(format!("{name} must be a string").into()),
     }
 }
 
@@ -355,7 +355,9 @@ mod tests {
                 "must be a number",
             ),
         ] {
-            let error = StrategyDocument::read(text.as_bytes()).unwrap_err();
+            let error = StrategyDocument::read(text.as_bytes())
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(why), "{text}: {error}");
         }
     }

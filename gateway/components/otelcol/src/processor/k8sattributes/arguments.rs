@@ -230,7 +230,7 @@ impl FilterBlock {
     ///
     /// # Errors
     /// Fails if the variable in `node_from_env_var` is not set.
-    pub(super) fn watch_scope(&self, auth_type: AuthType) -> Result<WatchScope, String> {
+    pub(super) fn watch_scope(&self, auth_type: AuthType) -> Result<WatchScope, ComponentError> {
         let node = match self.node_from_env_var.as_str() {
             "" => self.node.clone(),
             name => {

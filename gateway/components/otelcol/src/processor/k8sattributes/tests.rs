@@ -614,7 +614,8 @@ fn watches_only_the_required_objects() {
     let why = arguments
         .filter
         .watch_scope(arguments.auth_type)
-        .unwrap_err();
+        .unwrap_err()
+        .to_string();
     assert!(
         why.contains("CORTEN_NO_SUCH_NODE, which is not set"),
         "{why}"

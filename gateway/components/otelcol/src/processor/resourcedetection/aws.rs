@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use engine::graph::ComponentError;
 use http::Method;
 use protos::edit::Encoded;
 use regex::Regex;
@@ -70,7 +71,7 @@ impl<'a> ImdsClient<'a> {
         }
     }
 
-    async fn get(&self, path: &str) -> Result<String, String> {
+    async fn get(&self, path: &str) -> Result<String, ComponentError> {
         let url = format!("{}/latest/{path}", self.place);
         let token = self.token.as_deref();
         let headers: Vec<_> = token
@@ -93,7 +94,7 @@ impl<'a> ImdsClient<'a> {
 
     async fn document(&self) -> Result<Json, DetectionError> {
         let document = self.get("dynamic/instance-identity/document").await;
-        let document = document.map_err(DetectionError::Failed)?;
+        let document = document.map_err(|error| DetectionError::Failed(error.to_string()))?;
         let wrong = |error| {
             DetectionError::Failed(format!(
                 "instance identity document is not valid JSON: {error}"
@@ -114,7 +115,7 @@ pub(super) async fn ec2(
     let name = instance
         .get("meta-data/hostname")
         .await
-        .map_err(DetectionError::Failed)?;
+        .map_err(|error| DetectionError::Failed(error.to_string()))?;
     let fixed = [
         ("cloud.provider", "aws"),
         ("cloud.platform", "aws_ec2"),
@@ -158,7 +159,7 @@ pub(super) async fn ecs(host_env: &HostEnvironment) -> Detected {
     let task = host_env
         .json(&format!("{place}/task"), &[])
         .await
-        .map_err(DetectionError::Failed)?;
+        .map_err(|error| DetectionError::Failed(error.to_string()))?;
     let fixed = [("cloud.provider", "aws"), ("cloud.platform", "aws_ecs")];
     let mut found = DetectedAttributes::conventional(fixed).pick(
         &task,

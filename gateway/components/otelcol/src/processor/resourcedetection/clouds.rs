@@ -1,5 +1,6 @@
 //! Detectors for clouds with a simple metadata service.
 
+use engine::graph::ComponentError;
 use http::Method;
 use regex::Regex;
 
@@ -125,7 +126,7 @@ async fn fetch_strings(
 }
 
 /// Fetches Azure's compute metadata.
-async fn azure_compute(host_env: &HostEnvironment) -> Result<serde_json::Value, String> {
+async fn azure_compute(host_env: &HostEnvironment) -> Result<serde_json::Value, ComponentError> {
     let path = "metadata/instance/compute?api-version=2020-09-01&format=json";
     let url = format!("{METADATA}/{path}");
     host_env.json(&url, &[("Metadata", "true")]).await

@@ -1,5 +1,6 @@
 //! The result of a detector.
 
+use engine::graph::ComponentError;
 use protos::edit::Encoded;
 use regex::Regex;
 use serde_json::Value as Json;
@@ -26,6 +27,12 @@ pub(super) enum DetectionError {
 impl From<String> for DetectionError {
     fn from(why: String) -> Self {
         Self::Missing(why)
+    }
+}
+
+impl From<ComponentError> for DetectionError {
+    fn from(error: ComponentError) -> Self {
+        Self::Missing(error.to_string())
     }
 }
 

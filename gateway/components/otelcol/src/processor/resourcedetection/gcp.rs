@@ -1,5 +1,7 @@
 //! The Google Cloud detector: Compute Engine, GKE, Cloud Run, Cloud Functions and App Engine.
 
+use engine::graph::ComponentError;
+
 use super::{
     detected::{DetectedAttributes, DetectionError},
     host_env::HostEnvironment,
@@ -55,7 +57,7 @@ pub(super) async fn gcp(
 }
 
 impl GcpAttributes<'_> {
-    async fn get(&self, path: &str) -> Result<String, String> {
+    async fn get(&self, path: &str) -> Result<String, ComponentError> {
         let url = format!("{}/{path}", self.place);
         self.host_env
             .get(&url, &[("Metadata-Flavor", "Google")])
@@ -68,7 +70,7 @@ impl GcpAttributes<'_> {
             Ok(text) => self
                 .found
                 .add(attribute, text.rsplit('/').next().unwrap_or_default()),
-            Err(why) => self.missing.push(why),
+            Err(why) => self.missing.push(why.to_string()),
         }
     }
 
@@ -89,7 +91,7 @@ impl GcpAttributes<'_> {
         self.host_env.variable(variable).is_some()
     }
 
-    async fn detect(&mut self) -> Result<(), String> {
+    async fn detect(&mut self) -> Result<(), ComponentError> {
         let bare_metal = ["BMS_PROJECT_ID", "BMS_REGION", "BMS_INSTANCE_ID"];
         if bare_metal.iter().all(|variable| self.is_set(variable)) {
             self.found.add("cloud.platform", "gcp_bare_metal_solution");
@@ -201,7 +203,7 @@ impl GcpAttributes<'_> {
                 let region = zone.rsplit_once('-').map(|(region, _)| region);
                 self.found.add_known("cloud.region", region);
             }
-            Err(why) => self.missing.push(why),
+            Err(why) => self.missing.push(why.to_string()),
         }
     }
 }

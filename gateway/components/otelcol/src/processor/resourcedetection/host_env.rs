@@ -4,6 +4,7 @@ use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use common::blocks::http_client::{HttpClient, HttpClientArguments};
+use engine::graph::{ComponentError, ErrorContext};
 use http::{Method, Request, Uri};
 use serde_json::Value as Json;
 use syntax::stdlib::{Environment, System};
@@ -29,12 +30,11 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be created.
-    pub(super) fn new(limit: Duration) -> Result<Self, String> {
+    pub(super) fn new(limit: Duration) -> Result<Self, ComponentError> {
         Ok(Self {
             environment: Arc::new(System),
             root: PathBuf::from("/"),
-            client: HttpClient::new(&HttpClientArguments::default())
-                .map_err(|error| error.to_string())?,
+            client: HttpClient::new(&HttpClientArguments::default())?,
             limit,
             mock_address: None,
         })
@@ -60,20 +60,18 @@ impl HostEnvironment {
         method: Method,
         url: &str,
         headers: &[(&str, &str)],
-    ) -> Result<String, String> {
+    ) -> Result<String, ComponentError> {
         let mut request = Request::builder().method(method).uri(self.place(url)?);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request
-            .body(Bytes::new())
-            .map_err(|error| error.to_string())?;
+        let request = request.body(Bytes::new())?;
         let answer = self
             .client
             .send_whole(request, self.limit, RESPONSE_BYTES_MAX);
-        let answer = answer.await.map_err(|error| error.to_string())?;
+        let answer = answer.await?;
         if !answer.status().is_success() {
-            return Err(format!("{url} returned {}", answer.status()));
+            return Err(format!("{url} returned {}", answer.status()).into());
         }
         let text = String::from_utf8_lossy(answer.body());
         Ok(text.trim().to_owned())
@@ -83,7 +81,11 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// See [`HostEnvironment::fetch`].
-    pub(super) async fn get(&self, url: &str, headers: &[(&str, &str)]) -> Result<String, String> {
+    pub(super) async fn get(
+        &self,
+        url: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<String, ComponentError> {
         self.fetch(Method::GET, url, headers).await
     }
 
@@ -91,9 +93,13 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// See [`HostEnvironment::fetch`]. Also fails on invalid JSON.
-    pub(super) async fn json(&self, url: &str, headers: &[(&str, &str)]) -> Result<Json, String> {
+    pub(super) async fn json(
+        &self,
+        url: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Json, ComponentError> {
         let text = self.get(url, headers).await?;
-        serde_json::from_str(&text).map_err(|error| format!("invalid JSON from {url}: {error}"))
+        serde_json::from_str(&text).with_context(|| format!("invalid JSON from {url}"))
     }
 
     fn place(&self, url: &str) -> Result<Uri, String> {

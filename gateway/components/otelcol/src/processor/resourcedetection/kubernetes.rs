@@ -1,5 +1,6 @@
 //! The detectors that query the Kubernetes API server.
 
+use engine::graph::{ComponentError, ErrorContext};
 use http::Request;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node};
 use kube::{Api, Client, Config, config::KubeConfigOptions};
@@ -35,7 +36,11 @@ pub(super) enum AuthType {
 }
 
 impl AuthType {
-    async fn connect(self, context: &str, host_env: &HostEnvironment) -> Result<Client, String> {
+    async fn connect(
+        self,
+        context: &str,
+        host_env: &HostEnvironment,
+    ) -> Result<Client, ComponentError> {
         let config = match self {
             Self::None => {
                 let part = |name: &str| {
@@ -53,23 +58,23 @@ impl AuthType {
                 let url = format!("https://{host}:{}", part("KUBERNETES_SERVICE_PORT")?);
                 let url = url
                     .parse::<http::Uri>()
-                    .map_err(|error| format!("{url:?} is not a valid URL: {error}"))?;
+                    .with_context(|| format!("{url:?} is not a valid URL"))?;
                 let mut config = Config::new(url);
                 config.accept_invalid_certs = true;
                 config
             }
-            Self::ServiceAccount => Config::incluster().map_err(|error| error.to_string())?,
+            Self::ServiceAccount => Config::incluster()?,
             Self::KubeConfig => {
                 let options = KubeConfigOptions {
                     context: Some(context.to_owned()).filter(|context| !context.is_empty()),
                     ..KubeConfigOptions::default()
                 };
                 let config = Config::from_kubeconfig(&options).await;
-                config.map_err(|error| error.to_string())?
+                config?
             }
         };
         engine::net::tls::install_provider();
-        Client::try_from(config).map_err(|error| error.to_string())
+        Client::try_from(config).map_err(ComponentError::from)
     }
 }
 
@@ -130,7 +135,7 @@ async fn cluster_of(client: Client) -> Result<DetectedAttributes, DetectionError
 }
 
 /// Whether Corten runs on Amazon EKS.
-pub(super) async fn is_eks(host_env: &HostEnvironment) -> Result<bool, String> {
+pub(super) async fn is_eks(host_env: &HostEnvironment) -> Result<bool, ComponentError> {
     if host_env.variable("KUBERNETES_SERVICE_HOST").is_none() {
         return Ok(false);
     }
@@ -147,16 +152,15 @@ pub(super) async fn is_eks(host_env: &HostEnvironment) -> Result<bool, String> {
     is_eks_behind(AuthType::ServiceAccount.connect("", host_env).await?).await
 }
 
-async fn is_eks_behind(client: Client) -> Result<bool, String> {
+async fn is_eks_behind(client: Client) -> Result<bool, ComponentError> {
     let request = Request::get("/.well-known/openid-configuration").body(Vec::new());
-    let request = request.map_err(|error| error.to_string())?;
+    let request = request?;
     let issuer = client.request_text(request).await;
     if issuer.is_ok_and(|text| text.contains("oidc.eks.")) {
         return Ok(true);
     }
     let version = client.apiserver_version().await;
-    let version =
-        version.map_err(|error| format!("failed to get the Kubernetes version: {error}"))?;
+    let version = version.context("failed to get the Kubernetes version")?;
     Ok(version.git_version.contains("-eks-"))
 }
 
@@ -240,7 +244,7 @@ mod tests {
             (client(&[("/version", VERSION_EKS)]), true),
             (client(&[("/version", VERSION)]), false),
         ] {
-            assert_eq!(is_eks_behind(client).await, Ok(expected));
+            assert_eq!(is_eks_behind(client).await.unwrap(), expected);
         }
         assert!(is_eks_behind(client(&[])).await.is_err());
     }

@@ -3,6 +3,7 @@
 use std::{collections::HashSet, sync::Arc};
 
 use common::ArgumentError;
+use engine::graph::ComponentError;
 use engine::relabel::search;
 use ottl::{ConditionFilter, ContextLevel};
 use protos::Signal;
@@ -418,7 +419,7 @@ impl StringAttribute {
             .map_err(|why| ArgumentError::new("values", why))
     }
 
-    fn condition(&self) -> Result<SpanCondition, String> {
+    fn condition(&self) -> Result<SpanCondition, ComponentError> {
         let key = self.key.clone();
         if !self.enabled_regex_matching {
             let texts = self.values.iter().filter(|text| !text.is_empty());
@@ -427,7 +428,7 @@ impl StringAttribute {
         }
         let patterns = self.values.iter().map(|pattern| search(pattern));
         let patterns: Result<_, _> = patterns.collect();
-        let wanted = StringMatcher::Like(patterns.map_err(|error| error.to_string())?);
+        let wanted = StringMatcher::Like(patterns?);
         Ok(SpanCondition::Text { key, wanted })
     }
 }
@@ -457,7 +458,7 @@ impl OttlCondition {
         Ok(ConditionFilter::new(Signal::Traces, mode, conditions))
     }
 
-    fn condition(&self, policy: &str) -> Result<SpanCondition, String> {
+    fn condition(&self, policy: &str) -> Result<SpanCondition, ComponentError> {
         let conditions = OttlConditions {
             policy: policy.to_owned(),
             filter: self.filter().map_err(|wrong| sentence(&wrong))?,
@@ -493,11 +494,11 @@ impl CompositeBlock {
     fn build(
         &self,
         conditions: &mut PolicyConditions,
-    ) -> Result<policies::CompositeSampler, String> {
+    ) -> Result<policies::CompositeSampler, ComponentError> {
         let place = |name: &String| self.policy_order.iter().position(|other| other == name);
         let mut ordered: Vec<&CompositePolicy> = self.policies.iter().collect();
         ordered.sort_by_key(|part| place(&part.rule.name).unwrap_or(usize::MAX));
-        let part = |part: &CompositePolicy| -> Result<AllocatedPolicy, String> {
+        let part = |part: &CompositePolicy| -> Result<AllocatedPolicy, ComponentError> {
             let policy = match part.rule.kind {
                 PolicyKind::And => part.rule.block(&part.and)?.build(conditions)?,
                 _ => part.rule.build(conditions)?,
@@ -517,7 +518,10 @@ impl CompositeBlock {
 }
 
 impl AndBlock {
-    fn build(&self, conditions: &mut PolicyConditions) -> Result<policies::SamplingPolicy, String> {
+    fn build(
+        &self,
+        conditions: &mut PolicyConditions,
+    ) -> Result<policies::SamplingPolicy, ComponentError> {
         all(&self.policies, conditions).map(policies::SamplingPolicy::And)
     }
 }
@@ -525,7 +529,7 @@ impl AndBlock {
 fn all(
     rules: &[SubPolicyBlock],
     conditions: &mut PolicyConditions,
-) -> Result<Vec<policies::SamplingPolicy>, String> {
+) -> Result<Vec<policies::SamplingPolicy>, ComponentError> {
     rules.iter().map(|rule| rule.build(conditions)).collect()
 }
 
@@ -541,7 +545,7 @@ impl PolicyBlock {
     pub(super) fn build(
         &self,
         conditions: &mut PolicyConditions,
-    ) -> Result<policies::SamplingPolicy, String> {
+    ) -> Result<policies::SamplingPolicy, ComponentError> {
         let rule = &self.rule;
         Ok(match rule.kind {
             PolicyKind::Composite => {
@@ -564,13 +568,17 @@ impl PolicyBlock {
 
 impl SubPolicyBlock {
     /// Returns the block that the policy's type requires.
-    fn block<'a, T>(&self, block: &'a Option<T>) -> Result<&'a T, String> {
+    fn block<'a, T>(&self, block: &'a Option<T>) -> Result<&'a T, ComponentError> {
         let (name, kind) = (&self.name, self.kind.as_str());
-        let missing = || format!("policy {name:?} has type {kind:?} and requires a {kind:?} block");
+        let missing =
+            || format!("policy {name:?} has type {kind:?} and requires a {kind:?} block").into();
         block.as_ref().ok_or_else(missing)
     }
 
-    fn build(&self, conditions: &mut PolicyConditions) -> Result<policies::SamplingPolicy, String> {
+    fn build(
+        &self,
+        conditions: &mut PolicyConditions,
+    ) -> Result<policies::SamplingPolicy, ComponentError> {
         let mut meets = |condition, inverted| policies::SamplingPolicy::Meets {
             condition: conditions.add(condition),
             inverted,
@@ -614,7 +622,7 @@ impl SubPolicyBlock {
                 meets(self.block(&self.ottl_condition)?.condition(name)?, false)
             }
             PolicyKind::And | PolicyKind::Not | PolicyKind::Drop | PolicyKind::Composite => {
-                return Err(format!("policy {name:?} cannot be of type {kind:?} here"));
+                return Err(format!("policy {name:?} cannot be of type {kind:?} here").into());
             }
         })
     }

@@ -7,6 +7,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
+use engine::graph::ComponentError;
 use engine::net::dial::sentence;
 use gix::objs::tree::EntryKind;
 
@@ -23,13 +24,13 @@ const DEPTH_MAX: usize = 32;
 ///
 /// # Errors
 /// Fails if the path is absolute or contains `..`.
-pub(super) fn inside(path: &str) -> Result<PathBuf, String> {
+pub(super) fn inside(path: &str) -> Result<PathBuf, ComponentError> {
     let mut inside = PathBuf::new();
     for component in Path::new(path).components() {
         match component {
             Component::Normal(part) => inside.push(part),
             Component::CurDir => {}
-            _ => return Err("must be a path inside of the repository".to_owned()),
+            _ => return Err("must be a path inside of the repository".into()),
         }
     }
     Ok(inside)
@@ -51,7 +52,7 @@ pub(super) fn checkout(
     repository: &gix::Repository,
     tree: gix::ObjectId,
     folder: &Path,
-) -> Result<(), String> {
+) -> Result<(), ComponentError> {
     let mut checkout = Checkout {
         repository,
         files: 0,
@@ -61,11 +62,17 @@ pub(super) fn checkout(
 }
 
 impl Checkout<'_> {
-    fn tree(&mut self, id: gix::ObjectId, folder: &Path, depth: usize) -> Result<(), String> {
+    fn tree(
+        &mut self,
+        id: gix::ObjectId,
+        folder: &Path,
+        depth: usize,
+    ) -> Result<(), ComponentError> {
         if depth > DEPTH_MAX {
             return Err(format!(
                 "the repository has directories nested more than {DEPTH_MAX} deep"
-            ));
+            )
+            .into());
         }
         create_folder(folder)?;
         let tree = self.repository.find_tree(id).map_err(sentence)?;
@@ -75,7 +82,7 @@ impl Checkout<'_> {
                 continue;
             };
             if matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
-                return Err(format!("the repository has a file named {name:?}"));
+                return Err(format!("the repository has a file named {name:?}").into());
             }
             let (path, id) = (folder.join(name), entry.object_id());
             match entry.mode().kind() {
@@ -87,24 +94,24 @@ impl Checkout<'_> {
         Ok(())
     }
 
-    fn file(&mut self, id: gix::ObjectId, path: &Path) -> Result<(), String> {
+    fn file(&mut self, id: gix::ObjectId, path: &Path) -> Result<(), ComponentError> {
         let size = self.repository.find_header(id).map_err(sentence)?.size();
         self.files += 1;
         self.bytes = self.bytes.saturating_add(size);
         if self.files > FILES_MAX {
-            return Err(format!("the commit has more than {FILES_MAX} files"));
+            return Err(format!("the commit has more than {FILES_MAX} files").into());
         }
         if self.bytes > BYTES_MAX as u64 {
-            return Err(format!("the commit has more than {BYTES_MAX} bytes"));
+            return Err(format!("the commit has more than {BYTES_MAX} bytes").into());
         }
         let blob = self.repository.find_blob(id).map_err(sentence)?;
-        fs::write(path, &blob.data).map_err(|error| unwritable(path, &error))
+        fs::write(path, &blob.data).map_err(|error| unwritable(path, &error).into())
     }
 }
 
 /// Creates a directory that must not exist yet.
-fn create_folder(folder: &Path) -> Result<(), String> {
-    fs::create_dir(folder).map_err(|error| unwritable(folder, &error))
+fn create_folder(folder: &Path) -> Result<(), ComponentError> {
+    fs::create_dir(folder).map_err(|error| unwritable(folder, &error).into())
 }
 
 /// Formats a write error.

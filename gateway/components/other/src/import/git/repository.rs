@@ -11,6 +11,7 @@ use std::{
     sync::{Arc, LazyLock, Mutex, PoisonError, atomic::AtomicBool},
 };
 
+use engine::graph::ComponentError;
 use engine::net::dial::sentence;
 use gix::{
     ObjectId, Repository as Store,
@@ -78,7 +79,7 @@ impl GitRepository {
     ///
     /// # Errors
     /// Fails if the fetch or checkout fails. The existing checkout is left unchanged.
-    pub(super) fn pull(&self, stop: &CancellationToken) -> Result<(), String> {
+    pub(super) fn pull(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let lock = {
             let mut folders = FOLDERS.lock().unwrap_or_else(PoisonError::into_inner);
             folders.entry(self.folder.clone()).or_default().clone()
@@ -100,7 +101,7 @@ impl GitRepository {
     }
 
     /// Replaces the current checkout with this commit.
-    fn put(&self, store: &Store, commit: ObjectId) -> Result<(), String> {
+    fn put(&self, store: &Store, commit: ObjectId) -> Result<(), ComponentError> {
         let object = store.find_object(commit).map_err(sentence)?;
         let tree = object.peel_to_tree().map_err(sentence)?.id;
         let failed = |error| unwritable(&self.folder, &error);
@@ -131,14 +132,14 @@ impl GitRepository {
     }
 
     /// Resolves the revision in a local repository.
-    fn find(&self, store: &Store) -> Result<ObjectId, String> {
+    fn find(&self, store: &Store) -> Result<ObjectId, ComponentError> {
         for name in self.names() {
             let found = store.try_find_reference(name.as_str()).map_err(sentence)?;
             if let Some(mut found) = found {
                 return Ok(found.peel_to_id().map_err(sentence)?.detach());
             }
         }
-        self.commit_in(store).ok_or_else(|| self.unknown())
+        self.commit_in(store).ok_or_else(|| self.unknown().into())
     }
 
     /// Fetches the revision. Returns `None` if it is already checked out.
@@ -146,7 +147,7 @@ impl GitRepository {
         &self,
         present: Option<ObjectId>,
         stop: &CancellationToken,
-    ) -> Result<Option<(Store, ObjectId)>, String> {
+    ) -> Result<Option<(Store, ObjectId)>, ComponentError> {
         let commit = self.commit();
         if present.is_some() && present == commit {
             return Ok(None);
@@ -167,7 +168,7 @@ impl GitRepository {
             FetchResult::Nothing => {}
         }
         if !self.may_be_commit() {
-            return Err(self.unknown());
+            return Err(self.unknown().into());
         }
         // The hash may be abbreviated, and servers need not support fetching by hash.
         let is_present = |id: &ObjectId| id.to_string().starts_with(&self.revision);
@@ -199,7 +200,8 @@ impl GitRepository {
         match &self.place {
             RepositoryUrl::Web(url, account) => {
                 let account = self.account.as_ref().or(account.as_ref());
-                let web = GitHttpTransport::new(account, stop).map_err(failed)?;
+                let web = GitHttpTransport::new(account, stop)
+                    .map_err(|error| failed(error.to_string()))?;
                 let address =
                     gix::url::parse(url.as_str()).map_err(|error| failed(sentence(error)))?;
                 let transport = Transport::new_http(web, address, Protocol::V2, false);
@@ -207,7 +209,7 @@ impl GitRepository {
             }
             RepositoryUrl::Ssh(address) => {
                 let opened = SshSession::open(address, self.key.as_ref(), &self.folder, stop);
-                let (session, transport) = opened.map_err(failed)?;
+                let (session, transport) = opened.map_err(|error| failed(error.to_string()))?;
                 let url = address.to_bstring().to_string();
                 let received = wanted.receive(&url, transport);
                 received.map_err(|error| failed(session.explain(error)))

@@ -12,6 +12,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use engine::graph::ComponentError;
 use gix::{bstr::ByteSlice, url::Url};
 use gix_transport::{
     Protocol,
@@ -63,7 +64,7 @@ impl SshSession {
         key: Option<&SshKey>,
         folder: &Path,
         stop: &CancellationToken,
-    ) -> Result<(Self, Connection<ChildStdout, ChildStdin>), String> {
+    ) -> Result<(Self, Connection<ChildStdout, ChildStdin>), ComponentError> {
         let files = SshTempFiles {
             key: folder.join("key"),
             askpass: folder.join("askpass"),
@@ -76,7 +77,7 @@ impl SshSession {
         let cannot = |error: io::Error| format!("cannot run ssh, which must be installed: {error}");
         let mut child = command.spawn().map_err(cannot)?;
         let (Some(input), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err("failed to open pipes to ssh".to_owned());
+            return Err("failed to open pipes to ssh".into());
         };
         let child = Arc::new(Mutex::new(child));
         let (stop, killed) = (stop.clone(), child.clone());

@@ -2,6 +2,7 @@
 
 use std::{fmt, path::PathBuf};
 
+use engine::graph::ComponentError;
 use gix::url::{ArgumentSafety, Scheme, Url};
 use syntax::Secret;
 
@@ -28,12 +29,12 @@ impl RepositoryUrl {
     ///
     /// # Errors
     /// Fails if the address is invalid or its scheme is unsupported.
-    pub(super) fn of(text: &str) -> Result<Self, String> {
+    pub(super) fn of(text: &str) -> Result<Self, ComponentError> {
         // A colon before the first slash indicates a URL or an SSH host.
         let first = text.split('/').next().unwrap_or_default();
         if !first.contains(':') {
             return match text {
-                "" => Err("is empty".to_owned()),
+                "" => Err("is empty".into()),
                 _ => Ok(Self::Here(text.into())),
             };
         }
@@ -61,7 +62,7 @@ impl RepositoryUrl {
                     || url.host().is_none()
                 {
                     return Err(
-                        "has a host, user or path that ssh would interpret as an option".to_owned(),
+                        "has a host, user or path that ssh would interpret as an option".into(),
                     );
                 }
                 Ok(Self::Ssh(Box::new(url)))
@@ -69,7 +70,8 @@ impl RepositoryUrl {
             other => Err(format!(
                 "has the unsupported scheme {}: use https, ssh or a local path",
                 other.as_str()
-            )),
+            )
+            .into()),
         }
     }
 }

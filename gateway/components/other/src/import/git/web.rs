@@ -14,6 +14,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{Bytes, BytesMut};
 use common::blocks::http_client::resolve;
+use engine::graph::ComponentError;
 use engine::net::{
     client::{ClientSettings, PooledClient},
     dial,
@@ -71,7 +72,7 @@ impl GitHttpTransport {
     pub(super) fn new(
         account: Option<&GitCredentials>,
         stop: &CancellationToken,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         // A host without CA certificates can still pull over plain HTTP.
         let tls = ClientTls::new(tls::TlsSettings::default(), false, &["http/1.1"]);
         let settings = ClientSettings {

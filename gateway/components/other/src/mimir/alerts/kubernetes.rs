@@ -141,14 +141,14 @@ impl Arguments {
     }
 
     /// Parses `global_config` into JSON.
-    fn common(&self) -> Result<Json, String> {
+    fn common(&self) -> Result<Json, ComponentError> {
         // Report only the error's position, because the content is secret.
         let place = |why: String| why.split(": ").take(2).collect::<Vec<_>>().join(": ");
         let common = parse_yaml(self.global_config.expose()).map_err(place)?;
         let common = ruler::json(&common);
         match common.get("route") {
             Some(Json::Object(_)) => Ok(common),
-            _ => Err("needs a route".to_owned()),
+            _ => Err("needs a route".into()),
         }
     }
 }
@@ -327,9 +327,9 @@ impl Component {
     }
 
     /// Builds the request body. JSON is valid YAML.
-    fn body(&self, merged: &MergedConfig) -> Result<Bytes, String> {
+    fn body(&self, merged: &MergedConfig) -> Result<Bytes, ComponentError> {
         let config = serde_json::to_string_pretty(&merged.config);
-        let config = config.map_err(|error| error.to_string())?;
+        let config = config?;
         let body = json!({
             "template_files": self.arguments.template_files,
             "alertmanager_config": config,

@@ -464,8 +464,12 @@ fn first_match_skips_later_rate_limits() {
 #[test]
 fn invalid_policies_are_rejected() {
     let built = |blocks: &str| {
-        decode::<Arguments>(&format!("{blocks}\noutput {{ }}"))
-            .and_then(|arguments| arguments.policies().map(drop))
+        decode::<Arguments>(&format!("{blocks}\noutput {{ }}")).and_then(|arguments| {
+            arguments
+                .policies()
+                .map(drop)
+                .map_err(|error| error.to_string())
+        })
     };
     let policy = |rest: &str| format!("policy {{\n name = \"it\"\n {rest}\n}}");
     for (blocks, words) in [

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
+use engine::graph::{ComponentError, ErrorContext};
 use engine::relabel::{RelabelPattern, search};
 use serde_json::Value as Json;
 use url::Url;
@@ -37,7 +38,7 @@ const MONTHS: &str =
     "january february march april may june july august september october november december";
 
 /// Validates a converted receiver. Errors omit values, which may come from secrets.
-pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), String> {
+pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), ComponentError> {
     let has = |object: &Json, member: &str| {
         object.get(member).is_some() || object.get(format!("{member}_file")).is_some()
     };
@@ -51,7 +52,8 @@ pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), Str
                 "{kind} need {}{}",
                 members.join(" or "),
                 common.unwrap_or_default()
-            ));
+            )
+            .into());
         }
     }
     for (kind, configs) in receiver.as_object().into_iter().flatten() {
@@ -59,9 +61,9 @@ pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), Str
             let is_wrong =
                 |member: &&str| config[member].as_str().is_some_and(|text| !is_url(text));
             if let Some(member) = URLS.into_iter().find(is_wrong) {
-                return Err(format!(
-                    "{kind}: {member} is not a valid http:// or https:// URL"
-                ));
+                return Err(
+                    format!("{kind}: {member} is not a valid http:// or https:// URL").into(),
+                );
             }
         }
     }
@@ -75,46 +77,44 @@ fn is_url(text: &str) -> bool {
 }
 
 /// Validates a matcher's label name and regular expression.
-pub(super) fn matcher(name: &str, pattern: Option<&String>) -> Result<(), String> {
+pub(super) fn matcher(name: &str, pattern: Option<&String>) -> Result<(), ComponentError> {
     if name.is_empty()
         || name.contains(|letter: char| letter.is_whitespace() || "{}!=~,\\\"'`".contains(letter))
     {
-        return Err(format!("invalid label name {name:?} in matcher"));
+        return Err(format!("invalid label name {name:?} in matcher").into());
     }
     let compiled = pattern.map(|pattern| search(pattern)).transpose();
     compiled
         .map(drop)
-        .map_err(|error| format!("invalid matcher for {name}: {error}"))
+        .with_context(|| format!("invalid matcher for {name}"))
 }
 
-pub(super) fn group_by(labels: &[String]) -> Result<(), String> {
+pub(super) fn group_by(labels: &[String]) -> Result<(), ComponentError> {
     let distinct: BTreeSet<&str> = labels.iter().map(String::as_str).collect();
     if distinct.len() < labels.len() || (distinct.contains("...") && labels.len() > 1) {
-        Err("groupBy must list each label once, or contain only \"...\"".to_owned())
+        Err("groupBy must list each label once, or contain only \"...\"".into())
     } else {
         Ok(())
     }
 }
 
 /// Validates a Prometheus duration.
-pub(super) fn duration(name: &str, text: &str) -> Result<(), String> {
+pub(super) fn duration(name: &str, text: &str) -> Result<(), ComponentError> {
     static DURATION: LazyLock<Option<RelabelPattern>> = LazyLock::new(|| {
         RelabelPattern::new(r"0|(\d+y)?(\d+w)?(\d+d)?(\d+h)?(\d+m)?(\d+s)?(\d+ms)?").ok()
     });
     if !DURATION.as_ref().is_some_and(|form| form.is_match(text)) {
-        return Err(format!(
-            "{name} is {text:?}, expected a duration such as 30s or 1h5m"
-        ));
+        return Err(format!("{name} is {text:?}, expected a duration such as 30s or 1h5m").into());
     }
     if name == "groupWait" || text.contains(|digit| ('1'..='9').contains(&digit)) {
         Ok(())
     } else {
-        Err(format!("{name} must be above zero"))
+        Err(format!("{name} must be above zero").into())
     }
 }
 
 /// Validates a time-of-day range.
-pub(super) fn times(start: &str, end: &str) -> Result<(), String> {
+pub(super) fn times(start: &str, end: &str) -> Result<(), ComponentError> {
     let minute = |text: &str| {
         let (hours, minutes) = text
             .split_once(':')
@@ -129,12 +129,12 @@ pub(super) fn times(start: &str, end: &str) -> Result<(), String> {
         (Some(start), Some(end)) if start < end => Ok(()),
         _ => Err(format!(
             "invalid times from {start:?} to {end:?}: expected times of day such as 09:00, with the end after the start"
-        )),
+        ).into()),
     }
 }
 
 /// Validates a range of days. Negative days count from the end of the month.
-pub(super) fn days(start: i32, end: i32) -> Result<(), String> {
+pub(super) fn days(start: i32, end: i32) -> Result<(), ComponentError> {
     let is_day = |day: i32| (1..=31).contains(&day.unsigned_abs());
     // Negative days count from the end of the shortest month.
     let nth = |day: i32| if day < 0 { 28 + day } else { day };
@@ -143,7 +143,7 @@ pub(super) fn days(start: i32, end: i32) -> Result<(), String> {
     } else {
         Err(format!(
             "invalid daysOfMonth from {start} to {end}: expected days of the month in ascending order"
-        ))
+        ).into())
     }
 }
 
@@ -152,7 +152,7 @@ pub(super) fn calendar(
     weekdays: &[String],
     months: &[String],
     years: &[String],
-) -> Result<(), String> {
+) -> Result<(), ComponentError> {
     let nth = |names: &str, word: &str| {
         names
             .split(' ')
@@ -173,13 +173,14 @@ fn ranges(
     member: &str,
     ranges: &[String],
     number: &dyn Fn(&str) -> Option<usize>,
-) -> Result<(), String> {
+) -> Result<(), ComponentError> {
     for range in ranges {
         let (first, last) = range.split_once(':').unwrap_or((range, range));
         if !matches!((number(first), number(last)), (Some(first), Some(last)) if first <= last) {
             return Err(format!(
                 "{member} contains {range:?}, which is not a valid value or ascending range"
-            ));
+            )
+            .into());
         }
     }
     Ok(())

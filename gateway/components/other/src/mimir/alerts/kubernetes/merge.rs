@@ -217,7 +217,7 @@ pub(super) fn merge(
     resources: &Objects<AlertmanagerConfig>,
     strategy: &MatcherStrategy,
     find: &dyn Fn(&ObjectReference) -> Known,
-) -> Result<MergedConfig, String> {
+) -> Result<MergedConfig, ComponentError> {
     let mut merged = MergedConfig {
         config: common.clone(),
         count: 0,
@@ -340,9 +340,9 @@ impl AlertRoute {
         receivers: &BTreeSet<&str>,
         intervals: &BTreeSet<&str>,
         own: &dyn Fn(&str) -> String,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         if !self.receiver.is_empty() && !receivers.contains(self.receiver.as_str()) {
-            return Err(format!("there is no receiver {:?}", self.receiver));
+            return Err(format!("there is no receiver {:?}", self.receiver).into());
         }
         self.receiver = own(&self.receiver);
         self.matchers.iter().try_for_each(AlertMatcher::check)?;
@@ -362,7 +362,7 @@ impl AlertRoute {
         ];
         for interval in both.into_iter().flatten() {
             if !intervals.contains(interval.as_str()) {
-                return Err(format!("there is no time interval {interval:?}"));
+                return Err(format!("there is no time interval {interval:?}").into());
             }
             *interval = own(interval);
         }
@@ -372,19 +372,19 @@ impl AlertRoute {
 }
 
 impl AlertMatcher {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), ComponentError> {
         let is_pattern = match self.match_type.as_str() {
             "" => self.regex,
             "=" | "!=" => false,
             "=~" | "!~" => true,
-            other => return Err(format!("matchType is {other:?}, expected =, !=, =~ or !~")),
+            other => return Err(format!("matchType is {other:?}, expected =, !=, =~ or !~").into()),
         };
         check::matcher(&self.name, is_pattern.then_some(&self.value))
     }
 }
 
 impl TimePeriod {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), ComponentError> {
         let (mut times, mut days) = (self.times.iter(), self.days_of_month.iter());
         times.try_for_each(|range| check::times(&range.start_time, &range.end_time))?;
         days.try_for_each(|range| check::days(range.start, range.end))?;
@@ -392,8 +392,8 @@ impl TimePeriod {
     }
 }
 
-fn written(value: &impl Serialize) -> Result<Json, String> {
-    serde_json::to_value(value).map_err(|error| error.to_string())
+fn written(value: &impl Serialize) -> Result<Json, ComponentError> {
+    serde_json::to_value(value).map_err(ComponentError::from)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! exceptions, and secret references are inlined.
 
 use common::kubernetes::references::{AnyKey, KeySelector, ReferenceResolver};
-use engine::graph::ComponentError;
+use engine::graph::{ComponentError, ErrorContext};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
@@ -28,7 +28,7 @@ pub(super) fn convert(
     receiver: &Map<String, Json>,
     name: String,
     reader: &ReferenceResolver<'_>,
-) -> Result<Json, String> {
+) -> Result<Json, ComponentError> {
     let mut converted = Map::from_iter([("name".to_owned(), name.into())]);
     for (kind, configs) in receiver.iter().filter(|(member, _)| *member != "name") {
         let configs = configs.as_array().into_iter().flatten();
@@ -36,8 +36,8 @@ pub(super) fn convert(
             let config = object(config.as_object(), reader)?;
             Ok(Json::Object(special(kind, config)))
         });
-        let configs: Result<Vec<Json>, String> = configs.collect();
-        let configs = configs.map_err(|why| format!("{kind}: {why}"))?;
+        let configs: Result<Vec<Json>, ComponentError> = configs.collect();
+        let configs = configs.context(kind)?;
         if !configs.is_empty() {
             converted.insert(snake(kind), configs.into());
         }
@@ -81,7 +81,7 @@ fn special(kind: &str, mut config: Map<String, Json>) -> Map<String, Json> {
 fn object(
     members: Option<&Map<String, Json>>,
     reader: &ReferenceResolver<'_>,
-) -> Result<Map<String, Json>, String> {
+) -> Result<Map<String, Json>, ComponentError> {
     let mut converted = Map::new();
     for (name, member) in members.into_iter().flatten() {
         let to = snake(name);
@@ -95,11 +95,10 @@ fn object(
                 let members = members.iter();
                 let members = members.map(|(name, it)| Ok((name.clone(), value(it, reader)?)));
                 members
-                    .collect::<Result<Map<_, _>, ComponentError>>()
-                    .map_err(|error| error.to_string())?
+                    .collect::<Result<Map<_, _>, ComponentError>>()?
                     .into()
             }
-            _ => value(member, reader).map_err(|why| format!("{name}: {why}"))?,
+            _ => value(member, reader).context(name)?,
         };
         match member {
             // Secrets created with `echo` end in a newline.
@@ -130,7 +129,7 @@ fn value(value: &Json, reader: &ReferenceResolver<'_>) -> Result<Json, Component
             Ok(text.map_or(Json::Null, |text| text.expose().into()))
         }
         Json::Object(members) if members.is_empty() => Ok(Json::Null),
-        Json::Object(members) => Ok(object(Some(members), reader).map(Json::Object)?),
+        Json::Object(members) => object(Some(members), reader).map(Json::Object),
         Json::Array(values) => match pairs(values) {
             Some(pairs) => Ok(pairs.into()),
             None => values.iter().map(|it| self::value(it, reader)).collect(),
