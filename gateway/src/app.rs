@@ -29,6 +29,7 @@ use crate::{
     alloy,
     batch::{Batch, QueueKey},
     cluster::Load,
+    commands::CommandError,
     graph::{ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library},
     ledger::FillForecast,
     registry,
@@ -43,7 +44,7 @@ const LOAD_INTERVAL: Duration = Duration::from_secs(10);
 pub const REMOTE: &str = "remotecfg";
 
 /// Reads the configuration files at each load.
-pub type ReadSources = Box<dyn Fn() -> Result<Vec<SourceFile>, String> + Send + Sync>;
+pub type ReadSources = Box<dyn Fn() -> Result<Vec<SourceFile>, CommandError> + Send + Sync>;
 
 /// The running gateway.
 pub struct App {
@@ -153,31 +154,23 @@ impl App {
     ///
     /// # Errors
     /// The reason why the gateway is not ready.
-    pub async fn readiness(&self) -> Result<(), String> {
+    pub async fn readiness(&self) -> Result<(), NotReadyError> {
         if !self.ready.load(Ordering::Relaxed) {
-            let why = "the first configuration is not loaded yet, or the gateway is stopping";
-            return Err(why.to_owned());
+            return Err(NotReadyError::NotRunning);
         }
         if let Some(standing) = self.services.tier().standing()
             && standing.superseded
         {
-            let why = "another process has joined the cluster with this node's name and taken over \
-                 its work; stop one of them or change --cluster.node-name";
-            return Err(why.to_owned());
+            return Err(NotReadyError::Superseded);
         }
         if let Some(why) = self.services.tier().gossip_fault() {
-            return Err(format!(
-                "this node receives no gossip from its cluster: {why}"
-            ));
+            return Err(NotReadyError::NoGossip(why));
         }
         let missing = self.engine.not_started().await;
         if missing.is_empty() {
             return Ok(());
         }
-        let missing = missing.join("; ");
-        Err(format!(
-            "some components failed to start and are retrying: {missing}"
-        ))
+        Err(NotReadyError::ComponentsNotStarted(missing))
     }
 
     /// The error of the last load, if it failed.
@@ -418,7 +411,7 @@ fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
                 Err(diagnostics) => {
                     let mut diagnostics = alloy::annotate(&files, diagnostics);
                     diagnostics.sort();
-                    Err(mistakes(&diagnostics))
+                    Err(mistakes(&diagnostics).into())
                 }
             }
         })
@@ -431,7 +424,7 @@ pub enum LoadError {
     /// The gateway is shutting down.
     Stopping,
     /// A file cannot be read; the message names it.
-    Unreadable(String),
+    Unreadable(CommandError),
     /// The configuration is invalid.
     Wrong(Diagnostics),
 }
@@ -442,7 +435,7 @@ impl fmt::Display for LoadError {
             Self::Stopping => formatter.write_str(
                 "the gateway is stopping and cannot load a configuration; restart it instead",
             ),
-            Self::Unreadable(reason) => formatter.write_str(reason),
+            Self::Unreadable(reason) => write!(formatter, "{reason}"),
             Self::Wrong(diagnostics) => {
                 let secrets = |text: &str| {
                     let named = registry::TABLE.iter().filter(|row| text.contains(row.name));
@@ -455,7 +448,34 @@ impl fmt::Display for LoadError {
     }
 }
 
-impl std::error::Error for LoadError {}
+impl std::error::Error for LoadError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Unreadable(error) => Some(&**error),
+            Self::Stopping | Self::Wrong(_) => None,
+        }
+    }
+}
+
+/// Why the gateway is not ready.
+#[derive(Debug, thiserror::Error)]
+pub enum NotReadyError {
+    /// The gateway is starting or stopping.
+    #[error("the first configuration is not loaded yet, or the gateway is stopping")]
+    NotRunning,
+    /// Another process uses this node's name.
+    #[error(
+        "another process has joined the cluster with this node's name and taken over its work; \
+         stop one of them or change --cluster.node-name"
+    )]
+    Superseded,
+    /// The node receives no gossip. Holds the likely cause.
+    #[error("this node receives no gossip from its cluster: {0}")]
+    NoGossip(String),
+    /// Components failed to start. Holds one message for each.
+    #[error("some components failed to start and are retrying: {}", .0.join("; "))]
+    ComponentsNotStarted(Vec<String>),
+}
 
 /// The SHA-256 of all files, in order.
 fn hash(files: &[SourceFile]) -> String {

@@ -253,6 +253,6 @@ async fn serve_component_metrics(State(app): State<Arc<App>>, request: Request) 
             serve_component_metrics.body,
         )
             .into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error + "\n").into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
 }

@@ -90,7 +90,7 @@ async fn profile(Query(wanted): Query<ProfileParameters>) -> Response {
         let duration = Duration::from_secs(seconds);
         App::profile(duration, || is_wanted.load(Ordering::Relaxed))
     });
-    match taking.await.unwrap_or_else(|error| Err(error.to_string())) {
+    match taking.await.unwrap_or_else(|error| Err(error.into())) {
         Ok(profile) => compressed(&profile),
         Err(why) => (StatusCode::NOT_IMPLEMENTED, format!("{why}\n")).into_response(),
     }

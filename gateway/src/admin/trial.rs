@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, process::Stdio, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::{io::AsyncWriteExt, process::Command, sync::Semaphore, time::timeout};
 
+use crate::commands::CommandError;
+
 /// Timeout of a trial.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -55,13 +57,10 @@ pub struct TrialDiagnostic {
 pub(super) async fn attempt(
     task: &TrialRequest,
     environment: BTreeMap<String, String>,
-) -> Result<TrialResult, String> {
-    let _place = TRIAL_SLOT
-        .acquire()
-        .await
-        .map_err(|error| error.to_string())?;
-    let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let question = serde_json::to_vec(task).map_err(|error| error.to_string())?;
+) -> Result<TrialResult, CommandError> {
+    let _place = TRIAL_SLOT.acquire().await?;
+    let program = std::env::current_exe()?;
+    let question = serde_json::to_vec(task)?;
     let mut process = Command::new(program)
         .arg("rehearse")
         .env_clear()
@@ -82,16 +81,16 @@ pub(super) async fn attempt(
         process.wait_with_output().await
     };
     let output = match timeout(TIMEOUT, answered).await {
-        Ok(output) => output.map_err(|error| error.to_string())?,
+        Ok(output) => output?,
         Err(_) => {
-            return Err(format!("timed out after {} seconds", TIMEOUT.as_secs()));
+            return Err(format!("timed out after {} seconds", TIMEOUT.as_secs()).into());
         }
     };
     serde_json::from_slice(&output.stdout).map_err(|_| {
         let said = String::from_utf8_lossy(&output.stderr);
         match said.lines().last() {
-            Some(last) => format!("the trial process failed: {last}"),
-            None => format!("the trial process failed: {}", output.status),
+            Some(last) => format!("the trial process failed: {last}").into(),
+            None => format!("the trial process failed: {}", output.status).into(),
         }
     })
 }

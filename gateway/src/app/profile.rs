@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use engine::graph::ComponentError;
+
 use super::App;
 
 impl App {
@@ -11,7 +13,10 @@ impl App {
     /// # Errors
     /// If the kernel does not permit profiling. The message names the fix.
     #[cfg(feature = "ebpf")]
-    pub fn profile(duration: Duration, is_wanted: impl Fn() -> bool) -> Result<Vec<u8>, String> {
+    pub fn profile(
+        duration: Duration,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Vec<u8>, ComponentError> {
         pyroscope::ebpf::self_profile::profile(duration, is_wanted)
     }
 
@@ -20,10 +25,7 @@ impl App {
     /// # Errors
     /// Always.
     #[cfg(not(feature = "ebpf"))]
-    pub fn profile(_: Duration, _: impl Fn() -> bool) -> Result<Vec<u8>, String> {
-        Err(
-            "CPU profiling is not available: this binary was built without the ebpf feature"
-                .to_owned(),
-        )
+    pub fn profile(_: Duration, _: impl Fn() -> bool) -> Result<Vec<u8>, ComponentError> {
+        Err("CPU profiling is not available: this binary was built without the ebpf feature".into())
     }
 }

@@ -7,6 +7,7 @@ use http::{Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use serde_json::Value;
 
+use super::CommandError;
 use crate::net::{
     client::{ClientSettings, PooledBody, PooledClient},
     dial,
@@ -91,7 +92,7 @@ impl<'s> AdminClient<'s> {
     ///
     /// # Errors
     /// Fails if the server is unreachable or responds with an error.
-    pub(super) async fn open(&self, path: &str) -> Result<PooledBody, String> {
+    pub(super) async fn open(&self, path: &str) -> Result<PooledBody, CommandError> {
         let request = self.request(Method::GET, path)?;
         let response = tokio::time::timeout(TIMEOUT, self.client.open(request)).await;
         let response = response
@@ -103,7 +104,7 @@ impl<'s> AdminClient<'s> {
         }
         let body_text = Limited::new(body, ERROR_BYTES_MAX).collect().await;
         let body_text = body_text.map_or_else(|_| Bytes::new(), |body_text| body_text.to_bytes());
-        Err(self.status_error(head.status, &body_text))
+        Err(self.status_error(head.status, &body_text).into())
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request<Full<Bytes>>, String> {

@@ -10,6 +10,7 @@ use ring::Key;
 use serde_json::Value;
 
 use super::{
+    CommandError,
     admin::{AdminClient, wait},
     fail, write_out,
 };
@@ -157,12 +158,12 @@ fn problems(cluster_status: &Value) -> Vec<String> {
 pub(super) fn membership(
     flags: &ClusterOptions,
     admin: &ListenAddress,
-) -> Result<Option<NodeOptions>, String> {
+) -> Result<Option<NodeOptions>, CommandError> {
     if !flags.enabled {
         return Ok(None);
     }
     if flags.rejoin_interval.is_zero() {
-        return Err("--cluster.rejoin-interval must be longer than 0s".to_owned());
+        return Err("--cluster.rejoin-interval must be longer than 0s".into());
     }
     let keys = match (&flags.key_file, flags.insecure) {
         (Some(path), _) => ClusterKeys::File(path.clone()),
@@ -172,7 +173,7 @@ pub(super) fn membership(
                 "--cluster.enabled requires a shared key: create one with `corten cluster key \
                  > FILE` and pass it to each node with --cluster.key-file=FILE, or use \
                  --cluster.insecure-gossip on a trusted network"
-                    .to_owned(),
+                    .into(),
             );
         }
     };
@@ -190,7 +191,8 @@ pub(super) fn membership(
              different IP versions; change --cluster.listen-addr (such as to [::]:{}) or \
              --cluster.advertise-address",
             listen.port()
-        ));
+        )
+        .into());
     }
     let seeds = JoinAddresses::parse(flags.join.iter().map(String::as_str), listen.port());
     Ok(Some(NodeOptions {
@@ -221,15 +223,15 @@ fn reachable_by(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
     }
 }
 
-fn hostname() -> Result<String, String> {
+fn hostname() -> Result<String, CommandError> {
     let name = hostname::get()
         .ok()
         .and_then(|name| name.into_string().ok());
     name.filter(|name| !name.is_empty())
-        .ok_or_else(|| "cannot determine the host name; set --cluster.node-name".to_owned())
+        .ok_or_else(|| "cannot determine the host name; set --cluster.node-name".into())
 }
 
-fn listen(flags: &ClusterOptions, admin: &ListenAddress) -> Result<SocketAddr, String> {
+fn listen(flags: &ClusterOptions, admin: &ListenAddress) -> Result<SocketAddr, CommandError> {
     const FLAG: &str = "--cluster.listen-addr";
     match (&flags.gossip_listen, admin) {
         (Some(text), _) => socket(FLAG, text),
@@ -241,7 +243,7 @@ fn listen(flags: &ClusterOptions, admin: &ListenAddress) -> Result<SocketAddr, S
     }
 }
 
-fn peer(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, String> {
+fn peer(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, CommandError> {
     const FLAG: &str = "--cluster.peer-listen-addr";
     if let Some(text) = &flags.peer_listen {
         return socket(FLAG, text);
@@ -253,14 +255,14 @@ fn peer(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, String
 }
 
 /// Parses a listen address, which needs a fixed port so that it can be advertised.
-fn socket(flag: &str, text: &str) -> Result<SocketAddr, String> {
+fn socket(flag: &str, text: &str) -> Result<SocketAddr, CommandError> {
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "0"));
     let invalid = |why: &str| format!("{flag}: {why}");
     let port: u16 = port
         .parse()
         .map_err(|_| invalid("the port is not a valid number"))?;
     if port == 0 {
-        return Err(invalid("a fixed, non-zero port is required"));
+        return Err(invalid("a fixed, non-zero port is required").into());
     }
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let ip = match host {
@@ -272,7 +274,7 @@ fn socket(flag: &str, text: &str) -> Result<SocketAddr, String> {
     Ok(SocketAddr::new(ip, port))
 }
 
-fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, String> {
+fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, CommandError> {
     if let Some(text) = &flags.advertise {
         let address = text.parse();
         let host = text.trim_start_matches('[').trim_end_matches(']');
@@ -282,6 +284,7 @@ fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, S
                 "--cluster.advertise-address: {text:?} is not an IP address with an optional \
                  port"
             )
+            .into()
         });
     }
     if !listen.ip().is_unspecified() {
@@ -323,7 +326,7 @@ mod tests {
         let Command::Run(options) = cli.command else {
             panic!("not a run");
         };
-        membership(&options.cluster, &options.listen)
+        membership(&options.cluster, &options.listen).map_err(|error| error.to_string())
     }
 
     const KEY: &str = "--cluster.key-file=k";

@@ -10,7 +10,7 @@ use std::{
 use ::convert::{Diagnostic, DiagnosticLevel};
 use syntax::SourceFile;
 
-use super::{fail, sources::ConfigSources, write_out};
+use super::{CommandError, fail, sources::ConfigSources, write_out};
 use crate::{cli::ConvertOptions, graph::Stability, registry};
 
 /// Converts a file. Exits 0 only if a configuration was written.
@@ -21,10 +21,10 @@ pub fn convert(options: &ConvertOptions) -> ExitCode {
     }
 }
 
-fn run(options: &ConvertOptions) -> Result<(), String> {
+fn run(options: &ConvertOptions) -> Result<(), CommandError> {
     if options.file.is_dir() {
         let folder = options.file.display();
-        return Err(format!("{folder} is a directory; specify a file"));
+        return Err(format!("{folder} is a directory; specify a file").into());
     }
     let files = ConfigSources::new(Some(options.file.clone())).read()?;
     let flags: Vec<_> = options.extra_args.split_whitespace().collect();
@@ -41,15 +41,16 @@ fn run(options: &ConvertOptions) -> Result<(), String> {
         write(path, &report)?;
     }
     let Some(text) = conversion.accepted(options.bypass_errors) else {
-        return Err(report.trim_end().to_owned());
+        return Err(report.trim_end().into());
     };
     for diagnostic in &conversion.diagnostics {
         let _ = writeln!(io::stderr(), "{diagnostic}");
     }
     match &options.output {
-        Some(path) => write(path, text),
-        None => write_out(text),
+        Some(path) => write(path, text)?,
+        None => write_out(text)?,
     }
+    Ok(())
 }
 
 /// Whether Corten implements this component.

@@ -10,7 +10,7 @@ use std::{
 
 use syntax::SourceFile;
 
-use super::{fail, sources::ConfigSources};
+use super::{CommandError, fail, sources::ConfigSources};
 use crate::cli::FmtOptions;
 
 /// Prints, rewrites or checks the formatted files.
@@ -30,7 +30,7 @@ pub fn fmt(options: &FmtOptions) -> ExitCode {
                 let done = files.iter().map(|file| format(options, file));
                 done.fold(Ok(true), |all, one| {
                     let (all, one) = (all?, one?);
-                    Ok::<_, String>(all && one)
+                    Ok::<_, CommandError>(all && one)
                 })
             });
         match done {
@@ -49,10 +49,10 @@ pub fn fmt(options: &FmtOptions) -> ExitCode {
 }
 
 /// Formats one file. Returns `false` if `--test` finds it unformatted.
-fn format(options: &FmtOptions, source: &SourceFile) -> Result<bool, String> {
+fn format(options: &FmtOptions, source: &SourceFile) -> Result<bool, CommandError> {
     let (file, diagnostics) = syntax::parse(source);
     if diagnostics.has_errors() {
-        return Err(diagnostics.render());
+        return Err(diagnostics.render().into());
     }
     let printed = syntax::print(&file);
     let is_same = printed == source.text();
@@ -70,7 +70,7 @@ fn format(options: &FmtOptions, source: &SourceFile) -> Result<bool, String> {
     };
     match written {
         Ok(()) => Ok(true),
-        Err(error) => Err(format!("cannot write {name}: {error}")),
+        Err(error) => Err(format!("cannot write {name}: {error}").into()),
     }
 }
 

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use lsp_server::Connection;
 
-use super::fail;
+use super::{CommandError, fail};
 use crate::{
     cli::LspOptions,
     lsp::{self, ServerOptions},
@@ -25,7 +25,7 @@ pub fn lsp(options: &LspOptions) -> ExitCode {
     );
     // The writer thread flushes and exits once all senders are dropped.
     drop(connection);
-    let joined = threads.join().map_err(|error| error.to_string());
+    let joined = threads.join().map_err(CommandError::from);
     match served.and(joined) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => fail(reason),

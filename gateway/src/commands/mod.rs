@@ -57,7 +57,7 @@ use std::{
 };
 
 /// The error of a command. It is only printed, so `?` converts any error or message into it.
-type CommandError = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type CommandError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Writes to standard output. A closed pipe is not an error.
 fn write_out(text: &str) -> Result<(), String> {

@@ -16,6 +16,7 @@ use protos::{Budget, Signal, json};
 use serde_json::Value;
 
 use super::{
+    CommandError,
     diff::{DiffLine, lines},
     fail, write_out,
 };
@@ -28,7 +29,7 @@ pub fn ottl(options: &OttlOptions) -> ExitCode {
             "" => "no changes\n",
             changes => changes,
         })?;
-        failures.map_or(Ok(()), Err)
+        failures.map_or(Ok(()), |reason| Err(reason.into()))
     });
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -37,7 +38,7 @@ pub fn ottl(options: &OttlOptions) -> ExitCode {
 }
 
 /// Returns the diff and, if the statement failed for any item, an error message.
-fn run(options: &OttlOptions) -> Result<(String, Option<String>), String> {
+fn run(options: &OttlOptions) -> Result<(String, Option<String>), CommandError> {
     let level = options.context.as_deref().map(level).transpose()?;
     let (mut shown, mut failed, mut reason) = (String::new(), 0_u64, None);
     for (signal, body) in requests(options, level)? {
@@ -57,7 +58,7 @@ fn run(options: &OttlOptions) -> Result<(String, Option<String>), String> {
     Ok((shown, failures))
 }
 
-fn level(name: &str) -> Result<ContextLevel, String> {
+fn level(name: &str) -> Result<ContextLevel, CommandError> {
     let known = || ContextLevel::ALL.into_iter();
     let found = known().find(|level| level.name().eq_ignore_ascii_case(name));
     found.ok_or_else(|| {
@@ -66,6 +67,7 @@ fn level(name: &str) -> Result<ContextLevel, String> {
             "unknown context {name}: expected one of {}",
             names.join(", ")
         )
+        .into()
     })
 }
 
@@ -76,7 +78,7 @@ fn apply(
     signal: Signal,
     body: &[u8],
     note: ottl::Report<'_>,
-) -> Result<Option<Vec<u8>>, String> {
+) -> Result<Option<Vec<u8>>, CommandError> {
     let text = [&*options.statement];
     let explain = |wrong: Vec<StatementError>| {
         let each: Vec<String> = wrong.iter().map(StatementError::to_string).collect();
@@ -97,14 +99,14 @@ fn apply(
         let statements = StatementSequence::new(signal, level, &text, &none, mode, pattern);
         statements.map_err(explain)?.apply(body, &client, note)
     };
-    applied.map_err(|failure| failure.to_string())
+    applied.map_err(CommandError::from)
 }
 
 /// Reads the requests in the file and returns them as protobuf.
 fn requests(
     options: &OttlOptions,
     level: Option<ContextLevel>,
-) -> Result<Vec<(Signal, Vec<u8>)>, String> {
+) -> Result<Vec<(Signal, Vec<u8>)>, CommandError> {
     let input = read(&options.file)?;
     let budget = Budget::for_bodies(input.len() as u64);
     if input.trim_ascii_start().first() != Some(&b'{') {
@@ -122,7 +124,7 @@ fn requests(
         return Ok(vec![(signal, input)]);
     }
     let values = serde_json::Deserializer::from_slice(&input).into_iter::<Value>();
-    let request = |value: Result<Value, serde_json::Error>| -> Result<_, String> {
+    let request = |value: Result<Value, serde_json::Error>| -> Result<_, CommandError> {
         let value =
             value.map_err(|error| about(&options.file, &format!("is not valid JSON: {error}")))?;
         let signal = signal(&value).or(options.signal);
@@ -153,14 +155,14 @@ const fn signal_of(level: ContextLevel) -> Option<Signal> {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
+fn read(path: &Path) -> Result<Vec<u8>, CommandError> {
     let read = if path == Path::new("-") {
         let mut input = Vec::new();
         io::stdin().lock().read_to_end(&mut input).map(|_| input)
     } else {
         fs::read(path)
     };
-    read.map_err(|error| about(path, &format!("cannot be read: {error}")))
+    read.map_err(|error| about(path, &format!("cannot be read: {error}")).into())
 }
 
 fn about(path: &Path, what: &str) -> String {
@@ -176,9 +178,9 @@ const COLUMNS: usize = 100;
 
 /// Formats a request as JSON with one attribute per line. Trailing commas are omitted, so that a
 /// line differs only if its content does.
-pub(super) fn print(signal: Signal, body: &[u8]) -> Result<String, String> {
-    let json = json::from_protobuf(signal, body).map_err(|error| error.to_string())?;
-    let value = serde_json::from_str(&json).map_err(|error| error.to_string())?;
+pub(super) fn print(signal: Signal, body: &[u8]) -> Result<String, CommandError> {
+    let json = json::from_protobuf(signal, body)?;
+    let value = serde_json::from_str(&json)?;
     let mut out = String::new();
     print_value(&value, 0, &mut out);
     Ok(out)
@@ -273,7 +275,8 @@ mod tests {
         };
         match run(&options) {
             Ok((changes, None)) => changes,
-            Ok((_, Some(reason))) | Err(reason) => reason,
+            Ok((_, Some(reason))) => reason,
+            Err(error) => error.to_string(),
         }
     }
 

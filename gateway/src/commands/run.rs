@@ -14,13 +14,14 @@ use std::{
     time::Duration,
 };
 
+use engine::graph::ComponentError;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    cluster::membership, ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings,
-    sources::ConfigSources,
+    CommandError, cluster::membership, ephemeral_storage::warn_if_ephemeral, fail, huge_pages,
+    log_settings, sources::ConfigSources,
 };
 use crate::{
     admin,
@@ -107,7 +108,7 @@ async fn gateway(
     options: RunOptions,
     sources: ConfigSources,
     logs: LogHandle,
-) -> Result<(), String> {
+) -> Result<(), CommandError> {
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = SignalStreams::install()?;
     let memory = MemoryBudget::new(options.memory_budget);
@@ -127,7 +128,7 @@ async fn gateway(
     services.keep_in(options.storage.clone());
     let ended = tokio::select! {
         joined = join(&options, &services) => joined,
-        () = signals.stop() => Err("stopped before joining the cluster".to_owned()),
+        () = signals.stop() => Err("stopped before joining the cluster".into()),
     };
     let ended = match ended {
         Ok(()) => serve(options, sources, services.clone(), &mut signals).await,
@@ -147,7 +148,7 @@ async fn serve(
     sources: ConfigSources,
     services: Services,
     signals: &mut SignalStreams,
-) -> Result<(), String> {
+) -> Result<(), CommandError> {
     let format_hint = sources.format_hint();
     let stability = options.config.stability.into();
     let app = App::new(services, stability, Box::new(move || sources.read()));
@@ -211,7 +212,7 @@ async fn serve(
             let reason = "received a second signal; exiting without waiting for components; \
                  acknowledged data is in the WAL";
             tracing::error!("{reason}");
-            return Err(reason.to_owned());
+            return Err(reason.into());
         }
     }
     stop_admin.cancel();
@@ -270,26 +271,25 @@ fn notify_systemd(state: &str) -> io::Result<()> {
 }
 
 /// Joins the cluster if clustering is enabled.
-async fn join(options: &RunOptions, services: &Services) -> Result<(), String> {
+async fn join(options: &RunOptions, services: &Services) -> Result<(), CommandError> {
     if let Some(membership) = membership(&options.cluster, &options.listen)? {
         let (metrics, listeners) = (services.metrics(), services.listeners());
         let (memory, wal, storage) = (services.memory(), services.log(), &options.storage);
         let node = ClusterNode::join(membership, metrics, listeners, memory, wal, storage);
-        services.join(node.await?);
+        services.join(node.await.map_err(ComponentError::into_boxed)?);
     }
     Ok(())
 }
 
-async fn open_wal(options: &RunOptions) -> Result<wal::Wal, String> {
+async fn open_wal(options: &RunOptions) -> Result<wal::Wal, CommandError> {
     let mut storage = wal::Options::new(&options.storage)
         .within(options.memory_budget)
         .on_its_disk();
     storage.budget_bytes = options.storage_budget;
     storage.request_age = options.repeat_window;
     tokio::task::spawn_blocking(move || wal::Wal::open(storage))
-        .await
-        .map_err(|error| error.to_string())?
-        .map_err(|error| error.to_string())
+        .await?
+        .map_err(CommandError::from)
 }
 
 /// The process's signal streams. A signal that arrives between polls is not lost.
@@ -300,7 +300,7 @@ struct SignalStreams {
 }
 
 impl SignalStreams {
-    fn install() -> Result<Self, String> {
+    fn install() -> Result<Self, CommandError> {
         let listen =
             |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
         Ok(Self {

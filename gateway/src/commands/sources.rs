@@ -12,6 +12,7 @@ use std::{
 
 use syntax::SourceFile;
 
+use super::CommandError;
 use crate::cli::ConfigOptions;
 
 /// The configuration used when no path is given.
@@ -94,16 +95,16 @@ impl ConfigSources {
     }
 
     /// Reads all files, converting them to Alloy syntax if necessary.
-    pub(super) fn read(&self) -> Result<Vec<SourceFile>, String> {
+    pub(super) fn read(&self) -> Result<Vec<SourceFile>, CommandError> {
         let format = self.options.as_ref().and_then(|it| it.format.converted());
         let (Some(options), Some(format), Some(path)) = (&self.options, format, &self.path) else {
             return self.read_unconverted();
         };
         if path.is_dir() {
             let folder = path.display();
-            return Err(format!(
-                "{folder} is a directory; this --config.format requires a file"
-            ));
+            return Err(
+                format!("{folder} is a directory; this --config.format requires a file").into(),
+            );
         }
         let files = self.read_unconverted()?;
         let convert = |file: &SourceFile| {
@@ -125,14 +126,15 @@ impl ConfigSources {
                         "cannot convert {}; set --config.bypass-conversion-errors to skip the \
                          following:\n{said}",
                         file.name()
-                    ))
+                    )
+                    .into())
                 }
             }
         };
         files.iter().map(convert).collect()
     }
 
-    fn read_unconverted(&self) -> Result<Vec<SourceFile>, String> {
+    fn read_unconverted(&self) -> Result<Vec<SourceFile>, CommandError> {
         let Some(path) = &self.path else {
             return Ok(vec![SourceFile::new("default.alloy", DEFAULT)]);
         };
@@ -157,7 +159,7 @@ impl ConfigSources {
         if files.is_empty() {
             let nothing = format!("no *.alloy files in directory {}", path.display());
             if !self.may_start_empty.load(Ordering::Relaxed) {
-                return Err(nothing);
+                return Err(nothing.into());
             }
             tracing::warn!("{nothing}; add files and reload to start components");
             return Ok(vec![SourceFile::new(path.display().to_string(), "")]);
@@ -165,15 +167,15 @@ impl ConfigSources {
         self.may_start_empty.store(false, Ordering::Relaxed);
         if files.len() > FILES_MAX {
             let folder = path.display();
-            return Err(format!(
-                "more than {FILES_MAX} *.alloy files in directory {folder}"
-            ));
+            return Err(
+                format!("more than {FILES_MAX} *.alloy files in directory {folder}").into(),
+            );
         }
         files.sort();
         files.iter().map(|file| read_file(file)).collect()
     }
 
-    fn read_once(&self, input: impl Read) -> Result<SourceFile, String> {
+    fn read_once(&self, input: impl Read) -> Result<SourceFile, CommandError> {
         let mut kept = self.input.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(file) = &*kept {
             return Ok(file.clone());
@@ -184,13 +186,13 @@ impl ConfigSources {
     }
 }
 
-pub(super) fn read_file(path: &Path) -> Result<SourceFile, String> {
+pub(super) fn read_file(path: &Path) -> Result<SourceFile, CommandError> {
     let name = path.display().to_string();
     let file = fs::File::open(path).map_err(|error| format!("cannot read {name}: {error}"))?;
     read_from(file, name)
 }
 
-fn read_from(reader: impl Read, name: String) -> Result<SourceFile, String> {
+fn read_from(reader: impl Read, name: String) -> Result<SourceFile, CommandError> {
     let mut bytes = Vec::new();
     let read = reader.take(BYTES_READ_MAX).read_to_end(&mut bytes);
     read.map_err(|error| format!("cannot read {name}: {error}"))?;
@@ -230,12 +232,13 @@ mod tests {
             files[0].text()
         );
         fs::write(&path, "clients: 5").unwrap();
-        let error = sources(&path).read().unwrap_err();
+        let error = sources(&path).read().unwrap_err().to_string();
         assert!(error.contains("bypass-conversion-errors"), "{error}");
         assert!(
             sources(folder.path())
                 .read()
                 .unwrap_err()
+                .to_string()
                 .contains("is a directory")
         );
     }

@@ -7,6 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
 use super::{
+    CommandError,
     admin::{AdminClient, plain, wait},
     fail, write_streaming,
 };
@@ -27,7 +28,7 @@ pub fn tap(options: &TapOptions) -> ExitCode {
     wait(stream_batches(options)).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-async fn stream_batches(options: &TapOptions) -> Result<(), String> {
+async fn stream_batches(options: &TapOptions) -> Result<(), CommandError> {
     let id = utf8_percent_encode(&options.component, UNSAFE);
     let path = format!("/api/v0/web/debug/{id}?sampleProb={}", options.sample);
     let mut body = AdminClient::at(&options.node.server).open(&path).await?;
@@ -59,7 +60,8 @@ async fn stream_batches(options: &TapOptions) -> Result<(), String> {
     Err(format!(
         "{} was removed, or live debugging was disabled",
         options.component
-    ))
+    )
+    .into())
 }
 
 /// Splits a byte stream into delimited messages.

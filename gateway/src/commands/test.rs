@@ -22,7 +22,7 @@ pub use self::trial::run_trial;
 use otelcol::statements::pattern;
 
 use self::{file::TestFile, report::TestResult};
-use super::write_out;
+use super::{CommandError, write_out};
 use crate::cli::TestOptions;
 
 /// File extension of test files.
@@ -44,25 +44,20 @@ pub fn test(options: &TestOptions) -> ExitCode {
         })
     });
     tested.unwrap_or_else(|reason| {
-        print_error(&reason);
+        print_error(&reason.to_string());
         ExitCode::from(UNREADABLE)
     })
 }
 
 /// Returns the outcome of each test, and whether any file failed to load.
-fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), String> {
-    let wanted = options
-        .run
-        .as_deref()
-        .map(pattern)
-        .transpose()
-        .map_err(|error| error.to_string())?;
+fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), CommandError> {
+    let wanted = options.run.as_deref().map(pattern).transpose()?;
     let (mut outcomes, mut has_errors) = (Vec::new(), false);
     for path in paths(&options.files)? {
         let file = match TestFile::read(&path) {
             Ok(file) => file,
             Err(reason) => {
-                print_error(&reason);
+                print_error(&reason.to_string());
                 has_errors = true;
                 continue;
             }
@@ -76,6 +71,7 @@ fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), String> {
             let begun = Instant::now();
             let failures = runner::run(&file, test, &options.config).unwrap_or_else(|reason| {
                 has_errors = true;
+                let reason = reason.to_string();
                 let same = known
                     .get(&reason)
                     .map(|first| format!("same error as in test {first}"));
@@ -94,7 +90,7 @@ fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), String> {
         }
     }
     if outcomes.is_empty() && !has_errors {
-        Err("no test matches --run".to_owned())
+        Err("no test matches --run".into())
     } else {
         Ok((outcomes, has_errors))
     }
@@ -105,7 +101,7 @@ fn print_error(reason: &str) {
 }
 
 /// Expands directories to their test files, sorted by name.
-fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
+fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
     let mut paths = Vec::new();
     for path in named {
         if !path.is_dir() {
@@ -122,7 +118,7 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
         }
         if inside.is_empty() {
             let folder = path.display();
-            return Err(format!("no *.{EXTENSION} files in directory {folder}"));
+            return Err(format!("no *.{EXTENSION} files in directory {folder}").into());
         }
         inside.sort();
         paths.extend(inside);

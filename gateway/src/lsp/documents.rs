@@ -11,6 +11,8 @@ use lsp_types::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use syntax::{FILE_BYTES_MAX, SourceFile};
 
+use crate::commands::CommandError;
+
 /// Characters to percent-encode in a file URI.
 const URI_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
@@ -55,9 +57,9 @@ impl DocumentStore {
         self.open.contains_key(uri)
     }
 
-    pub(super) fn get(&self, uri: &Uri) -> Result<&SourceFile, String> {
+    pub(super) fn get(&self, uri: &Uri) -> Result<&SourceFile, CommandError> {
         let found = self.open.get(uri);
-        found.ok_or_else(|| format!("{} is not open", uri.as_str()))
+        found.ok_or_else(|| format!("{} is not open", uri.as_str()).into())
     }
 
     /// The configuration that an open document belongs to.

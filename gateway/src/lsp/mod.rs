@@ -28,6 +28,7 @@ use lsp_types::{
 };
 use serde_json::{Value, json};
 
+use crate::commands::CommandError;
 use crate::graph::Stability;
 pub use candidates::{CompletionCandidate, CompletionCandidates, candidates};
 use documents::DocumentStore;
@@ -49,11 +50,9 @@ pub struct ServerOptions {
 ///
 /// # Errors
 /// Returns protocol errors.
-pub fn serve(connection: &Connection, options: ServerOptions) -> Result<(), String> {
-    let offered = serde_json::to_value(capabilities()).map_err(|error| error.to_string())?;
-    let client = connection
-        .initialize(offered)
-        .map_err(|error| error.to_string())?;
+pub fn serve(connection: &Connection, options: ServerOptions) -> Result<(), CommandError> {
+    let offered = serde_json::to_value(capabilities())?;
+    let client = connection.initialize(offered)?;
     let snippets = "/capabilities/textDocument/completion/completionItem/snippetSupport";
     let server = LanguageServer {
         connection,
@@ -90,7 +89,7 @@ struct LanguageServer<'a> {
 }
 
 impl LanguageServer<'_> {
-    fn run(mut self) -> Result<(), String> {
+    fn run(mut self) -> Result<(), CommandError> {
         let receiver = &self.connection.receiver;
         loop {
             let message = if self.stale.is_empty() {
@@ -109,7 +108,7 @@ impl LanguageServer<'_> {
                 None => return Ok(()),
                 Some(Message::Request(request)) => {
                     let ends = self.connection.handle_shutdown(&request);
-                    if ends.map_err(|error| error.to_string())? {
+                    if ends? {
                         return Ok(());
                     }
                     let response = self.respond(request);
@@ -123,9 +122,9 @@ impl LanguageServer<'_> {
         }
     }
 
-    fn send(&self, message: Message) -> Result<(), String> {
+    fn send(&self, message: Message) -> Result<(), CommandError> {
         let sent = self.connection.sender.send(message);
-        sent.map_err(|_| "the editor disconnected".to_owned())
+        sent.map_err(|_| "the editor disconnected".into())
     }
 
     fn respond(&self, request: Request) -> Response {
@@ -155,16 +154,20 @@ impl LanguageServer<'_> {
         };
         match result {
             Ok(value) => Response::new_ok(id, value),
-            Err(message) => Response::new_err(id, ErrorCode::InvalidParams as i32, message),
+            Err(error) => Response::new_err(id, ErrorCode::InvalidParams as i32, error.to_string()),
         }
     }
 
     /// Handles a request for a position in a document.
-    fn at(&self, params: &Value, respond: impl Fn(&Uri, u32) -> Value) -> Result<Value, String> {
+    fn at(
+        &self,
+        params: &Value,
+        respond: impl Fn(&Uri, u32) -> Value,
+    ) -> Result<Value, CommandError> {
         let TextDocumentPositionParams {
             text_document,
             position,
-        } = serde_json::from_value(params.clone()).map_err(|error| error.to_string())?;
+        } = serde_json::from_value(params.clone())?;
         let source = self.documents.get(&text_document.uri)?;
         Ok(respond(
             &text_document.uri,
@@ -173,12 +176,12 @@ impl LanguageServer<'_> {
     }
 
     /// Returns the edit that formats a document, or null if it does not parse.
-    fn format(&self, params: &Value) -> Result<Value, String> {
+    fn format(&self, params: &Value) -> Result<Value, CommandError> {
         let uri = params
             .pointer("/textDocument/uri")
             .cloned()
             .unwrap_or_default();
-        let uri: Uri = serde_json::from_value(uri).map_err(|error| error.to_string())?;
+        let uri: Uri = serde_json::from_value(uri)?;
         let source = self.documents.get(&uri)?;
         let (file, diagnostics) = syntax::parse(source);
         if diagnostics.has_errors() {
@@ -192,7 +195,7 @@ impl LanguageServer<'_> {
         Ok(json!([TextEdit { range, new_text }]))
     }
 
-    fn handle_notification(&mut self, notification: Notification) -> Result<(), String> {
+    fn handle_notification(&mut self, notification: Notification) -> Result<(), CommandError> {
         let Notification { method, params } = notification;
         // Malformed notifications are ignored, because notifications have no response.
         match method.as_str() {
@@ -228,7 +231,7 @@ impl LanguageServer<'_> {
     }
 
     /// Validates the changed documents and publishes diagnostics for the open ones.
-    fn check(&mut self) -> Result<(), String> {
+    fn check(&mut self) -> Result<(), CommandError> {
         for uri in std::mem::take(&mut self.stale) {
             let unit = self.documents.unit(&uri, self.options.folder);
             let sources: Vec<_> = unit.files.iter().map(|file| file.source.clone()).collect();
@@ -245,7 +248,11 @@ impl LanguageServer<'_> {
         Ok(())
     }
 
-    fn publish(&self, uri: Uri, diagnostics: Vec<lsp_types::Diagnostic>) -> Result<(), String> {
+    fn publish(
+        &self,
+        uri: Uri,
+        diagnostics: Vec<lsp_types::Diagnostic>,
+    ) -> Result<(), CommandError> {
         let version = None;
         let params = PublishDiagnosticsParams {
             uri,

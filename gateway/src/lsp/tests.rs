@@ -25,7 +25,7 @@ otelcol.exporter.debug \"out\" { /* \u{1F600} */ verbosity = \"basc\" }
 /// A mock editor whose server runs in a thread.
 struct MockEditor {
     connection: Connection,
-    server: Option<JoinHandle<Result<(), String>>>,
+    server: Option<JoinHandle<Result<(), CommandError>>>,
     last: i32,
 }
 

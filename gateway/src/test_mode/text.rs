@@ -24,6 +24,7 @@ use crate::batch::{
     LabeledProfile, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload, Payload,
     ProfileContent, PrometheusPayload, PyroscopePayload,
 };
+use crate::commands::CommandError;
 
 /// Maps the top-level field of an OTLP request to its signal.
 const SIGNALS: [(&str, protos::Signal); 6] = [
@@ -50,7 +51,10 @@ const UNTOLD: i64 = i64::MIN;
 ///
 /// # Errors
 /// Fails if an item is not valid for the family.
-pub(crate) fn payloads(family: TelemetryFamily, texts: &[String]) -> Result<Vec<Payload>, String> {
+pub(crate) fn payloads(
+    family: TelemetryFamily,
+    texts: &[String],
+) -> Result<Vec<Payload>, CommandError> {
     match family {
         TelemetryFamily::Loki => {
             let lines = texts.iter().map(|text| TestLine::read(text).entry());
@@ -103,11 +107,11 @@ fn otlp(signal: protos::Signal, body: Bytes) -> Payload {
 }
 
 /// Encodes the text as protobuf, if it is an OTLP JSON request.
-fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, String> {
+fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, CommandError> {
     let value = match serde_json::from_str::<Value>(text) {
         Ok(value) => value,
         Err(error) if SIGNALS.iter().any(|(key, _)| text.contains(key)) => {
-            return Err(format!("the OTLP request is not valid JSON: {error}"));
+            return Err(format!("the OTLP request is not valid JSON: {error}").into());
         }
         Err(_) => return Ok(None),
     };
@@ -121,7 +125,7 @@ fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, String> {
 }
 
 /// Parses samples in the exposition format. Samples without a timestamp get `now`.
-fn samples(texts: &[String], now: i64) -> Result<PrometheusPayload, String> {
+fn samples(texts: &[String], now: i64) -> Result<PrometheusPayload, CommandError> {
     let options = exposition::Options::default();
     let mut parser = exposition::Parser::new(exposition::Format::Text, options);
     for text in texts {
@@ -140,7 +144,7 @@ fn samples(texts: &[String], now: i64) -> Result<PrometheusPayload, String> {
                 let name = String::from_utf8_lossy(sample.series.raw()).into_owned();
                 let found = sample.series.labels(&mut labels).is_ok();
                 if !found || labels.encode(&mut encoded).is_err() {
-                    return Err(format!("{name} has a duplicate label"));
+                    return Err(format!("{name} has a duplicate label").into());
                 }
                 let time = sample.timestamp.unwrap_or(now);
                 writer.sample(&encoded, sample.value, time, None);
@@ -290,7 +294,10 @@ pub(crate) enum OutputComparison {
 ///
 /// # Errors
 /// Fails if the expected output cannot be parsed.
-pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<OutputComparison, String> {
+pub(crate) fn compare(
+    expected: &[String],
+    came: &[Payload],
+) -> Result<OutputComparison, CommandError> {
     let mut requests = Vec::new();
     for text in expected {
         requests.extend(request(text)?);
@@ -302,7 +309,7 @@ pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<OutputCom
         let came = came.iter().filter_map(|payload| payload.otlp().ok());
         let came = came.filter(|otlp| otlp.signal() == signal);
         let came: Result<Vec<Bytes>, _> = came.map(OtlpPayload::bytes).collect();
-        let came = came.map_err(|error| error.to_string())?;
+        let came = came?;
         return Ok(OutputComparison::Request {
             signal,
             expected: protos::merge(&bodies),

@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::commands::CommandError;
+
 const PAGE_BYTES: usize = 32 << 10;
 
 /// Size of a fragment header: type, length and checksum.
@@ -28,7 +30,7 @@ const RECORD_BYTES_MAX: usize = 256 << 20;
 ///
 /// # Errors
 /// Fails if the directory is unreadable or contains no segments.
-pub(super) fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
+pub(super) fn files(folder: &Path) -> Result<Vec<PathBuf>, CommandError> {
     let inside = folder.join("wal");
     let folder = if inside.is_dir() { &inside } else { folder };
     let checkpoints = numbered(folder, "checkpoint.")?;
@@ -44,14 +46,14 @@ pub(super) fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
             .filter(|(number, _)| *number >= next),
     );
     if files.is_empty() {
-        Err(format!("no WAL segments found in {}", folder.display()))
+        Err(format!("no WAL segments found in {}", folder.display()).into())
     } else {
         Ok(files.into_iter().map(|(_, path)| path).collect())
     }
 }
 
 /// Lists the directory entries named `prefix` plus a number, in numeric order.
-fn numbered(folder: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, String> {
+fn numbered(folder: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, CommandError> {
     let failed = |error: io::Error| format!("cannot read {}: {error}", folder.display());
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).map_err(failed)? {

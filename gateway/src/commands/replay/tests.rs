@@ -217,6 +217,7 @@ fn segments_are_read_in_order_from_last_checkpoint() {
     assert!(
         segments::files(path)
             .unwrap_err()
+            .to_string()
             .contains("no WAL segments")
     );
     for name in ["00000002", "00000003", "00000010", "00000004", "other"] {

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
+    commands::CommandError,
     test_mode::text::{self, DisplayedFields, OutputComparison},
 };
 
@@ -45,7 +46,7 @@ pub(super) async fn check_output(
     harness: &mut TestHarness,
     output: &ExpectedOutput,
     data: Option<Vec<Value>>,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, CommandError> {
     let from = &output.from;
     let at = output.at.map_or(String::new(), |at| {
         format!(" after {}", syntax::format_duration(at))
@@ -92,7 +93,7 @@ fn batches(
     output: &ExpectedOutput,
     expected: Option<&[String]>,
     actual: &[Batch],
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, CommandError> {
     let tenant = output.tenant.as_deref().map(Tenant::new).transpose();
     let tenant = tenant.map_err(|error| format!("output from {}: {error}", output.from))?;
     let is_wanted = |batch: &&Batch| tenant.as_ref().is_none_or(|it| *it == batch.context.tenant);
@@ -148,15 +149,14 @@ fn count(payload: &Payload) -> u64 {
 }
 
 /// Returns a failure message if an item does not meet the condition.
-fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> {
+fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, CommandError> {
     for payload in actual {
         let Ok(otlp) = payload.otlp() else {
             return Err(
-                "conditions apply only to OTLP; use contains and lacks for this component"
-                    .to_owned(),
+                "conditions apply only to OTLP; use contains and lacks for this component".into(),
             );
         };
-        let (signal, body) = (otlp.signal(), otlp.bytes().map_err(|it| it.to_string())?);
+        let (signal, body) = (otlp.signal(), otlp.bytes()?);
         let read = ConditionSequence::infer(signal, &[condition], pattern);
         let read = read.map_err(|error| {
             let error: Vec<String> = error.iter().map(ToString::to_string).collect();
@@ -168,7 +168,7 @@ fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> 
         };
         let filter = ConditionFilter::new(signal, ErrorMode::Ignore, read);
         let rest = filter.remove(&body, &ClientInfo::default(), &mut note);
-        let rest = rest.map_err(|failure| failure.to_string())?;
+        let rest = rest?;
         let rest = rest.map_or(body, Bytes::from);
         if count_items(signal, &rest) > 0 {
             let why = failure.map_or(String::new(), |why| format!(" ({why})"));
@@ -206,7 +206,11 @@ fn short(item: &str) -> String {
 
 const LEGEND: &str = "- expected, + actual";
 
-fn requests(signal: Signal, expected: &[u8], actual: &[u8]) -> Result<Option<String>, String> {
+fn requests(
+    signal: Signal,
+    expected: &[u8],
+    actual: &[u8],
+) -> Result<Option<String>, CommandError> {
     let (expected, actual) = (print(signal, expected)?, print(signal, actual)?);
     if expected == actual {
         return Ok(None);

@@ -8,6 +8,7 @@ use syntax::{
 };
 
 use super::super::sources::read_file;
+use crate::commands::CommandError;
 use crate::graph::standard_library;
 
 /// A test.
@@ -113,14 +114,14 @@ impl TestFile {
     ///
     /// # Errors
     /// Returns all diagnostics, rendered as text.
-    pub(super) fn read(path: &Path) -> Result<Self, String> {
+    pub(super) fn read(path: &Path) -> Result<Self, CommandError> {
         Self::parse(read_file(path)?)
     }
 
-    fn parse(source: SourceFile) -> Result<Self, String> {
+    fn parse(source: SourceFile) -> Result<Self, CommandError> {
         let (file, mut found) = syntax::parse(&source);
         if found.has_errors() {
-            return Err(found.render());
+            return Err(found.render().into());
         }
         let library = standard_library();
         let evaluator = Evaluator::new(&source, &EmptyScope, &library);
@@ -169,7 +170,7 @@ impl TestFile {
         }
         if found.has_errors() {
             found.sort();
-            return Err(found.render());
+            return Err(found.render().into());
         }
         let rest = String::from_utf8_lossy(&rest).into_owned();
         Ok(Self {
@@ -220,7 +221,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<TestFile, String> {
-        TestFile::parse(SourceFile::new("t.test", text))
+        TestFile::parse(SourceFile::new("t.test", text)).map_err(|error| error.to_string())
     }
 
     #[test]

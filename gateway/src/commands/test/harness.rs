@@ -24,6 +24,7 @@ use crate::{
         Batch, BatchContext, MemoryBudget, Payload, PrometheusPayload, QueueKey, RefusalKind,
         Signal, Tenant,
     },
+    commands::CommandError,
     delivery::{Intake, body_of},
     graph::{ComponentContext, Engine, Stability, Tap, TestMode, TestRole},
     registry,
@@ -96,7 +97,7 @@ impl TestHarness {
         test_mode: TestMode,
         log: wal::Wal,
         paused_clock: PausedClock,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, CommandError> {
         let logs = LogHandle::start();
         logs.apply(LogSettings {
             level: LogLevel::Warn,
@@ -145,12 +146,12 @@ impl TestHarness {
     }
 
     /// Checks that the component has all of these exports.
-    fn check_exports(&self, id: &str, exports: &Object) -> Result<(), String> {
+    fn check_exports(&self, id: &str, exports: &Object) -> Result<(), CommandError> {
         let definition = registry::REGISTRY.definition(self.part(id)?.0);
         let schema = definition.map(|definition| (definition.exports)());
         let has = |name: &&str| schema.is_some_and(|schema| schema.field(name).is_some());
         match exports.keys().find(|name| !has(name)) {
-            Some(name) => Err(format!("{id} has no export named {name}")),
+            Some(name) => Err(format!("{id} has no export named {name}").into()),
             None => Ok(()),
         }
     }
@@ -159,7 +160,7 @@ impl TestHarness {
     ///
     /// # Errors
     /// Fails if no component has this ID.
-    fn part(&self, id: &str) -> Result<(&str, TestRole), String> {
+    fn part(&self, id: &str) -> Result<(&str, TestRole), CommandError> {
         // An ID may end in `#endpoint`.
         let component = id.split('#').next().unwrap_or(id);
         if let Some((kind, part)) = self.parts.get(component) {
@@ -167,7 +168,7 @@ impl TestHarness {
         }
         let known = self.parts.keys().map(|id| &**id);
         let note = did_you_mean(component, known).map_or(String::new(), |it| format!("; {it}"));
-        Err(format!("unknown component {component}{note}"))
+        Err(format!("unknown component {component}{note}").into())
     }
 
     // === Input ===
@@ -181,14 +182,12 @@ impl TestHarness {
         id: &str,
         texts: &[String],
         tenant: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), CommandError> {
         let definition = registry::REGISTRY.definition(self.part(id)?.0);
         let family = definition.and_then(TelemetryFamily::of);
         let port = self.engine.port(id).await;
         let (Some(family), Some(port)) = (family, port) else {
-            return Err(format!(
-                "{id} does not accept log lines, samples or requests"
-            ));
+            return Err(format!("{id} does not accept log lines, samples or requests").into());
         };
         let payloads = text::payloads(family, texts).map_err(|why| format!("{id}: {why}"))?;
         let tenant = Tenant::new(tenant).map_err(|error| format!("{id}: {error}"))?;
@@ -244,7 +243,7 @@ impl TestHarness {
     ///
     /// # Errors
     /// Fails if the component does not exist or has no output.
-    pub(super) async fn watch(&mut self, id: &str) -> Result<(), String> {
+    pub(super) async fn watch(&mut self, id: &str) -> Result<(), CommandError> {
         let (_, part) = self.part(id)?;
         if self.captured.contains_key(id) {
             return Ok(());
@@ -267,7 +266,7 @@ impl TestHarness {
     ///
     /// # Errors
     /// Fails if the WAL cannot be read.
-    pub(super) async fn output(&mut self, id: &str) -> Result<Vec<Batch>, String> {
+    pub(super) async fn output(&mut self, id: &str) -> Result<Vec<Batch>, CommandError> {
         let captured = self.captured.get(id).cloned().unwrap_or_default();
         if self.part(id)?.1 == TestRole::Serves {
             let new = self.read_queued(id).await?;
@@ -286,7 +285,7 @@ impl TestHarness {
 
     /// Reads the new data in an exporter's queue. With several endpoints, it reads the one in the
     /// ID, or else the first.
-    async fn read_queued(&mut self, id: &str) -> Result<Vec<Batch>, String> {
+    async fn read_queued(&mut self, id: &str) -> Result<Vec<Batch>, CommandError> {
         let log = self.services.log().clone();
         let queues = log.queues().into_iter();
         let queues: Vec<(String, String, QueueKey, u64)> = queues
@@ -306,14 +305,14 @@ impl TestHarness {
         {
             if !self.readers.contains_key(&name) {
                 let queue = log.find_queue(&name).ok_or("the queue no longer exists")?;
-                let reader = queue.reader().map_err(|error| error.to_string())?;
+                let reader = queue.reader()?;
                 self.readers.insert(name.clone(), (reader, 0));
             }
             let Some((reader, read)) = self.readers.get_mut(&name) else {
                 continue;
             };
             while *read < records {
-                let entry = reader.next().await.map_err(|error| error.to_string())?;
+                let entry = reader.next().await?;
                 let (context, body) = body_of(&key, &entry.record)?;
                 let payload = match key.signal {
                     Signal::Logs => Payload::Loki(text::streams(&body)),
@@ -337,7 +336,7 @@ impl TestHarness {
     ///
     /// # Errors
     /// Fails if the component does not exist or has no targets.
-    pub(super) async fn targets(&self, id: &str) -> Result<Vec<Object>, String> {
+    pub(super) async fn targets(&self, id: &str) -> Result<Vec<Object>, CommandError> {
         self.part(id)?;
         let exports = self.engine.exports(id).await.and_then(|it| it.as_object());
         let export = |name| exports.as_ref().and_then(|it| it.get(name).cloned());
@@ -349,7 +348,7 @@ impl TestHarness {
             Some(Value::Array(targets)) => {
                 Ok(targets.iter().filter_map(Value::as_object).collect())
             }
-            _ => Err(format!("{id} has no targets")),
+            _ => Err(format!("{id} has no targets").into()),
         }
     }
 

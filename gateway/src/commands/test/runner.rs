@@ -10,6 +10,7 @@ use std::{
 };
 
 use common::clock;
+use engine::graph::ComponentError;
 use other::import;
 use syntax::{
     Object, SourceFile, Value,
@@ -28,6 +29,7 @@ use super::{
 };
 use crate::{
     cli::ConfigOptions,
+    commands::CommandError,
     graph::{ModuleContent, Stability, TestMode},
     test_mode,
 };
@@ -62,7 +64,7 @@ pub(super) fn run(
     file: &TestFile,
     test: &TestCase,
     options: &ConfigOptions,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, CommandError> {
     let files = configuration(file, test, options)?;
     let begin = test.time.parse::<jiff::Timestamp>();
     let begin = begin.map_err(|_| {
@@ -95,18 +97,17 @@ pub(super) fn with_harness<T>(
     stability: Stability,
     test_mode: TestMode,
     begin: SystemTime,
-    run_steps: impl AsyncFnOnce(TestHarness) -> Result<T, String>,
-) -> Result<T, String> {
-    let kept = tempfile::tempdir().map_err(|error| error.to_string())?;
+    run_steps: impl AsyncFnOnce(TestHarness) -> Result<T, CommandError>,
+) -> Result<T, CommandError> {
+    let kept = tempfile::tempdir()?;
     let mut storage = wal::Options::new(kept.path()).within(LOG_BYTES);
     storage.disk_reserve_bytes = 0;
-    let log = wal::Wal::open(storage).map_err(|error| error.to_string())?;
+    let log = wal::Wal::open(storage)?;
     let runtime = runtime::Builder::new_current_thread()
         // Without the I/O driver, components cannot open sockets.
         .enable_time()
         .start_paused(true)
-        .build()
-        .map_err(|error| error.to_string())?;
+        .build()?;
     let played = runtime.block_on(async {
         let paused_clock = PausedClock::begin();
         clock::set(begin);
@@ -124,7 +125,7 @@ pub(super) fn with_harness<T>(
 async fn run_steps(
     mut harness: TestHarness,
     events: Vec<(Duration, TestEvent)>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, CommandError> {
     for (_, event) in &events {
         if let TestEvent::CheckOutput(output, data) = event
             && !harness.has_targets(&output.from, data.as_deref().unwrap_or_default())
@@ -157,7 +158,7 @@ fn configuration(
     file: &TestFile,
     test: &TestCase,
     options: &ConfigOptions,
-) -> Result<Vec<SourceFile>, String> {
+) -> Result<Vec<SourceFile>, CommandError> {
     let mut files = Vec::new();
     if let Some(path) = test.config.as_ref().or(file.config.as_ref()) {
         let path = folder(file.source.name()).join(path);
@@ -165,7 +166,7 @@ fn configuration(
     }
     files.extend(file.components.clone());
     if files.is_empty() {
-        Err("the test has no configuration; add config = \"config.alloy\"".to_owned())
+        Err("the test has no configuration; add config = \"config.alloy\"".into())
     } else {
         Ok(files)
     }
@@ -176,7 +177,7 @@ fn modules(
     file: &TestFile,
     test: &TestCase,
     files: &[SourceFile],
-) -> Result<HashMap<String, ModuleContent>, String> {
+) -> Result<HashMap<String, ModuleContent>, CommandError> {
     let parsed = files.iter().map(|file| syntax::parse(file).0);
     let statements = parsed.flat_map(|file| file.body.statements);
     let imports = statements.filter_map(|statement| match statement {
@@ -189,16 +190,17 @@ fn modules(
         if !id.contains('/') && !imports.contains(id) {
             let known = imports.iter().map(|id| &**id);
             let note = did_you_mean(id, known).map_or(String::new(), |it| format!("; {it}"));
-            return Err(format!("unknown import {id}{note}"));
+            return Err(format!("unknown import {id}{note}").into());
         }
-        let module = import::file::module(&folder(file.source.name()).join(path))?;
+        let module = import::file::module(&folder(file.source.name()).join(path))
+            .map_err(ComponentError::into_boxed)?;
         Ok((id.clone(), module))
     });
     given.collect()
 }
 
 /// Builds the schedule of a test.
-fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, String> {
+fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, CommandError> {
     let folder = folder(file.source.name());
     let first = test.first.iter().map(|(to, data)| TestInput {
         to: to.clone(),
@@ -219,7 +221,7 @@ fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, String> {
         if !input.exports.is_empty() {
             if !input.at.is_zero() {
                 let why = "mock exports apply from the start of the test and cannot have `at`";
-                return Err(format!("input to {}: {why}", input.to));
+                return Err(format!("input to {}: {why}", input.to).into());
             }
             exports.insert(input.to.clone(), input.exports.clone());
         }
@@ -234,7 +236,7 @@ fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, String> {
     });
     let outputs: Vec<ExpectedOutput> = test.outputs.iter().cloned().chain(last).collect();
     if outputs.is_empty() {
-        return Err("the test has no expectations; add outputs".to_owned());
+        return Err("the test has no expectations; add outputs".into());
     }
     let times = events.iter().map(|(at, _)| *at);
     let times = times.chain(outputs.iter().filter_map(|output| output.at));
@@ -260,16 +262,16 @@ fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, String> {
 ///
 /// # Errors
 /// Fails if a value is not a string.
-pub(super) fn strings(data: &[Value]) -> Result<Vec<String>, String> {
+pub(super) fn strings(data: &[Value]) -> Result<Vec<String>, CommandError> {
     let text = |value: &Value| match value {
         Value::String(text) => Ok(text.to_string()),
-        other => Err(format!("expected strings, got {}", other.describe())),
+        other => Err(format!("expected strings, got {}", other.describe()).into()),
     };
     data.iter().map(text).collect()
 }
 
 /// Reads a data file: one JSON request, or one item per line.
-fn read(path: &Path) -> Result<Vec<String>, String> {
+fn read(path: &Path) -> Result<Vec<String>, CommandError> {
     let text = fs::read_to_string(path);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if serde_json::from_str::<serde_json::Value>(&text).is_ok() {

@@ -16,7 +16,7 @@ use super::{super::fail, runner::with_harness};
 use crate::{
     admin::{TrialDiagnostic, TrialRequest, TrialResult},
     app::trial::{alone, faults},
-    commands::write_out,
+    commands::{CommandError, write_out},
     graph::{Stability, TestMode, standard_library},
     test_mode::{
         self,
@@ -67,7 +67,8 @@ fn run_task(task: &TrialRequest) -> TrialResult {
         })
         .collect();
     let runs = !task.input.is_empty() && !found.iter().any(|found| found.is_error);
-    let outcome = |block: &str| runs.then(|| outcome(task, block));
+    let outcome =
+        |block: &str| runs.then(|| outcome(task, block).map_err(|error| error.to_string()));
     TrialResult {
         before: outcome(&task.before),
         after: outcome(&task.after),
@@ -76,7 +77,7 @@ fn run_task(task: &TrialRequest) -> TrialResult {
 }
 
 /// Runs a block on the input and returns its output.
-fn outcome(task: &TrialRequest, block: &str) -> Result<Vec<String>, String> {
+fn outcome(task: &TrialRequest, block: &str) -> Result<Vec<String>, CommandError> {
     let test_mode = TestMode {
         part: test_mode::part,
         handle: test_mode::handle,
@@ -97,7 +98,7 @@ fn outcome(task: &TrialRequest, block: &str) -> Result<Vec<String>, String> {
                 .await?;
             harness.pass(FLUSH_WAIT).await;
             if let Some(refusal) = harness.refusals().into_iter().next() {
-                return Err(refusal);
+                return Err(refusal.into());
             }
             let actual = harness.output(&task.component).await?;
             let items = actual
