@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::{
     app::App,
     batch::component_of,
-    delivery::{DeadLetterSelection, DeadLetters, MovedTotals},
+    delivery::{DeadLetterError, DeadLetterSelection, DeadLetters, MovedTotals},
 };
 
 /// Query parameters that select dead letters.
@@ -35,26 +35,33 @@ pub(super) struct DeadLetterQuery {
     body: bool,
 }
 
+/// Why a query does not select dead letters.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) enum SelectionError {
+    #[error("signal must be logs, metrics, profiles or traces")]
+    UnknownSignal,
+    #[error("select dead letters by component, signal, tenant or id, or set all=true")]
+    Empty,
+}
+
 impl DeadLetterQuery {
-    fn selection(&self) -> Result<DeadLetterSelection, String> {
+    fn selection(&self) -> Result<DeadLetterSelection, SelectionError> {
         let signal = self.signal.as_deref().map(str::parse).transpose();
         let ids = self.id.as_deref().unwrap_or_default().split(',');
         Ok(DeadLetterSelection {
             component: self.component.clone(),
-            signal: signal
-                .map_err(|_| "signal must be logs, metrics, profiles or traces".to_owned())?,
+            signal: signal.map_err(|_| SelectionError::UnknownSignal)?,
             tenant: self.tenant.clone(),
             ids: ids.filter(|id| !id.is_empty()).map(str::to_owned).collect(),
         })
     }
 
     /// Returns the selection for an irreversible action, which must not be empty by accident.
-    pub(super) fn explicit_selection(&self) -> Result<DeadLetterSelection, String> {
+    pub(super) fn explicit_selection(&self) -> Result<DeadLetterSelection, SelectionError> {
         match self.selection()? {
-            selection if selection == DeadLetterSelection::default() && !self.all => Err(
-                "select dead letters by component, signal, tenant or id, or set all=true"
-                    .to_owned(),
-            ),
+            selection if selection == DeadLetterSelection::default() && !self.all => {
+                Err(SelectionError::Empty)
+            }
             selection => Ok(selection),
         }
     }
@@ -72,7 +79,7 @@ pub(super) async fn list(
     }
     let selection = match choice.selection() {
         Ok(selection) => selection,
-        Err(reason) => return refused(&reason),
+        Err(reason) => return refused(reason),
     };
     match letters(&app).list(&selection).await {
         Ok(kept) => {
@@ -103,7 +110,7 @@ pub(super) async fn replay(
             }
             result => answer(result.map(|(moved, _)| moved)),
         },
-        Err(reason) => refused(&reason),
+        Err(reason) => refused(reason),
     }
 }
 
@@ -112,7 +119,7 @@ pub(super) async fn replay(
 pub(super) async fn requeue(
     app: &App,
     selection: &DeadLetterSelection,
-) -> Result<(MovedTotals, Option<String>), String> {
+) -> Result<(MovedTotals, Option<String>), DeadLetterError> {
     let (store, queues) = (letters(app), app.services().queues());
     let before = store.items();
     let moved = store.replay(selection).await;
@@ -146,7 +153,7 @@ pub(super) async fn remove(
 ) -> Response {
     match choice.explicit_selection() {
         Ok(selection) => answer(letters(&app).remove(&selection).await),
-        Err(reason) => refused(&reason),
+        Err(reason) => refused(reason),
     }
 }
 
@@ -154,7 +161,7 @@ fn letters(app: &App) -> DeadLetters {
     DeadLetters::new(app.services().log().clone())
 }
 
-fn answer(moved: Result<MovedTotals, String>) -> Response {
+fn answer(moved: Result<MovedTotals, DeadLetterError>) -> Response {
     match moved {
         Ok(MovedTotals { letters, items }) => {
             Json(json!({ "letters": letters, "items": items })).into_response()
@@ -163,10 +170,10 @@ fn answer(moved: Result<MovedTotals, String>) -> Response {
     }
 }
 
-fn refused(reason: &str) -> Response {
+fn refused(reason: SelectionError) -> Response {
     (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response()
 }
 
-fn later(reason: &str) -> Response {
+fn later(reason: &DeadLetterError) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
 }

@@ -50,7 +50,7 @@ pub(super) async fn of(app: &App, id: &TraceId) -> Vec<TraceFinding> {
     );
     let id = *id;
     let owed = tokio::task::spawn_blocking(move || search::search_queues(&log, &id)).await;
-    let owed = owed.unwrap_or_else(|error| Err(error.to_string()));
+    let owed = owed.unwrap_or_else(|_| Err(wal::Error::Closed.into()));
     let setbacks = services.ledger().accounts().into_iter();
     let setbacks = setbacks.filter_map(|account| {
         let setback = account.owed?.setback?;
@@ -66,8 +66,8 @@ pub(super) async fn of(app: &App, id: &TraceId) -> Vec<TraceFinding> {
 
 fn describe(
     trace: TraceHistory,
-    owed: Result<QueueSearchResult, String>,
-    dead_lettered: Result<Vec<DeadLettered>, String>,
+    owed: Result<QueueSearchResult, search::SearchError>,
+    dead_lettered: Result<Vec<DeadLettered>, crate::delivery::DeadLetterError>,
     views: &[NodeView],
     setbacks: &[(String, String)],
 ) -> Vec<TraceFinding> {

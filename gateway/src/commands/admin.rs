@@ -54,7 +54,7 @@ impl<'s> AdminClient<'s> {
     ///
     /// # Errors
     /// Fails if the server is unreachable, or the response is not 200 with a JSON body.
-    pub(super) async fn get(&self, path: &str) -> Result<Value, String> {
+    pub(super) async fn get(&self, path: &str) -> Result<Value, CommandError> {
         self.send_json(Method::GET, path).await
     }
 
@@ -62,7 +62,7 @@ impl<'s> AdminClient<'s> {
     ///
     /// # Errors
     /// See [`AdminClient::get`].
-    pub(super) async fn post(&self, path: &str) -> Result<Value, String> {
+    pub(super) async fn post(&self, path: &str) -> Result<Value, CommandError> {
         self.send_json(Method::POST, path).await
     }
 
@@ -70,11 +70,11 @@ impl<'s> AdminClient<'s> {
     ///
     /// # Errors
     /// See [`AdminClient::get`].
-    pub(super) async fn delete(&self, path: &str) -> Result<Value, String> {
+    pub(super) async fn delete(&self, path: &str) -> Result<Value, CommandError> {
         self.send_json(Method::DELETE, path).await
     }
 
-    async fn send_json(&self, method: Method, path: &str) -> Result<Value, String> {
+    async fn send_json(&self, method: Method, path: &str) -> Result<Value, CommandError> {
         let response = self
             .client
             .send(self.request(method, path)?, self.timeout)
@@ -83,8 +83,9 @@ impl<'s> AdminClient<'s> {
         match response.status {
             StatusCode::OK => serde_json::from_slice(&response.body).map_err(|error| {
                 self.request_error(&format!("the response is not valid JSON: {error}"))
+                    .into()
             }),
-            status => Err(self.status_error(status, &response.body)),
+            status => Err(self.status_error(status, &response.body).into()),
         }
     }
 

@@ -60,12 +60,12 @@ use std::{
 pub(crate) type CommandError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Writes to standard output. A closed pipe is not an error.
-fn write_out(text: &str) -> Result<(), String> {
+fn write_out(text: &str) -> Result<(), CommandError> {
     write_streaming(text).map(drop)
 }
 
 /// Writes streaming output. Returns `false` if the reader closed the pipe.
-fn write_streaming(text: &str) -> Result<bool, String> {
+fn write_streaming(text: &str) -> Result<bool, CommandError> {
     match io::stdout().write_all(text.as_bytes()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),

@@ -70,7 +70,7 @@ pub(super) fn cell(value: &Value) -> String {
     }
 }
 
-fn list(component: Option<&str>, filter: &QueueFilter, json: bool) -> Result<(), String> {
+fn list(component: Option<&str>, filter: &QueueFilter, json: bool) -> Result<(), CommandError> {
     let path = format!("/api/v0/queues?{}", query(component, filter, &[]));
     let response = wait(AdminClient::at(&filter.node.server).get(&path))?;
     if json {
@@ -80,7 +80,7 @@ fn list(component: Option<&str>, filter: &QueueFilter, json: bool) -> Result<(),
     }
 }
 
-fn switch(route: &str, done: &str, destination: &DestinationOptions) -> Result<(), String> {
+fn switch(route: &str, done: &str, destination: &DestinationOptions) -> Result<(), CommandError> {
     let mut query = url::form_urlencoded::Serializer::new(String::new());
     let query = query
         .append_pair("component", &destination.component)
@@ -95,7 +95,7 @@ fn apply(
     effect: &str,
     change: &QueueChange,
     argument: Option<(&str, &str)>,
-) -> Result<(), String> {
+) -> Result<(), CommandError> {
     let confirm = change.yes.then_some(("confirm", "true"));
     let more: Vec<_> = argument.into_iter().chain(confirm).collect();
     let query = query(Some(&change.component), &change.filter, &more);
@@ -110,7 +110,8 @@ fn apply(
     } else {
         Err(format!(
             "items that would be {effect}: {items}; nothing has changed, add --yes to proceed"
-        ))
+        )
+        .into())
     }
 }
 

@@ -220,7 +220,7 @@ pub fn describe(record: &wal::Record) -> serde_json::Value {
     let accepted_at = humantime::format_rfc3339_millis(record.accepted_at).to_string();
     let mut json = serde_json::json!({ "items": record.items, "acceptedAt": accepted_at });
     match decode(record).and_then(|stored| {
-        let plain = stored.plain().map_err(|error| error.to_string())?;
+        let plain = stored.plain()?;
         Ok((stored, plain))
     }) {
         Ok((stored, plain)) => {
@@ -234,7 +234,7 @@ pub fn describe(record: &wal::Record) -> serde_json::Value {
         }
         // Export the raw bytes, so that a newer version can still read them.
         Err(reason) => {
-            json["unreadable"] = reason.into();
+            json["unreadable"] = reason.to_string().into();
             json["attributes"] = base64(&record.attributes).into();
             json["payload"] = base64(&record.payload).into();
         }

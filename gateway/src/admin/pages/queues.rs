@@ -155,7 +155,7 @@ fn newest(kept: DeadLetterStats) -> impl Iterator<Item = DeadLetterRow> {
 pub(super) async fn replay(visit: PageRequest, Query(choice): Query<DeadLetterQuery>) -> Response {
     let selection = match choice.explicit_selection() {
         Ok(selection) => selection,
-        Err(reason) => return (StatusCode::BAD_REQUEST, reason + "\n").into_response(),
+        Err(reason) => return (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),
     };
     let moved = crate::admin::dead_letters::requeue(&visit.app, &selection).await;
     back(&visit, "replayed", moved.map(|(moved, _)| moved.letters))
@@ -165,7 +165,7 @@ pub(super) async fn remove(visit: PageRequest, Query(choice): Query<DeadLetterQu
     let letters = DeadLetters::new(visit.app.services().log().clone());
     let selection = match choice.explicit_selection() {
         Ok(selection) => selection,
-        Err(reason) => return (StatusCode::BAD_REQUEST, reason + "\n").into_response(),
+        Err(reason) => return (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),
     };
     let moved = letters.remove(&selection).await;
     back(&visit, "removed", moved.map(|moved| moved.letters))
@@ -199,10 +199,14 @@ fn confirm_pause(visit: &PageRequest, component: &str, is_paused: bool) -> Redir
 }
 
 /// Redirects to the page, with the result of the action.
-fn back(visit: &PageRequest, what: &str, letters: Result<u64, String>) -> Response {
+fn back(
+    visit: &PageRequest,
+    what: &str,
+    letters: Result<u64, crate::delivery::DeadLetterError>,
+) -> Response {
     let prefix = &visit.frame.prefix;
     match letters {
         Ok(letters) => Redirect::to(&format!("{prefix}/queues?{what}={letters}")).into_response(),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response(),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
 }

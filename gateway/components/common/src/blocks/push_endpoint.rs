@@ -287,7 +287,7 @@ const RETRY_ATTEMPT: HeaderName = HeaderName::from_static("retry-attempt");
 pub fn endpoints<'e>(
     component: &Arc<str>,
     endpoints: impl Iterator<Item = (&'e PushEndpoint, &'e str)>,
-) -> Result<Arc<EndpointSet>, String> {
+) -> Result<Arc<EndpointSet>, engine::graph::ComponentError> {
     let endpoints: Vec<_> = endpoints.collect();
     let identities = endpoints
         .iter()
@@ -303,9 +303,7 @@ pub fn endpoints<'e>(
     let keys = keys(&identities.collect::<Vec<_>>());
     let twice = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
     if let Some(host) = twice.map(|at| endpoints[at].0.host()) {
-        return Err(format!(
-            "at {host} is duplicated; give each endpoint a unique name"
-        ));
+        return Err(format!("at {host} is duplicated; give each endpoint a unique name").into());
     }
     let known = keys.into_iter().zip(&endpoints);
     let known = known.map(|(key, (endpoint, tenant))| EndpointIdentity {
@@ -319,7 +317,7 @@ pub fn endpoints<'e>(
             )
         },
     });
-    EndpointSet::new(component, known.collect())
+    Ok(EndpointSet::new(component, known.collect())?)
 }
 
 /// Computes a queue key for each endpoint. Endpoints that share a URL, such as tenants of one

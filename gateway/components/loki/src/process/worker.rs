@@ -19,6 +19,7 @@ use engine::{
         RefusalKind, Signal, WithEffects,
     },
     delivery::{Intake, body_of, record_of},
+    graph::ComponentError,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -100,7 +101,7 @@ impl TenantWorker {
     ///
     /// # Errors
     /// Fails if the WAL is unreadable or has records from a newer version.
-    pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), String> {
+    pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), ComponentError> {
         let reader = self.queue.reader();
         let mut reader = reader.map_err(|error| error.to_string())?;
         loop {
@@ -176,7 +177,7 @@ impl TenantWorker {
     }
 
     /// Decodes records into rounds, skipping those whose lines this worker already holds.
-    fn rounds(&mut self, entries: Vec<wal::Entry>) -> Result<Vec<RecordBatch>, String> {
+    fn rounds(&mut self, entries: Vec<wal::Entry>) -> Result<Vec<RecordBatch>, ComponentError> {
         let mut rounds: Vec<RecordBatch> = Vec::new();
         for entry in entries {
             let (context, body) = body_of(&self.key, &entry.record)?;

@@ -101,11 +101,11 @@ impl Destination for LokiBackend {
         Some(self.timeout)
     }
 
-    fn ready(&self) -> Result<(), String> {
+    fn ready(&self) -> Result<(), ComponentError> {
         self.pusher
             .url()
             .map(drop)
-            .map_err(|error| error.to_string())
+            .map_err(|error| error.to_string().into())
     }
 
     fn lost(&self, tenant: &Tenant, reason: &str, items: u64, bytes: u64) {

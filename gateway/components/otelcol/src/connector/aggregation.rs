@@ -151,7 +151,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let log = shared.ctx.services().log();
         let flushed_sequence = log.tally(&format!("counted:{}", queue.name()));
         let flushed_sequence = flushed_sequence.map_err(|error| error.to_string())?;
@@ -207,7 +207,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
 
     /// Resumes the previous aggregate if the settings are unchanged. Otherwise flushes it and
     /// starts a new one.
-    async fn begin(&mut self) -> Result<(), String> {
+    async fn begin(&mut self) -> Result<(), ComponentError> {
         let settings = self.shared.settings.clone();
         let begin = move |counts: &mut TenantAggregate<A>| {
             if *counts.settings != *settings {
@@ -222,7 +222,11 @@ impl<A: SpanAggregator> AggregationWorker<A> {
     }
 
     /// Aggregates a record and any others that are ready.
-    async fn count(&mut self, first: wal::Entry, reader: &mut wal::Reader) -> Result<(), String> {
+    async fn count(
+        &mut self,
+        first: wal::Entry,
+        reader: &mut wal::Reader,
+    ) -> Result<(), ComponentError> {
         let mut entries = vec![first];
         let mut bytes = 0;
         while let Some(entry) = entries.last() {
@@ -248,7 +252,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
 
     /// Flushes the current metrics, or retries an earlier flush. Refused metrics are kept for the
     /// next attempt.
-    async fn forward(&mut self) -> Result<(), String> {
+    async fn forward(&mut self) -> Result<(), ComponentError> {
         let flush = |counts: &mut TenantAggregate<A>| {
             if counts.unsent.is_empty() {
                 counts.unsent = requests(counts.aggregate.flush(clock::nanoseconds()));
@@ -306,7 +310,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         &mut self,
         bytes: usize,
         work: impl FnOnce(&mut TenantAggregate<A>) -> R + Send + 'static,
-    ) -> Result<R, String> {
+    ) -> Result<R, ComponentError> {
         let failed = |why: &str| format!("failed to aggregate spans: {why}");
         let mut counts = self
             .counts
@@ -336,7 +340,7 @@ impl<A: SpanAggregator> TenantAggregate<A> {
         }
     }
 
-    fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), String> {
+    fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), ComponentError> {
         // Already aggregated before a reload, but its metrics were not flushed.
         if entry.position <= self.counted {
             return Ok(());

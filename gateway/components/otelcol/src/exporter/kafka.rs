@@ -546,7 +546,7 @@ impl Destination for KafkaDestination {
         Box::pin(self.attempt(request))
     }
 
-    fn ready(&self) -> Result<(), String> {
+    fn ready(&self) -> Result<(), ComponentError> {
         ready(self.tls.as_ref())
     }
 }

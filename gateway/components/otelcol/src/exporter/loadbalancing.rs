@@ -291,7 +291,7 @@ impl Component {
         &self,
         mut backends: watch::Receiver<BTreeSet<String>>,
         stop: &CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let mut running: BTreeMap<String, RunningSender> = BTreeMap::new();
         let removal = Removal::default();
         loop {
@@ -359,7 +359,7 @@ impl Component {
         &self,
         present: Vec<Arc<str>>,
         removal: &Removal,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         loop {
             let queues = if present.is_empty() {
                 Vec::new()
@@ -382,7 +382,12 @@ impl Component {
     }
 
     /// Reroutes a queue's records, then removes the queue if it is still empty.
-    async fn empty(&self, name: &str, key: &QueueKey, removal: &Removal) -> Result<(), String> {
+    async fn empty(
+        &self,
+        name: &str,
+        key: &QueueKey,
+        removal: &Removal,
+    ) -> Result<(), ComponentError> {
         let log = self.ctx.services().log().clone();
         let Some(queue) = log.find_queue(name) else {
             return Ok(());
@@ -434,7 +439,7 @@ impl Component {
         &self,
         key: &QueueKey,
         entry: &wal::Entry,
-    ) -> Result<wal::Outcome<'static>, String> {
+    ) -> Result<wal::Outcome<'static>, ComponentError> {
         let batch = batch_of(key, &entry.record)?;
         let intake = Intake::behind_backlog(&self.ctx);
         loop {

@@ -331,7 +331,9 @@ impl GrpcBackend {
             &request.metadata,
         );
         match answer.await {
-            Err(message) => DeliveryVerdict::Unready { message },
+            Err(error) => DeliveryVerdict::Unready {
+                message: error.to_string(),
+            },
             Ok(Ok(message)) => classify::grpc(signal, Ok(&message)),
             Ok(Err(CallError::Status(status))) => classify::grpc(signal, Err(&status)),
             Ok(Err(CallError::NoAnswer(fault))) => DeliveryVerdict::no_response(&fault),
@@ -348,10 +350,10 @@ impl GrpcBackend {
         codec: Codec,
         message: Vec<Bytes>,
         metadata: &RequestMetadata,
-    ) -> Result<Result<Bytes, CallError>, String> {
+    ) -> Result<Result<Bytes, CallError>, ComponentError> {
         self.ready()?;
         if let Some(why) = self.refusal {
-            return Err(format!("client.auth {why}"));
+            return Err(format!("client.auth {why}").into());
         }
         let mut headers = self.headers.clone();
         if let Some(auth) = &self.auth {
@@ -381,11 +383,11 @@ impl Destination for GrpcBackend {
         Some(self.timeout)
     }
 
-    fn ready(&self) -> Result<(), String> {
+    fn ready(&self) -> Result<(), ComponentError> {
         if self.has_endpoint {
             ready(self.tls.as_ref())
         } else {
-            Err(format!("client.endpoint {NOWHERE}"))
+            Err(format!("client.endpoint {NOWHERE}").into())
         }
     }
 }

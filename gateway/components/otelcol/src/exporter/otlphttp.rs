@@ -348,7 +348,7 @@ impl Destination for OtlpHttpBackend {
         Some(self.timeout)
     }
 
-    fn ready(&self) -> Result<(), String> {
+    fn ready(&self) -> Result<(), ComponentError> {
         ready(self.tls.as_ref())
     }
 }

@@ -243,7 +243,7 @@ impl IntervalWorker {
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComponentError> {
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
         let mut ticks = interval_at(Instant::now() + shared.interval, shared.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -277,7 +277,7 @@ impl IntervalWorker {
         Ok(())
     }
 
-    fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), String> {
+    fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), ComponentError> {
         let (context, body) = body_of(key, &entry.record)?;
         if self.records.is_empty() {
             self.context = context;

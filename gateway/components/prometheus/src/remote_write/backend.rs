@@ -232,7 +232,10 @@ impl RemoteWriteBackend {
         }
         let private = match self.private_headers(&request.tenant, &made.body).await {
             Ok(headers) => headers,
-            Err(message) => return ResponseClass::Known(DeliveryVerdict::Pause { message }),
+            Err(error) => {
+                let message = error.to_string();
+                return ResponseClass::Known(DeliveryVerdict::Pause { message });
+            }
         };
         self.meters.shards.inc();
         let started = Instant::now();
@@ -284,7 +287,11 @@ impl RemoteWriteBackend {
     }
 
     /// The headers that are not forwarded on a redirect to another host.
-    async fn private_headers(&self, tenant: &Tenant, body: &[u8]) -> Result<HeaderMap, String> {
+    async fn private_headers(
+        &self,
+        tenant: &Tenant,
+        body: &[u8],
+    ) -> Result<HeaderMap, ComponentError> {
         let mut headers = self.headers.clone();
         if !self.names_tenant
             && !tenant.as_str().is_empty()
@@ -359,8 +366,8 @@ impl Destination for RemoteWriteBackend {
         Some(self.limit)
     }
 
-    fn ready(&self) -> Result<(), String> {
-        self.lacks_url.clone().map_or(Ok(()), Err)
+    fn ready(&self) -> Result<(), ComponentError> {
+        self.lacks_url.clone().map_or(Ok(()), |why| Err(why.into()))
     }
 }
 

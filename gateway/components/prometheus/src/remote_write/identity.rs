@@ -193,9 +193,9 @@ impl CloudIdentity {
     ///
     /// # Errors
     /// Fails if they are incomplete.
-    pub(super) fn of(endpoint: &EndpointBlock) -> Result<Option<Self>, String> {
+    pub(super) fn of(endpoint: &EndpointBlock) -> Result<Option<Self>, ComponentError> {
         if let Some(sigv4) = &endpoint.sigv4 {
-            return Sigv4Signer::new(sigv4).map(Self::Aws).map(Some);
+            return Ok(Some(Self::Aws(Sigv4Signer::new(sigv4)?)));
         }
         if let Some(azuread) = &endpoint.azuread {
             let bank = azuread.bank().map_err(|why| format!("azuread: {why}"))?;
@@ -218,10 +218,14 @@ impl CloudIdentity {
     ///
     /// # Errors
     /// Fails if no credentials can be obtained.
-    pub(super) async fn headers(&self, url: &Uri, body: &[u8]) -> Result<HeaderMap, String> {
+    pub(super) async fn headers(
+        &self,
+        url: &Uri,
+        body: &[u8],
+    ) -> Result<HeaderMap, ComponentError> {
         let now = SystemTime::now();
         let kept = match self {
-            Self::Aws(signer) => return signer.sign(url, body, now).await,
+            Self::Aws(signer) => return Ok(signer.sign(url, body, now).await?),
             Self::Azure(_, kept) | Self::Google(_, kept) => kept,
         };
         let mut kept = kept.lock().await;
@@ -237,7 +241,7 @@ impl CloudIdentity {
                 Ok(headers)
             }
             (Err(_), Some((headers, _, until))) if now < *until => Ok(headers.clone()),
-            (Err(error), _) => Err(error.to_string()),
+            (Err(error), _) => Err(error),
         }
     }
 

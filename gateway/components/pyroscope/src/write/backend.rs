@@ -130,11 +130,11 @@ impl Destination for PyroscopeBackend {
         Box::pin(self.attempt(request))
     }
 
-    fn ready(&self) -> Result<(), String> {
+    fn ready(&self) -> Result<(), ComponentError> {
         self.pusher
             .url()
             .map(drop)
-            .map_err(|error| error.to_string())
+            .map_err(|error| error.to_string().into())
     }
 
     fn lost(&self, _tenant: &Tenant, _reason: &str, items: u64, bytes: u64) {

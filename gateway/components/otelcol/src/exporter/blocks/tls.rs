@@ -75,9 +75,9 @@ pub struct ClientTlsBlock {
 ///
 /// # Errors
 /// Names the missing file.
-pub fn ready(tls: Option<&Arc<ClientTls>>) -> Result<(), String> {
+pub fn ready(tls: Option<&Arc<ClientTls>>) -> Result<(), ComponentError> {
     tls.map_or(Ok(()), |tls| tls.config().map(drop))
-        .map_err(|error| error.to_string())
+        .map_err(ComponentError::from)
 }
 
 impl ClientTlsBlock {

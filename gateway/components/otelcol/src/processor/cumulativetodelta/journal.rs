@@ -14,7 +14,7 @@ use common::clock;
 use engine::{
     batch::{BatchContext, QueueKey, Refusal, Signal, StagedWrites, Tenant},
     delivery::{body_of, record_of},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
 };
 use protos::{DeltaState, FirstPointPolicy, LatestPoints};
 use tokio::{
@@ -96,7 +96,7 @@ impl TenantJournals {
 }
 
 impl CumulativeJournal {
-    async fn open(ctx: &ComponentContext, tenant: &Tenant) -> Result<Self, String> {
+    async fn open(ctx: &ComponentContext, tenant: &Tenant) -> Result<Self, ComponentError> {
         let key = QueueKey {
             signal: Signal::Metrics,
             tenant: tenant.clone(),
@@ -133,7 +133,7 @@ impl CumulativeJournal {
     }
 
     /// Returns the last data point of each series, and the positions of all records.
-    async fn read(&self) -> Result<(LatestPoints, Vec<wal::Position>), String> {
+    async fn read(&self) -> Result<(LatestPoints, Vec<wal::Position>), ComponentError> {
         let (mut latest, mut records) = (LatestPoints::default(), Vec::new());
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         while (records.len() as u64) < self.queue.pending_records() {
@@ -149,7 +149,7 @@ impl CumulativeJournal {
     }
 
     /// Compacts all records into one, dropping data points older than `before`.
-    async fn merge(&self, log: &wal::Wal, before: u64) -> Result<(), String> {
+    async fn merge(&self, log: &wal::Wal, before: u64) -> Result<(), ComponentError> {
         if self.queue.pending_records() < 2 {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use engine::{
     batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind},
     cluster::OwnershipSnapshot,
     delivery::{Intake, batch_of},
-    graph::ComponentContext,
+    graph::{ComponentContext, ComponentError},
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId, trace_id},
 };
 use futures::{StreamExt, stream};
@@ -160,7 +160,7 @@ impl SamplingWorker {
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ComponentError> {
         let rules = common.rules.clone();
         let (log, name) = (
             common.ctx.services().log(),
@@ -199,7 +199,7 @@ impl SamplingWorker {
     ///
     /// # Errors
     /// Fails if the WAL cannot be read. A new worker can retry.
-    pub(super) async fn run(mut self) -> Result<(), String> {
+    pub(super) async fn run(mut self) -> Result<(), ComponentError> {
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -247,7 +247,7 @@ impl SamplingWorker {
     }
 
     /// Indexes the spans of a record.
-    fn process_entry(&mut self, entry: &wal::Entry) -> Result<(), String> {
+    fn process_entry(&mut self, entry: &wal::Entry) -> Result<(), ComponentError> {
         let batch = batch_of(&self.key, &entry.record)?;
         let body = batch.payload.otlp().and_then(|otlp| {
             let body = otlp.bytes();
@@ -668,7 +668,7 @@ fn gather(
     key: &QueueKey,
     numbers: &BTreeMap<wal::Position, u32>,
     wanted: &HashMap<TraceId, u64>,
-) -> Result<(Vec<SpanBatch>, Option<ForwardFailure>), String> {
+) -> Result<(Vec<SpanBatch>, Option<ForwardFailure>), ComponentError> {
     let positions: Vec<_> = numbers.keys().copied().collect();
     let records = queue
         .read_again(&positions)

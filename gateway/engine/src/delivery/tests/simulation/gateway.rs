@@ -159,7 +159,9 @@ impl SimulatedGateway {
                 tasks[1].stop.clone(),
             );
             senders.push(sender.clone());
-            tasks[1].set.spawn(async move { sender.run(stop).await });
+            tasks[1]
+                .set
+                .spawn(async move { Ok(sender.run(stop).await?) });
         }
         let fan_out = Arc::new(FanOut {
             protocol,
