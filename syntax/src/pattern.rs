@@ -49,7 +49,7 @@ pub fn translate(source: &str) -> Result<String, PatternError> {
         source,
         rest: source,
         out: String::with_capacity(source.len() + 16),
-        groups: vec![GroupState::default()],
+        groups: vec![GroupRepeatCount::default()],
         names: Vec::new(),
         repeated: None,
     };
@@ -107,7 +107,7 @@ struct RegexTranslator<'s> {
     rest: &'s str,
     out: String,
     /// The open groups. The first represents the whole pattern.
-    groups: Vec<GroupState>,
+    groups: Vec<GroupRepeatCount>,
     names: Vec<&'s str>,
     /// The input from the start of the repetition that was just parsed, if any.
     repeated: Option<&'s str>,
@@ -115,13 +115,13 @@ struct RegexTranslator<'s> {
 
 /// Tracks the product of the repetition counts inside a group.
 #[derive(Default)]
-struct GroupState {
+struct GroupRepeatCount {
     copies: u64,
     /// The product for the last atom, if there is one that can be repeated.
     last: Option<u64>,
 }
 
-impl GroupState {
+impl GroupRepeatCount {
     fn add(&mut self, copies: u64) {
         self.end();
         self.last = Some(copies);
@@ -134,7 +134,7 @@ impl GroupState {
 }
 
 impl<'s> RegexTranslator<'s> {
-    fn group(&mut self) -> &mut GroupState {
+    fn group(&mut self) -> &mut GroupRepeatCount {
         self.groups
             .last_mut()
             .expect("the outermost group is never popped")
@@ -234,7 +234,7 @@ impl<'s> RegexTranslator<'s> {
     fn open(&mut self, before: &'s str) -> Result<(), PatternError> {
         let Some(inner) = self.rest.strip_prefix('?') else {
             self.out.push('(');
-            self.groups.push(GroupState::default());
+            self.groups.push(GroupRepeatCount::default());
             return Ok(());
         };
         let named = inner.strip_prefix("P<").or_else(|| inner.strip_prefix('<'));
@@ -257,7 +257,7 @@ impl<'s> RegexTranslator<'s> {
                 write!(self.out, "(?P<_{}[{name}]>", self.names.len())
             };
             self.names.push(name);
-            self.groups.push(GroupState::default());
+            self.groups.push(GroupRepeatCount::default());
             return Ok(());
         }
         self.rest = inner;
@@ -289,7 +289,7 @@ impl<'s> RegexTranslator<'s> {
                     match end {
                         ':' => {
                             let _ = write!(self.out, "(?{on}{minus}{off}:");
-                            self.groups.push(GroupState::default());
+                            self.groups.push(GroupRepeatCount::default());
                         }
                         _ if on.is_empty() && off.is_empty() => {}
                         _ => {

@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::OpenError;
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::{FORMAT, MetadataKey};
 use crate::format::record::{RecordKey, StoredRecord};
 use crate::format::version;
@@ -141,9 +141,9 @@ pub(crate) fn open(options: &Options) -> Result<RecoveredWal, OpenError> {
     let (mut index, found_format) = loaded.map_err(refused)?;
     if found_format != Some(FORMAT) {
         let notes = vec![(MetadataKey::Format, FORMAT.to_le_bytes().to_vec())];
-        let changes = Changes {
+        let changes = AtomicWriteBatch {
             notes,
-            ..Changes::default()
+            ..AtomicWriteBatch::default()
         };
         store.write(&changes, true).map_err(refused)?;
     }
@@ -156,9 +156,9 @@ pub(crate) fn open(options: &Options) -> Result<RecoveredWal, OpenError> {
         replayed.store(&store, options).map_err(refused)?;
         // Otherwise, if nothing is committed, the next start would report the same loss again.
         let notes = vec![(MetadataKey::Clock, index.clock.encode())];
-        let changes = Changes {
+        let changes = AtomicWriteBatch {
             notes,
-            ..Changes::default()
+            ..AtomicWriteBatch::default()
         };
         store.write(&changes, true).map_err(refused)?;
     }

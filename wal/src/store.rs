@@ -31,7 +31,7 @@ use rocksdb::{
 };
 use tokio::time::Instant;
 
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::{KEYS, MetadataKey};
 use crate::format::record::{RecordKey, StoredRecord};
 use crate::options::Options;
@@ -176,7 +176,7 @@ impl RocksStore {
 
     /// Writes a batch to RocksDB. Waits for a slow flush, but fails on a stuck one: on a full disk
     /// RocksDB would wait forever.
-    pub(crate) fn write(&self, changes: &Changes, sync: bool) -> Result<(), StoreError> {
+    pub(crate) fn write(&self, changes: &AtomicWriteBatch, sync: bool) -> Result<(), StoreError> {
         let end = Instant::now() + STALL_MAX;
         loop {
             match self.try_write(changes, sync) {
@@ -188,7 +188,7 @@ impl RocksStore {
         }
     }
 
-    fn try_write(&self, changes: &Changes, sync: bool) -> Result<(), rocksdb::Error> {
+    fn try_write(&self, changes: &AtomicWriteBatch, sync: bool) -> Result<(), rocksdb::Error> {
         let records = self.records();
         let payload: usize = changes
             .records

@@ -31,7 +31,7 @@ pub use handlers::{HandlerGuard, PeerFuture, PeerHandler};
 pub use keys::ClusterKeys;
 pub use node::{ClusterNode, NodeOptions};
 pub use order::QueueOrder;
-pub use owners::{Lease, OwnershipSnapshot};
+pub use owners::{OwnershipLease, OwnershipSnapshot};
 pub use ownership::KeyOwnership;
 pub use ring::{KeyChecksum, Load, Ring, RingKey, State};
 pub use rpc::PeerError;

@@ -7,7 +7,7 @@ mod refresh;
 mod string_map;
 mod target;
 
-pub use group::{GroupError, SourceLabel, parse_json, parse_yaml};
+pub use group::{SourceLabel, TargetGroupError, parse_json, parse_yaml};
 pub use name::{join_host_port, sanitize};
 pub use refresh::DiscoveredTargets;
 pub use string_map::StringMap;

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-pub use queue_registry::{QueueGuard, QueueLock, QueueRegistry};
+pub use queue_registry::{QueueGuard, QueueLock, QueueLockRegistry};
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
 pub use shutdown::ShutdownState;
 
@@ -41,7 +41,7 @@ struct ServicesInner {
     gate: AdminAuth,
     beside: RemoteGraph,
     ledger: Ledger,
-    queues: QueueRegistry,
+    queues: QueueLockRegistry,
     shutdown: ShutdownState,
     live_debugging: LiveDebugging,
     metrics_endpoints: MetricsEndpoints,
@@ -66,7 +66,7 @@ impl Services {
             gate: AdminAuth::default(),
             beside: RemoteGraph::default(),
             ledger: Ledger::new(&metrics),
-            queues: QueueRegistry::default(),
+            queues: QueueLockRegistry::default(),
             shutdown: ShutdownState::default(),
             live_debugging: LiveDebugging::default(),
             metrics_endpoints: MetricsEndpoints::default(),
@@ -178,7 +178,7 @@ impl Services {
     }
 
     /// The running destinations and the locks of their queues.
-    pub fn queues(&self) -> &QueueRegistry {
+    pub fn queues(&self) -> &QueueLockRegistry {
         &self.shared.queues
     }
 

@@ -11,8 +11,8 @@ use ui::{
     ClusterPage, ComponentDetails, CostEntry, CostPage, CostTable, DeadLetterRow,
     DestinationAccount, DiscoveredTarget, DiskCapacity, DisplayState, DisplayStatement,
     DisplayValue, HealthChange, HealthProblem, LivePage, MemberRow, MissingDataPage, OverviewPage,
-    OwnerQuery, PageContext, PipelineNode, PipelinePage, QueueRow, QueuesPage, RelabelStep,
-    RelabelTrace, RelatedComponent, RetryableFailure, ScrapedTarget, SignalFlow, TenantHolder,
+    OwnerQuery, PageContext, PipelineNode, PipelinePage, QueueRow, QueuesPage, RelabelExplanation,
+    RelabelStep, RelatedComponent, RetryableFailure, ScrapedTarget, SignalFlow, TenantDataNode,
     TimeSeries, TraceFinding, TraceOwner, TraceReport,
 };
 
@@ -477,7 +477,7 @@ fn missing() -> MissingDataPage {
             component: "discovery.kubernetes.pods".into(),
             labels: labels("10.0.4.3:9090", "till"),
         }],
-        relabelled: vec![RelabelTrace {
+        relabelled: vec![RelabelExplanation {
             component: "discovery.relabel.shop".into(),
             labels: labels("10.0.4.3:9090", "till"),
             steps: vec![rule(1, "replace", false), rule(2, "keep", true)],
@@ -558,7 +558,7 @@ fn cluster(frame: &PageContext) -> ClusterPage {
         sought: OwnerQuery {
             query: TRACE.into(),
             trace: Some(owned(frame)),
-            holders: vec![TenantHolder {
+            holders: vec![TenantDataNode {
                 node: "gateway-1".into(),
                 taken: 1_204_000,
                 queued: 12_000,

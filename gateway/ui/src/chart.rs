@@ -22,13 +22,13 @@ pub struct TimeSeries(pub Vec<f64>);
 
 /// A chart's time range and the number of values per point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct ChartRange {
     pub(crate) seconds: u64,
     points: usize,
     values: usize,
 }
 
-impl Span {
+impl ChartRange {
     /// Returns the shortest time range that covers this many values.
     pub(crate) fn of(values: usize, interval: Duration) -> Self {
         let interval = interval.as_secs().max(1);
@@ -82,7 +82,7 @@ impl TimeSeries {
 
     /// Downsamples the values, oldest first. Each point is a maximum, so that short spikes stay
     /// visible.
-    fn points(&self, span: Span) -> Vec<f64> {
+    fn points(&self, span: ChartRange) -> Vec<f64> {
         let known = self.0.rchunks(span.values).take(span.points);
         let points = known.map(|values| values.iter().copied().fold(0.0, f64::max));
         let mut points: Vec<f64> = points.collect();
@@ -91,7 +91,7 @@ impl TimeSeries {
     }
 
     /// Renders the chart with a y axis from 0 to `top`.
-    pub(crate) fn draw(&self, span: Span, top: f64, what: &str) -> Markup {
+    pub(crate) fn draw(&self, span: ChartRange, top: f64, what: &str) -> Markup {
         let points = self.points(span);
         let highest = points.iter().copied().fold(0.0, f64::max);
         let step = WIDTH / (span.points - 1) as f64;
@@ -128,7 +128,7 @@ impl TimeSeries {
     }
 
     /// Returns the chart's maximum.
-    pub(crate) fn top(&self, span: Span) -> f64 {
+    pub(crate) fn top(&self, span: ChartRange) -> f64 {
         self.points(span).into_iter().fold(0.0, f64::max)
     }
 }
@@ -148,7 +148,7 @@ mod tests {
     fn time_range_covers_available_values() {
         for (values, seconds, points) in [(0, 60, 6), (30, 300, 30), (31, 900, 45), (999, 3600, 60)]
         {
-            let span = Span::of(values, INTERVAL);
+            let span = ChartRange::of(values, INTERVAL);
             assert_eq!((span.seconds, span.points), (seconds, points), "{values}");
         }
     }
@@ -177,7 +177,7 @@ mod tests {
         let mut values = vec![1.0; 360];
         values[100] = 90.0;
         let history = TimeSeries(values);
-        let span = Span::of(360, INTERVAL);
+        let span = ChartRange::of(360, INTERVAL);
         assert_eq!(history.top(span), 90.0);
         assert_eq!(history.points(span).len(), 60);
         let drawn = history.draw(span, 90.0, "lines").into_string();

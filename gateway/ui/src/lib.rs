@@ -42,12 +42,13 @@ pub use component::{ComponentDetails, HealthChange, RelatedComponent, SourceExce
 pub use cost::{CostEntry, CostPage, CostTable};
 pub use frame::{PageContext, StaticAsset, assets};
 pub use live::LivePage;
-pub use manage_queue::{ManageQueue, PlannedChange};
+pub use manage_queue::{ManageQueuePage, PlannedChange};
 pub use missing::{
-    DiscoveredTarget, Labels, MissingDataPage, RecentData, RelabelStep, RelabelTrace, ScrapedTarget,
+    DiscoveredTarget, Labels, MissingDataPage, RecentData, RelabelExplanation, RelabelStep,
+    ScrapedTarget,
 };
 pub use overview::{DiskCapacity, HealthProblem, OverviewPage, SignalFlow};
-pub use owner::{OwnerQuery, TenantHolder, TraceOwner};
+pub use owner::{OwnerQuery, TenantDataNode, TraceOwner};
 pub use pipeline::{PipelineNode, PipelinePage};
 pub use queues::{CompletedAction, DeadLetterRow, QueueRow, QueuesPage, RetryableFailure};
 pub use state::DisplayState;

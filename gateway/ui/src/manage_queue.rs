@@ -11,7 +11,7 @@ use crate::{
 
 /// One queue, with the forms that change it or with a change that awaits confirmation.
 #[derive(Clone, Debug, Default)]
-pub struct ManageQueue {
+pub struct ManageQueuePage {
     /// The component ID, followed by `#NAME` if it has several endpoints.
     pub destination: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
@@ -50,7 +50,7 @@ pub(crate) fn link(frame: &PageContext, destination: &str, signal: &str, tenant:
     ))
 }
 
-impl ManageQueue {
+impl ManageQueuePage {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
         let amount = format!(

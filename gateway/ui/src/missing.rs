@@ -23,7 +23,7 @@ pub struct MissingDataPage {
     /// The matching discovered targets.
     pub found: Vec<DiscoveredTarget>,
     /// The matching label sets with the effect of their relabel rules.
-    pub relabelled: Vec<RelabelTrace>,
+    pub relabelled: Vec<RelabelExplanation>,
     /// The matching targets that are scraped or read.
     pub asked: Vec<ScrapedTarget>,
     /// The matching metrics and services that reached a destination in the last hour.
@@ -56,7 +56,7 @@ pub struct DiscoveredTarget {
 
 /// A label set and the effect of one component's relabel rules on it.
 #[derive(Clone, Debug)]
-pub struct RelabelTrace {
+pub struct RelabelExplanation {
     /// The ID of the relabel component.
     pub component: String,
     /// The labels before relabeling.
@@ -133,7 +133,7 @@ impl MissingDataPage {
     /// Returns the headline.
     pub(crate) fn sentence(&self) -> (DisplayState, String) {
         let dropped = self.relabelled.iter().find(|way| way.output.is_none());
-        let rule = |way: &RelabelTrace| way.steps.last().map_or(0, |step| step.number);
+        let rule = |way: &RelabelExplanation| way.steps.last().map_or(0, |step| step.number);
         let down = self
             .asked
             .iter()
@@ -311,7 +311,7 @@ mod tests {
             changed: Vec::new(),
             dropped: true,
         };
-        missing.relabelled.push(RelabelTrace {
+        missing.relabelled.push(RelabelExplanation {
             component: "discovery.relabel.b".into(),
             labels: vec![("app".into(), "<i>".into())],
             steps: vec![step],

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use crate::{
     DestinationAccount, DisplayState, PageContext, account,
-    chart::{Span, TimeSeries},
+    chart::{ChartRange, TimeSeries},
     frame::{NavigationTab, name, nothing, verdict},
     units,
 };
@@ -263,7 +263,7 @@ impl OverviewPage {
         let chosen = self
             .range
             .map(|range| (range.as_secs().min(3600) / self.interval.as_secs().max(1)) as usize);
-        let span = Span::of(chosen.or(known).unwrap_or_default(), self.interval);
+        let span = ChartRange::of(chosen.or(known).unwrap_or_default(), self.interval);
         let title = match span.seconds {
             3600 => "The last hour".to_owned(),
             60 => "The last minute".to_owned(),
@@ -308,7 +308,7 @@ impl HealthProblem {
 }
 
 impl SignalFlow {
-    fn row(&self, span: Span) -> Markup {
+    fn row(&self, span: ChartRange) -> Markup {
         // In and out share a scale so that they can be compared. The others have their own.
         let top = self.received.top(span).max(self.delivered.top(span));
         let cell = |name: &str, class: &str, history: &TimeSeries, top: f64, unit: &str| {

@@ -14,7 +14,7 @@ pub struct OwnerQuery {
     /// The trace's owner, if the query is a trace ID.
     pub trace: Option<TraceOwner>,
     /// The members that have data of the tenant with this name.
-    pub holders: Vec<TenantHolder>,
+    pub holders: Vec<TenantDataNode>,
     /// Members that did not respond.
     pub silent: Vec<String>,
 }
@@ -30,7 +30,7 @@ pub struct TraceOwner {
 
 /// A member that has data of a tenant.
 #[derive(Clone, Debug, Default)]
-pub struct TenantHolder {
+pub struct TenantDataNode {
     /// The dead letter's ID.
     pub node: String,
     /// Items accepted.

@@ -65,7 +65,7 @@ pub(super) fn namespace() -> Value {
 fn from_json(arguments: &Arguments<'_>) -> Call {
     let text: String = arguments.get(0)?;
     arguments.budget().take_steps(text.len() / 2)?;
-    json::parse(&text, json::Numbers::Floats).map_err(|error| FunctionError::argument(0, error))
+    json::parse(&text, json::NumberMode::Floats).map_err(|error| FunctionError::argument(0, error))
 }
 
 fn from_yaml(arguments: &Arguments<'_>) -> Call {

@@ -4,7 +4,7 @@ mod reader;
 
 use std::fmt::Write;
 
-pub(super) use reader::{Numbers, parse};
+pub(super) use reader::{NumberMode, parse};
 
 use crate::value::{Number, Value};
 

@@ -46,7 +46,7 @@ pub(super) fn json_path(arguments: &Arguments<'_>) -> Call {
     let path: String = arguments.get(1)?;
     let steps = parser::parse(&path).map_err(|error| FunctionError::argument(1, error))?;
     arguments.budget().take_steps(text.len() / 2)?;
-    let root = json::parse(&text, json::Numbers::Exact);
+    let root = json::parse(&text, json::NumberMode::Exact);
     let root = root.map_err(|error| FunctionError::argument(0, error))?;
     let search = PathEvaluator {
         root: &root,
@@ -236,7 +236,7 @@ mod tests {
 
     fn found(path: &str) -> Result<String, String> {
         let steps = parser::parse(path)?;
-        let root = json::parse(SHOP, json::Numbers::Exact)?;
+        let root = json::parse(SHOP, json::NumberMode::Exact)?;
         let budget = Budget::new(Limits::default());
         let search = PathEvaluator {
             root: &root,

@@ -31,7 +31,7 @@ const ENTRY: usize = 24;
 
 /// A batch that is applied atomically.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+pub(crate) struct AtomicWriteBatch {
     pub(crate) records: Vec<StoredRecord>,
     pub(crate) notes: Vec<(MetadataKey, Vec<u8>)>,
     pub(crate) forgotten: Vec<MetadataKey>,
@@ -54,7 +54,7 @@ pub(crate) struct FrameHeader {
 
 /// The layout of a frame that is about to be written.
 pub(crate) struct FrameLayout<'a> {
-    changes: &'a Changes,
+    changes: &'a AtomicWriteBatch,
     index: Vec<u8>,
     offsets: Vec<usize>,
     length: usize,
@@ -65,7 +65,7 @@ pub(crate) struct FrameLayout<'a> {
 pub(crate) struct DecodedFrame {
     pub(crate) header: FrameHeader,
     pub(crate) length: u64,
-    pub(crate) changes: Changes,
+    pub(crate) changes: AtomicWriteBatch,
     /// The offset in the frame and the length of each record.
     pub(crate) records: Vec<(RecordKey, u64, usize)>,
     /// The [`digest`] of the records, if the frame has one.
@@ -80,7 +80,7 @@ pub(crate) fn digest(records: &[StoredRecord]) -> u32 {
 }
 
 impl<'a> FrameLayout<'a> {
-    pub(crate) fn new(changes: &'a Changes) -> Self {
+    pub(crate) fn new(changes: &'a AtomicWriteBatch) -> Self {
         let mut index = FieldWriter(Vec::with_capacity(512 + ENTRY * changes.records.len()));
         index.u32(changes.notes.len() as u32);
         for (key, note) in &changes.notes {
@@ -212,7 +212,7 @@ impl DecodedFrame {
             synced: fields.u64()?,
             sequences: fields.u64()?..fields.u64()?,
         };
-        let mut changes = Changes::default();
+        let mut changes = AtomicWriteBatch::default();
         for _ in 0..fields.u32()? {
             let (key, note) = (MetadataKey::parse(fields.bytes()?), fields.bytes()?);
             changes.notes.extend(key.map(|key| (key, note.to_vec())));
@@ -262,7 +262,7 @@ mod tests {
 
     /// Builds records of these lengths and offsets in their allocations. Every second one shares
     /// its payload.
-    fn changes(records: &[(usize, usize)]) -> Changes {
+    fn changes(records: &[(usize, usize)]) -> AtomicWriteBatch {
         let stored = |(sequence, (length, shift)): (u64, &(usize, usize))| {
             let bytes = (0..length + shift).map(|at| (at as u64 * 31 + sequence) as u8);
             let record = Record {
@@ -276,7 +276,7 @@ mod tests {
             );
             draft.seal(RecordKey::new(3, sequence), 0, Counts::default())
         };
-        Changes {
+        AtomicWriteBatch {
             records: (20..).zip(records).map(stored).collect(),
             notes: vec![
                 (MetadataKey::Queue(1), b"name".to_vec()),
@@ -288,7 +288,7 @@ mod tests {
         }
     }
 
-    fn written(changes: &Changes) -> Vec<u8> {
+    fn written(changes: &AtomicWriteBatch) -> Vec<u8> {
         let (layout, mut staging) = (FrameLayout::new(changes), Vec::new());
         let mut bytes = Vec::new();
         for slice in layout.slices(SALT, &ITS_HEADER, &mut staging) {

@@ -239,13 +239,13 @@ impl SegmentReader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::frame::Changes;
+    use crate::format::frame::AtomicWriteBatch;
     use crate::format::metadata::MetadataKey;
 
     fn append(segment: &mut SegmentWriter, number: u64) {
-        let changes = Changes {
+        let changes = AtomicWriteBatch {
             notes: vec![(MetadataKey::Queue(1), vec![7; 5000])],
-            ..Changes::default()
+            ..AtomicWriteBatch::default()
         };
         let header = FrameHeader {
             number,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::{fs, io};
 
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::frame::{FrameHeader, FrameLayout};
 use crate::format::segment::{self, SegmentName, SegmentWriter};
 use crate::log::metrics::WalMetrics;
@@ -59,9 +59,9 @@ impl SegmentAppender {
         replayed: &ReplayResult,
     ) -> Result<Self, StoreError> {
         if replayed.is_stored {
-            let changes = Changes {
+            let changes = AtomicWriteBatch {
                 notes: vec![checkpoint::position(replayed.next)],
-                ..Changes::default()
+                ..AtomicWriteBatch::default()
             };
             store.write(&changes, true)?;
         }
@@ -108,7 +108,7 @@ impl SegmentAppender {
     pub(crate) fn append(
         &mut self,
         shared: &Arc<SharedState>,
-        changes: &Changes,
+        changes: &AtomicWriteBatch,
         sequences: Range<u64>,
         sync: bool,
     ) -> Result<(), StoreError> {

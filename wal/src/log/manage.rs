@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::Error;
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::{MetadataKey, encode_members};
 use crate::log::stats::{self, QueueStats};
 use crate::log::writer::WalWriter;
@@ -22,7 +22,7 @@ impl WalWriter {
             return Ok(id);
         }
         let id = index.create_queue(name, limits);
-        let mut changes = Changes::default();
+        let mut changes = AtomicWriteBatch::default();
         changes
             .notes
             .push((MetadataKey::Queue(id), name.as_bytes().to_vec()));
@@ -56,9 +56,9 @@ impl WalWriter {
             *stats.dropped.entry(REMOVED.to_owned()).or_default() += stats.items;
         }
         (stats.records, stats.items, stats.bytes, stats.oldest) = (0, 0, 0, None);
-        let mut changes = Changes {
+        let mut changes = AtomicWriteBatch {
             forgotten: vec![MetadataKey::Queue(id), MetadataKey::Progress(id)],
-            ..Changes::default()
+            ..AtomicWriteBatch::default()
         };
         for stream in state.below.keys() {
             if let Some(entry) = index.streams.get(stream) {

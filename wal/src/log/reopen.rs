@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::CommitError;
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::index::dedup::Deduplicator;
 use crate::log::appender::SegmentAppender;
 use crate::log::writer::WalWriter;
@@ -221,9 +221,9 @@ impl WalWriter {
         index.reconcile(loaded);
         // Rewrite all metadata: the disk may also have silently lost an entry such as a queue's
         // definition.
-        let changes = Changes {
+        let changes = AtomicWriteBatch {
             notes: index.all_notes(),
-            ..Changes::default()
+            ..AtomicWriteBatch::default()
         };
         let wake: Vec<_> = index
             .queues

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 use crate::error::{CommitError, Error};
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::{MetadataKey, encode_tally};
 use crate::format::record::{StoredRecord, to_millis};
 use crate::index::dedup::{self, Committed, Deduplicator};
@@ -341,13 +341,13 @@ impl WalWriter {
     }
 
     /// The metadata and trims to write now, including those of a group.
-    fn changes(&mut self, group: Option<&CommitGroup>) -> Changes {
+    fn changes(&mut self, group: Option<&CommitGroup>) -> AtomicWriteBatch {
         self.progress_due = None;
         self.progress_written = Some(Instant::now());
         self.shared.take_nudge();
         let mut index = self.shared.index();
         let mut moved = std::mem::take(&mut index.dirty);
-        let mut changes = Changes::default();
+        let mut changes = AtomicWriteBatch::default();
         if let Some(group) = group {
             moved.extend(group.added.keys());
             for (id, head) in &group.heads {
@@ -381,7 +381,7 @@ impl WalWriter {
     }
 
     /// Writes changes that belong to no group.
-    pub(crate) fn put(&mut self, changes: &Changes, sync: bool) -> Result<(), StoreError> {
+    pub(crate) fn put(&mut self, changes: &AtomicWriteBatch, sync: bool) -> Result<(), StoreError> {
         self.appender.append(&self.shared, changes, 0..0, sync)
     }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::{IdAllocator, QueueProgress, StreamHead};
 use crate::format::record::StoredRecord;
 use crate::index::{StreamState, WalIndex};
@@ -58,9 +58,9 @@ pub(crate) fn load(
     grow(store, &mut loaded, damage)?;
     let mut index = WalIndex::load(loaded);
     index.balance();
-    let changes = Changes {
+    let changes = AtomicWriteBatch {
         notes: index.all_notes(),
-        ..Changes::default()
+        ..AtomicWriteBatch::default()
     };
     store.write(&changes, true)?;
     Ok(index)

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::MetadataKey;
 use crate::format::record::{RecordKey, StoredRecord};
 
@@ -44,7 +44,7 @@ impl SegmentDelta {
 
 impl WriteBuffer {
     /// Applies the contents of a frame.
-    pub(crate) fn apply(&mut self, changes: &Changes) {
+    pub(crate) fn apply(&mut self, changes: &AtomicWriteBatch) {
         for stored in &changes.records {
             let records = self.records.entry(stored.place.stream).or_default();
             records.push_back(stored.clone());
@@ -83,8 +83,8 @@ impl WriteBuffer {
     }
 
     /// The remaining changes of the oldest sealed segment, with records grouped by stream.
-    pub(crate) fn oldest(&self) -> Changes {
-        let mut changes = Changes::default();
+    pub(crate) fn oldest(&self) -> AtomicWriteBatch {
+        let mut changes = AtomicWriteBatch::default();
         let Some(delta) = self.sealed.front() else {
             return changes;
         };

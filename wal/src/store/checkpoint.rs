@@ -5,7 +5,7 @@
 //! Until it is fsynced, a restart replays the whole segment, and the next checkpoint skips the
 //! records that are already in SST files.
 
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::MetadataKey;
 use crate::format::record::StoredRecord;
 use crate::options::Options;
@@ -46,9 +46,9 @@ impl RocksStore {
     pub(crate) fn trim(&self) -> Result<(), StoreError> {
         // A running checkpoint may hold records that have been trimmed since it started.
         let _alone = self.checkpointing();
-        let changes = Changes {
+        let changes = AtomicWriteBatch {
             trims: self.buffer().trims(),
-            ..Changes::default()
+            ..AtomicWriteBatch::default()
         };
         if changes.trims.is_empty() {
             Ok(())

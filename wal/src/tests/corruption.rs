@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::segments::frames;
 use super::{append, copy, drain, fill, folder, open, options, queue, store_files};
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::{FORMAT, MetadataKey};
 use crate::store::{RecoveryMode, RocksStore};
 use crate::{OpenError, Outcome, Wal, recovery};
@@ -330,9 +330,9 @@ async fn newer_format_is_refused_and_unchanged() {
     let notes = vec![(MetadataKey::Format, (FORMAT + 1).to_le_bytes().to_vec())];
     store
         .write(
-            &Changes {
+            &AtomicWriteBatch {
                 notes,
-                ..Changes::default()
+                ..AtomicWriteBatch::default()
             },
             true,
         )

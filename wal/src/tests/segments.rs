@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::corruption::flip;
 use super::{append, copy, drain, fill, folder, next, number, open, options, queue, store_files};
-use crate::format::frame::Changes;
+use crate::format::frame::AtomicWriteBatch;
 use crate::format::frame::{BLOCK, FrameHeader, FrameLayout};
 use crate::format::metadata::{MetadataKey, QueueProgress};
 use crate::format::segment::{self, SegmentReader, SegmentWriter};
@@ -392,9 +392,9 @@ async fn frame_forged_in_a_payload_is_ignored() {
     fill(&log, &[&a], 0..2, 200).await;
     log.close();
     let last = frames(folder.path()).pop().unwrap();
-    let forged = Changes {
+    let forged = AtomicWriteBatch {
         forgotten: vec![MetadataKey::Queue(1)],
-        ..Changes::default()
+        ..AtomicWriteBatch::default()
     };
     let header = FrameHeader {
         number: last.number + 1,
@@ -422,9 +422,9 @@ async fn frame_after_a_torn_frame_is_never_replayed() {
     let last = frames(&path).pop().unwrap();
     let name = segment::list(&path).unwrap()[0];
     let at = last.at + last.length + BLOCK as u64;
-    let changes = Changes {
+    let changes = AtomicWriteBatch {
         forgotten: vec![MetadataKey::Queue(1)],
-        ..Changes::default()
+        ..AtomicWriteBatch::default()
     };
     let header = FrameHeader {
         number: last.number + 2,
@@ -479,9 +479,9 @@ async fn sequences_stay_above_a_cursor_ahead_of_the_clock() {
         cursor: 5,
         ..QueueProgress::default()
     };
-    let changes = Changes {
+    let changes = AtomicWriteBatch {
         notes: vec![(MetadataKey::Progress(1), progress.encode())],
-        ..Changes::default()
+        ..AtomicWriteBatch::default()
     };
     let last = frames(folder.path()).pop().unwrap();
     let header = FrameHeader {

@@ -79,9 +79,9 @@ pub fn attribute_key(attribute: &str) -> String {
 
 /// A handler, as a value in the configuration language.
 #[derive(Clone)]
-pub struct AuthHandler(Arc<Capabilities>);
+pub struct AuthHandler(Arc<AuthCapabilities>);
 
-struct Capabilities {
+struct AuthCapabilities {
     component: Arc<str>,
     client: Option<Arc<dyn ClientAuth>>,
     server: Option<Arc<dyn ServerAuth>>,
@@ -98,7 +98,7 @@ impl AuthHandler {
         client: Option<Arc<dyn ClientAuth>>,
         server: Option<Arc<dyn ServerAuth>>,
     ) -> Self {
-        Self(Arc::new(Capabilities {
+        Self(Arc::new(AuthCapabilities {
             component: component.clone(),
             client,
             server,
@@ -109,7 +109,7 @@ impl AuthHandler {
     /// Creates the handler of a storage component.
     pub fn of_storage(component: &Arc<str>, folder: Option<PathBuf>) -> Self {
         let component = component.clone();
-        Self(Arc::new(Capabilities {
+        Self(Arc::new(AuthCapabilities {
             component,
             client: None,
             server: None,

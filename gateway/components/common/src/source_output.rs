@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 
 use engine::{
     batch::{
-        Batch, BatchContext, CommitEffects, LokiPayload, MemoryReservation, OtlpPayload, Payload,
-        Refusal, RefusalKind, Tenant, WithEffects,
+        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, MemoryReservation,
+        OtlpPayload, Payload, Refusal, RefusalKind, Tenant,
     },
     delivery::Intake,
     graph::{ComponentContext, Fanout},
@@ -142,7 +142,7 @@ impl SourceOutput {
                 *items,
             );
         }
-        let with = WithEffects {
+        let with = CommitEffectsConsumer {
             consumer: self.outputs.clone(),
             appends: Vec::new(),
             effects,

@@ -103,7 +103,7 @@ impl fmt::Debug for CommitEffects {
 /// Wraps a consumer, and adds a source's own records and effects to the commit. The consumer is not
 /// called for an empty batch.
 #[derive(Debug)]
-pub struct WithEffects<C> {
+pub struct CommitEffectsConsumer<C> {
     /// The consumer of the batch.
     pub consumer: C,
     /// Records in addition to those of the destinations.
@@ -112,7 +112,7 @@ pub struct WithEffects<C> {
     pub effects: CommitEffects,
 }
 
-impl<C: Consumer> Consumer for WithEffects<C> {
+impl<C: Consumer> Consumer for CommitEffectsConsumer<C> {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let mut staged = match batch.items() {

@@ -21,7 +21,7 @@ mod tenant;
 pub use budget::{BudgetExhausted, MemoryBudget, MemoryReservation};
 pub use codec::{Codec, CodecError};
 pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, StagedWrites};
-pub use effects::{CommitEffects, DroppedItems, WithEffects};
+pub use effects::{CommitEffects, CommitEffectsConsumer, DroppedItems};
 pub use labels::{Labels, SERVICE_NAME};
 pub use loki::{LokiEntry, LokiPayload, LokiStream};
 pub use offload::offload;

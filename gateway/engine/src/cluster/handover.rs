@@ -27,11 +27,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::report::Report;
+use self::report::HandoverReport;
 pub(super) use self::{report::queue_group, times::HandoverTimes};
 use super::{
     OwnershipSnapshot,
-    order::{Schedule, unix_milliseconds},
+    order::{DeliverySchedule, unix_milliseconds},
 };
 
 /// How long a node waits for the others to apply the same ring. Clients wait too, and SDKs time out
@@ -50,13 +50,13 @@ pub(super) struct Handovers {
     pub(super) wal: wal::Wal,
     /// Where the times of handovers are kept, because a backlog outlives the process.
     pub(super) file: PathBuf,
-    pub(super) schedule: watch::Sender<Schedule>,
+    pub(super) schedule: watch::Sender<DeliverySchedule>,
     /// Cancelled when the node's components have stopped.
     pub(super) stopped: CancellationToken,
 }
 
 /// A handover in progress.
-struct Pending {
+struct PendingHandover {
     /// When it began, in Unix milliseconds.
     since: u64,
     deadline: Instant,
@@ -64,7 +64,7 @@ struct Pending {
     replaced: Vec<Arc<OwnershipSnapshot>>,
 }
 
-impl Pending {
+impl PendingHandover {
     fn new() -> Self {
         Self {
             since: unix_milliseconds(SystemTime::now()),
@@ -78,8 +78,9 @@ impl Handovers {
     /// Loads the schedule. A backlog from an earlier run must not be sent before this returns.
     pub(super) async fn restore(&self) {
         let handovers = HandoverTimes::load(&self.file).await;
-        let peers = Report::merge(&peer_reports(&self.cluster.views().borrow()));
-        self.schedule.send_replace(Schedule { handovers, peers });
+        let peers = HandoverReport::merge(&peer_reports(&self.cluster.views().borrow()));
+        self.schedule
+            .send_replace(DeliverySchedule { handovers, peers });
     }
 
     /// Runs until the node stops.
@@ -105,18 +106,18 @@ impl Handovers {
     async fn follow(&self, mut owners: watch::Receiver<Arc<OwnershipSnapshot>>) {
         let mut views = self.cluster.views();
         let mut current = owners.borrow_and_update().clone();
-        let mut pending = Some(Pending::new());
-        let mut report = Report::default();
+        let mut pending = Some(PendingHandover::new());
+        let mut report = HandoverReport::default();
         loop {
             let latest = owners.borrow_and_update().clone();
             if !Arc::ptr_eq(&latest, &current) {
                 let replaced = std::mem::replace(&mut current, latest);
-                let pending = pending.get_or_insert_with(Pending::new);
+                let pending = pending.get_or_insert_with(PendingHandover::new);
                 pending.replaced.push(replaced);
             }
             let peers = peer_reports(&views.borrow_and_update());
             self.schedule.send_if_modified(|schedule| {
-                let backlogs = Report::merge(&peers);
+                let backlogs = HandoverReport::merge(&peers);
                 std::mem::replace(&mut schedule.peers, backlogs) != schedule.peers
             });
             let is_stopped = self.stopped.is_cancelled();
@@ -181,10 +182,10 @@ impl Handovers {
 }
 
 /// The reports of the other members, and of those that have left recently.
-fn peer_reports(view: &View) -> Vec<Report> {
+fn peer_reports(view: &View) -> Vec<HandoverReport> {
     let others = view.handovers().filter(|(name, ..)| *name != view.me());
     let reports = others.filter_map(|(_, text, is_running)| {
-        let report: Report = text.parse().ok()?;
+        let report: HandoverReport = text.parse().ok()?;
         Some(if is_running { report } else { report.stopped() })
     });
     reports.collect()

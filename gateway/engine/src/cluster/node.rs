@@ -21,8 +21,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ClusterKeys, ClusterStatus, HandlerGuard, JoinAddresses, KeyOwnership, Lease, MinimumSize,
-    OwnershipSnapshot, PeerAck, PeerError, PeerHandler, PeerRequest, QueueOrder, Workload,
+    ClusterKeys, ClusterStatus, HandlerGuard, JoinAddresses, KeyOwnership, MinimumSize,
+    OwnershipLease, OwnershipSnapshot, PeerAck, PeerError, PeerHandler, PeerRequest, QueueOrder,
+    Workload,
     admission::ClusterAdmission,
     audit::{AuditResult, OwnershipAudit},
     balance,
@@ -31,7 +32,7 @@ use super::{
     handover::Handovers,
     join::ClusterJoiner,
     metrics::ClusterMetrics,
-    order::{DeliveryOrder, Schedule},
+    order::{DeliveryOrder, DeliverySchedule},
     ownership::PreviousRing,
     rpc::{self, PeerClient, PeerServer},
 };
@@ -210,7 +211,7 @@ impl ClusterNode {
             async move { joiner.run(&cluster).await }
         });
         let (schedule, stopped) = (
-            watch::Sender::<Schedule>::default(),
+            watch::Sender::<DeliverySchedule>::default(),
             CancellationToken::new(),
         );
         let order = DeliveryOrder::new(schedule.subscribe());
@@ -286,7 +287,7 @@ impl ClusterNode {
     }
 
     /// Waits until the members agree on the ring, for a few seconds at most, and leases it.
-    pub async fn agreed_owners(&self) -> (Arc<OwnershipSnapshot>, Lease) {
+    pub async fn agreed_owners(&self) -> (Arc<OwnershipSnapshot>, OwnershipLease) {
         let mut owners = self.owners();
         loop {
             let current = {

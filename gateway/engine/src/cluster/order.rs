@@ -25,7 +25,7 @@ const LOG_AFTER: Duration = Duration::from_secs(10);
 
 /// Undelivered metrics from before a handover. Times are Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Backlogs {
+pub(super) struct HandoverBacklogs {
     /// The start of a handover in progress. Until it ends, any queue may still receive such data.
     pub(super) changing_since: Option<u64>,
     /// When the oldest record was accepted, by group of queues.
@@ -34,16 +34,16 @@ pub(super) struct Backlogs {
 
 /// The inputs that decide which records may be sent.
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(super) struct DeliverySchedule {
     pub(super) handovers: HandoverTimes,
     /// The backlogs of the other nodes.
-    pub(super) peers: Backlogs,
+    pub(super) peers: HandoverBacklogs,
 }
 
 /// The state that all queues of a node share.
 #[derive(Clone, Debug)]
 pub(super) struct DeliveryOrder {
-    schedule: watch::Receiver<Schedule>,
+    schedule: watch::Receiver<DeliverySchedule>,
     /// When the newest completed request was accepted, by group of queues.
     delivered: Arc<Mutex<HashMap<u32, u64>>>,
 }
@@ -53,12 +53,12 @@ pub(super) struct DeliveryOrder {
 pub struct QueueOrder {
     node: DeliveryOrder,
     group: u32,
-    waiting: Option<Waiting>,
+    waiting: Option<BacklogWait>,
 }
 
 /// A wait for another node's backlog.
 #[derive(Debug)]
-struct Waiting {
+struct BacklogWait {
     /// The oldest record of that backlog. It changes when the backlog makes progress.
     oldest: u64,
     since: Instant,
@@ -66,7 +66,7 @@ struct Waiting {
     has_timed_out: bool,
 }
 
-impl Schedule {
+impl DeliverySchedule {
     /// The oldest record on another node that a record accepted at `accepted` has to wait for.
     fn blocker(&self, group: u32, accepted: u64, delivered: u64) -> Option<u64> {
         // Nodes complete the same handover up to this far apart.
@@ -85,7 +85,7 @@ impl Schedule {
 }
 
 impl DeliveryOrder {
-    pub(super) fn new(schedule: watch::Receiver<Schedule>) -> Self {
+    pub(super) fn new(schedule: watch::Receiver<DeliverySchedule>) -> Self {
         let delivered = Arc::default();
         Self {
             schedule,
@@ -125,7 +125,7 @@ impl QueueOrder {
             };
             let is_logged = self.waiting.as_ref().is_some_and(|wait| wait.is_logged);
             self.waiting.take_if(|waiting| waiting.oldest != oldest);
-            let waiting = self.waiting.get_or_insert_with(|| Waiting {
+            let waiting = self.waiting.get_or_insert_with(|| BacklogWait {
                 oldest,
                 since: Instant::now(),
                 is_logged,
@@ -196,8 +196,8 @@ mod tests {
     }
 
     /// A queue on a node with handovers at 100 s and 200 s.
-    fn queue() -> (watch::Sender<Schedule>, QueueOrder) {
-        let mut schedule = Schedule::default();
+    fn queue() -> (watch::Sender<DeliverySchedule>, QueueOrder) {
+        let mut schedule = DeliverySchedule::default();
         schedule.handovers.push(100_000);
         schedule.handovers.push(200_000);
         let (sender, receiver) = watch::channel(schedule);
@@ -207,7 +207,7 @@ mod tests {
         )
     }
 
-    fn set_backlog(schedule: &watch::Sender<Schedule>, queue: &str, seconds: u64) {
+    fn set_backlog(schedule: &watch::Sender<DeliverySchedule>, queue: &str, seconds: u64) {
         let oldest = [(queue_group(queue).unwrap(), seconds * 1000)].into();
         schedule.send_modify(|schedule| schedule.peers.oldest = oldest);
     }

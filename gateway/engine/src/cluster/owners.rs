@@ -30,7 +30,7 @@ struct Membership {
 /// Held while metrics are accepted according to a snapshot. The next owners of their series start
 /// only when it has been dropped, or after a timeout.
 #[derive(Clone, Debug, Default)]
-pub struct Lease {
+pub struct OwnershipLease {
     _token: Option<TaskTrackerToken>,
 }
 
@@ -80,9 +80,9 @@ impl OwnershipSnapshot {
 
     /// Leases this snapshot. Call it while the snapshot is borrowed from its channel, so that it
     /// cannot have been replaced already.
-    pub fn lease(&self) -> Lease {
+    pub fn lease(&self) -> OwnershipLease {
         let _token = self.membership.as_ref().map(|it| it.leases.token());
-        Lease { _token }
+        OwnershipLease { _token }
     }
 
     pub(super) fn is_leased(&self) -> bool {

@@ -30,26 +30,26 @@ struct TargetGroup {
 
 /// The reason a list of target groups is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupError(String);
+pub struct TargetGroupError(String);
 
-impl fmt::Display for GroupError {
+impl fmt::Display for TargetGroupError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0)
     }
 }
 
-impl std::error::Error for GroupError {}
+impl std::error::Error for TargetGroupError {}
 
 /// Parses a JSON list of target groups.
 ///
 /// # Errors
 ///
 /// If the list is invalid or has too many targets.
-pub fn parse_json(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, GroupError> {
+pub fn parse_json(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, TargetGroupError> {
     // Go tolerates invalid UTF-8.
     let text = of_utf16(text).unwrap_or_else(|| String::from_utf8_lossy(text));
     let groups: Option<Vec<Option<TargetGroup>>> = serde_json::from_str(strip_bom(&text))
-        .map_err(|error| GroupError(format!("invalid list of target groups: {error}")))?;
+        .map_err(|error| TargetGroupError(format!("invalid list of target groups: {error}")))?;
     flatten(groups.unwrap_or_default().into_iter().flatten(), source)
 }
 
@@ -59,8 +59,8 @@ pub fn parse_json(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, G
 /// # Errors
 ///
 /// If the list is invalid or has too many targets.
-pub fn parse_yaml(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, GroupError> {
-    let wrong = |why: String| GroupError(format!("invalid list of target groups: {why}"));
+pub fn parse_yaml(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, TargetGroupError> {
+    let wrong = |why: String| TargetGroupError(format!("invalid list of target groups: {why}"));
     let text = match of_utf16(text) {
         Some(text) => text,
         None => std::str::from_utf8(text)
@@ -147,7 +147,7 @@ impl TargetGroup {
 fn flatten(
     groups: impl Iterator<Item = TargetGroup>,
     source: SourceLabel<'_>,
-) -> Result<Vec<Target>, GroupError> {
+) -> Result<Vec<Target>, TargetGroupError> {
     let mut targets = Vec::new();
     let address: Arc<str> = "__address__".into();
     let origin: (Arc<str>, Arc<str>) = (source.label.into(), source.value.into());
@@ -161,7 +161,7 @@ fn flatten(
             .collect();
         let places = group.targets.unwrap_or_default();
         if targets.len() + places.len() > TARGETS_MAX {
-            return Err(GroupError(format!(
+            return Err(TargetGroupError(format!(
                 "found more than {TARGETS_MAX} targets; split them across several sources"
             )));
         }
@@ -249,7 +249,7 @@ mod tests {
         ])];
         let yaml = "- targets: ['a:1']\r\n  labels:\r\n    town: K\u{f6}ln\r\n";
         let json = "[{\"Targets\": [\"a:1\"], \"Labels\": {\"town\": \"K\u{f6}ln\"}}]\r\n";
-        type Parse = fn(&[u8], SourceLabel<'_>) -> Result<Vec<Target>, GroupError>;
+        type Parse = fn(&[u8], SourceLabel<'_>) -> Result<Vec<Target>, TargetGroupError>;
         for (text, parse) in [(yaml, parse_yaml as Parse), (json, parse_json)] {
             let marked = format!("{BYTE_ORDER_MARK}{text}");
             let units = || marked.encode_utf16();

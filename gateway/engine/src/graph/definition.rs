@@ -58,7 +58,7 @@ pub struct Definition {
     pub exports: fn() -> &'static Schema,
     /// Its behaviour under `corten test`. The default does no I/O.
     pub part: TestRole,
-    pub(super) decode: fn(&Body, &mut Decoder<'_>) -> Option<Box<dyn Arguments>>,
+    pub(super) decode: fn(&Body, &mut Decoder<'_>) -> Option<Box<dyn ErasedArguments>>,
     /// Set if it must fetch its exports before its dependents can be built.
     pub(super) open: Option<Open>,
     /// Set if it imports a module.
@@ -178,15 +178,18 @@ impl fmt::Debug for Definition {
     }
 }
 
-fn decode<C: Component>(body: &Body, decoder: &mut Decoder<'_>) -> Option<Box<dyn Arguments>> {
+fn decode<C: Component>(
+    body: &Body,
+    decoder: &mut Decoder<'_>,
+) -> Option<Box<dyn ErasedArguments>> {
     let arguments = <C::Arguments as syntax::Arguments>::decode(body, decoder)?;
     Some(Box::new(DecodedArguments::<C>(arguments)))
 }
 
 /// The decoded arguments of any component.
-pub(super) trait Arguments: Send + Sync {
+pub(super) trait ErasedArguments: Send + Sync {
     /// Whether both arguments would build the same component.
-    fn equals(&self, other: &dyn Arguments) -> bool;
+    fn equals(&self, other: &dyn ErasedArguments) -> bool;
 
     /// Builds the component.
     fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn ComponentInstance>, ComponentError>;
@@ -200,13 +203,13 @@ pub(super) trait Arguments: Send + Sync {
 struct DecodedArguments<C: Component>(C::Arguments);
 
 /// Downcasts arguments to those of `C`.
-pub(super) fn decoded<C: Component>(arguments: &dyn Arguments) -> Option<&C::Arguments> {
+pub(super) fn decoded<C: Component>(arguments: &dyn ErasedArguments) -> Option<&C::Arguments> {
     let decoded = arguments.as_any().downcast_ref::<DecodedArguments<C>>()?;
     Some(&decoded.0)
 }
 
-impl<C: Component> Arguments for DecodedArguments<C> {
-    fn equals(&self, other: &dyn Arguments) -> bool {
+impl<C: Component> ErasedArguments for DecodedArguments<C> {
+    fn equals(&self, other: &dyn ErasedArguments) -> bool {
         other
             .as_any()
             .downcast_ref::<Self>()
@@ -230,13 +233,13 @@ impl<C: Component> Arguments for DecodedArguments<C> {
 }
 
 /// Builds a component and performs its initial fetch.
-pub(super) type Open = fn(&dyn Arguments, ComponentContext) -> Opened;
+pub(super) type Open = fn(&dyn ErasedArguments, ComponentContext) -> Opened;
 
 /// The future of an initial fetch.
 pub(super) type Opened =
     Pin<Box<dyn Future<Output = Result<Arc<dyn ComponentInstance>, ComponentError>> + Send>>;
 
-fn open<C: FetchExports>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
+fn open<C: FetchExports>(arguments: &dyn ErasedArguments, ctx: ComponentContext) -> Opened {
     let built = decoded::<C>(arguments)
         .ok_or_else(|| "the arguments belong to a different component type".into())
         .and_then(|arguments| C::build(arguments.clone(), ctx));

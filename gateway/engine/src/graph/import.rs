@@ -6,7 +6,7 @@ use syntax::{CapsuleValue, Schema, SourceFile, Value};
 
 use super::{
     ComponentError, FetchExports,
-    definition::{self, Arguments},
+    definition::{self, ErasedArguments},
 };
 
 /// A component that provides a module. When it publishes new content, the engine replaces
@@ -73,10 +73,11 @@ impl syntax::Exports for ModuleContent {
 }
 
 /// A type-erased [`ModuleSource::read`].
-pub(super) type Read = fn(&dyn Arguments, &str) -> Option<Result<ModuleContent, ComponentError>>;
+pub(super) type Read =
+    fn(&dyn ErasedArguments, &str) -> Option<Result<ModuleContent, ComponentError>>;
 
 pub(super) fn read<C: ModuleSource>(
-    arguments: &dyn Arguments,
+    arguments: &dyn ErasedArguments,
     name: &str,
 ) -> Option<Result<ModuleContent, ComponentError>> {
     C::read(definition::decoded::<C>(arguments)?, name)

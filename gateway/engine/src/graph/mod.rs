@@ -33,7 +33,7 @@ pub use builder::structural;
 pub use component::{Component, ComponentContext, FetchExports, TargetsDown};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use engine::{
-    BlockSource, Engine, NodeDetail, NodeKind, NodeValues, NodeView, ReloadSummary,
+    BlockSource, ComponentValues, Engine, NodeDetail, NodeKind, NodeView, ReloadSummary,
     checking_library, standard_library,
 };
 pub use error::{ComponentError, ErrorContext};

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::{
     ComponentContext, ComponentPort, Definition, Health, HealthReport,
-    definition::{Arguments, ComponentInstance},
+    definition::{ComponentInstance, ErasedArguments},
     export::ExportPublisher,
     plan::{BlockKind, PlannedNode},
     supervise::{ComponentTask, StartState},
@@ -32,7 +32,7 @@ pub(super) struct GraphNode {
 
 /// A node's component instance and task.
 pub(super) struct NodeRuntime {
-    pub(super) arguments: Box<dyn Arguments>,
+    pub(super) arguments: Box<dyn ErasedArguments>,
     pub(super) instance: Arc<dyn ComponentInstance>,
     /// The instance number. Exports from other instances are ignored.
     pub(super) number: u64,
@@ -95,7 +95,7 @@ fn services_of(node: &PlannedNode, services: &Services) -> Services {
 /// The result of evaluating a block.
 pub(super) struct EvaluatedBlock {
     /// `None` if they are invalid, which the diagnostics report, or depend on an unknown value.
-    pub(super) arguments: Option<Box<dyn Arguments>>,
+    pub(super) arguments: Option<Box<dyn ErasedArguments>>,
     /// The files named in the arguments, with their source spans.
     pub(super) files: Vec<(Span, String)>,
 }
@@ -156,7 +156,7 @@ impl PlannedNode {
     /// Builds the component. An error points to its block.
     pub(super) fn build(
         &self,
-        arguments: &dyn Arguments,
+        arguments: &dyn ErasedArguments,
         ctx: ComponentContext,
     ) -> Result<Arc<dyn ComponentInstance>, Diagnostic> {
         arguments
@@ -214,7 +214,7 @@ impl GraphNode {
     }
 
     /// Whether the running component has the same type and arguments as `other`.
-    pub(super) fn would_be(&self, other: &PlannedNode, arguments: &dyn Arguments) -> bool {
+    pub(super) fn would_be(&self, other: &PlannedNode, arguments: &dyn ErasedArguments) -> bool {
         let same_kind = match (self.planned.definition(), other.definition()) {
             (Some(one), Some(other)) => std::ptr::eq(one, other),
             _ => false,

@@ -130,19 +130,19 @@ impl ConnectionActivity {
     }
 
     /// Counts a request as in flight until the returned guard is dropped.
-    pub(super) fn begin(self: &Arc<Self>) -> InFlight {
+    pub(super) fn begin(self: &Arc<Self>) -> InFlightGuard {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.in_flight.fetch_add(1, Ordering::Relaxed);
         self.touch();
-        InFlight(self.clone())
+        InFlightGuard(self.clone())
     }
 }
 
 /// A guard for a request in flight.
 #[derive(Debug)]
-pub struct InFlight(Arc<ConnectionActivity>);
+pub struct InFlightGuard(Arc<ConnectionActivity>);
 
-impl Drop for InFlight {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
         self.0.answered.fetch_add(1, Ordering::Relaxed);
@@ -179,8 +179,8 @@ impl CountedService {
 type Answer = Result<Response<CountedBody>, Infallible>;
 
 type Counting = future::Map<
-    future::Join<BoxFuture<'static, Response<AnyBody>>, future::Ready<InFlight>>,
-    fn((Response<AnyBody>, InFlight)) -> Answer,
+    future::Join<BoxFuture<'static, Response<AnyBody>>, future::Ready<InFlightGuard>>,
+    fn((Response<AnyBody>, InFlightGuard)) -> Answer,
 >;
 
 impl Service<Request<Incoming>> for CountedService {
@@ -212,7 +212,7 @@ impl Service<Request<Incoming>> for CountedService {
 /// A response body that keeps its request counted as in flight.
 pub(super) struct CountedBody {
     body: AnyBody,
-    _in_flight: InFlight,
+    _in_flight: InFlightGuard,
 }
 
 impl Body for CountedBody {

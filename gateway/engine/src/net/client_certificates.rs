@@ -51,7 +51,7 @@ impl ClientCertificates {
                 if let Some(hints) = hints {
                     add(&mut trusted, hints)?;
                 }
-                Ok(Some(Arc::new(AnyClient {
+                Ok(Some(Arc::new(AcceptAnyClientVerifier {
                     signatures: SignatureAlgorithms(provider.clone()),
                     required: *required,
                     hints: trusted.subjects(),
@@ -88,13 +88,13 @@ impl ClientCertificates {
 
 /// Accepts any certificate, but still verifies that the client holds its private key.
 #[derive(Debug)]
-struct AnyClient {
+struct AcceptAnyClientVerifier {
     signatures: SignatureAlgorithms,
     required: bool,
     hints: Vec<DistinguishedName>,
 }
 
-impl ClientCertVerifier for AnyClient {
+impl ClientCertVerifier for AcceptAnyClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.required
     }

@@ -22,7 +22,7 @@ pub(super) struct FailureCounter(Arc<AtomicU32>);
 
 /// A request in flight on a multiplexed connection. Dropping it without a response counts as a
 /// failure.
-pub(super) struct Attempt(Option<FailureCounter>);
+pub(super) struct RequestAttempt(Option<FailureCounter>);
 
 impl FailureCounter {
     /// Records a response.
@@ -35,8 +35,8 @@ impl FailureCounter {
     }
 
     /// Starts tracking a request.
-    pub(super) fn attempt(&self) -> Attempt {
-        Attempt(Some(self.clone()))
+    pub(super) fn attempt(&self) -> RequestAttempt {
+        RequestAttempt(Some(self.clone()))
     }
 
     /// Whether the connection must not be used again.
@@ -45,14 +45,14 @@ impl FailureCounter {
     }
 }
 
-impl Attempt {
+impl RequestAttempt {
     /// Records that a response arrived, regardless of its status.
     pub(super) fn answered(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Attempt {
+impl Drop for RequestAttempt {
     fn drop(&mut self) {
         if let Some(failures) = &self.0 {
             failures.count(true);

@@ -22,7 +22,7 @@ use http_body::{Body, Frame};
 use hyper::rt::Executor;
 
 use super::{
-    activity::{ConnectionActivity, InFlight},
+    activity::{ConnectionActivity, InFlightGuard},
     body::PacedBodyReader,
     grpc::GrpcResponseBody,
     keepalive::KeepalivePinger,
@@ -82,21 +82,21 @@ impl Body for CallBody {
 }
 
 /// A type-erased service.
-pub(super) trait AnyService: Send + Sync {
+pub(super) trait ErasedGrpcService: Send + Sync {
     fn handle(
         self: Arc<Self>,
         call: IncomingCall,
         respond: SendResponse<Bytes>,
-        in_flight: InFlight,
+        in_flight: InFlightGuard,
     ) -> BoxFuture<'static, ()>;
 }
 
-impl<S: GrpcMethodService> AnyService for S {
+impl<S: GrpcMethodService> ErasedGrpcService for S {
     fn handle(
         self: Arc<Self>,
         mut call: IncomingCall,
         mut respond: SendResponse<Bytes>,
-        in_flight: InFlight,
+        in_flight: InFlightGuard,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut answer = pin!(self.answer(&mut call));
@@ -135,7 +135,7 @@ fn send(
 /// A future that serves a connection until it closes.
 pub(super) struct GrpcConnection<'a> {
     limits: &'a ServerLimits,
-    service: Arc<dyn AnyService>,
+    service: Arc<dyn ErasedGrpcService>,
     executor: RequestExecutor,
     activity: Arc<ConnectionActivity>,
     client: Option<IpAddr>,
@@ -154,7 +154,7 @@ impl<'a> GrpcConnection<'a> {
     pub(super) fn new(
         wire: Box<dyn ConnectionIo>,
         limits: &'a ServerLimits,
-        service: Arc<dyn AnyService>,
+        service: Arc<dyn ErasedGrpcService>,
         executor: RequestExecutor,
         activity: Arc<ConnectionActivity>,
         client: Option<IpAddr>,

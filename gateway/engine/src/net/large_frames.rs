@@ -35,7 +35,7 @@ const FLAG_PADDED: u8 = 8;
 /// A frame header: length (3 bytes), type, flags, stream ID (4 bytes).
 type Header = [u8; HEADER];
 
-pub(super) struct LargeFrames {
+pub(super) struct LargeFrameLimiter {
     /// Maximum size of a normal frame.
     usual: u32,
     permits: Arc<Semaphore>,
@@ -51,7 +51,7 @@ pub(super) struct LargeFrames {
     unread: usize,
 }
 
-impl LargeFrames {
+impl LargeFrameLimiter {
     /// Creates the state for a new connection.
     pub(super) fn new(usual: u32, permits: Arc<Semaphore>) -> Self {
         Self {
@@ -116,7 +116,7 @@ impl LargeFrames {
     }
 }
 
-impl ReadFilter for LargeFrames {
+impl ReadFilter for LargeFrameLimiter {
     fn poll_read(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -178,8 +178,8 @@ mod tests {
         [&with_length(header, payload.len() as u32)[..], payload].concat()
     }
 
-    fn frames(permits: usize) -> LargeFrames {
-        LargeFrames::new(USUAL, Arc::new(Semaphore::new(permits)))
+    fn frames(permits: usize) -> LargeFrameLimiter {
+        LargeFrameLimiter::new(USUAL, Arc::new(Semaphore::new(permits)))
     }
 
     /// Reads `bytes` of payload and returns the lengths of the frames.
@@ -238,7 +238,7 @@ mod tests {
         let large = frame(TYPE_DATA, 0, 1, &[7; 150]);
         let sent = [&[0; PREFACE][..], &large, &large].concat();
         let connect = async || {
-            let mut stream = LargeFrames::new(USUAL, permits.clone()).over(&sent[..]);
+            let mut stream = LargeFrameLimiter::new(USUAL, permits.clone()).over(&sent[..]);
             stream.read_exact(&mut [0; PREFACE]).await.unwrap();
             (lengths(&mut stream, 300).await, stream)
         };

@@ -41,11 +41,11 @@ pub struct PingPolicy {
 
 /// A connection whose frames are inspected.
 #[derive(Debug)]
-pub struct PingLimited<S> {
+pub struct PingLimitedStream<S> {
     stream: S,
-    frames: FrameTracker,
+    frames: Http2FrameTracker,
     /// Outgoing frames. A GOAWAY can only be inserted between two of them.
-    answers: FrameTracker,
+    answers: Http2FrameTracker,
     /// Set once the client has violated the policy.
     closing: Option<GoAway>,
     /// `None` if pings are not limited.
@@ -53,13 +53,13 @@ pub struct PingLimited<S> {
     activity: Arc<ConnectionActivity>,
 }
 
-impl<S> PingLimited<S> {
+impl<S> PingLimitedStream<S> {
     /// Wraps a new connection.
     pub fn new(stream: S, policy: Option<PingPolicy>, activity: Arc<ConnectionActivity>) -> Self {
         Self {
             stream,
-            frames: FrameTracker::after(PREFACE),
-            answers: FrameTracker::after(0),
+            frames: Http2FrameTracker::after(PREFACE),
+            answers: Http2FrameTracker::after(0),
             closing: None,
             enforcer: policy.map(PingEnforcer::new),
             activity,
@@ -67,7 +67,7 @@ impl<S> PingLimited<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimited<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimitedStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -109,7 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimited<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for PingLimited<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for PingLimitedStream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -228,7 +228,7 @@ const FLAG_ACK: u8 = 1;
 
 /// Tracks frame boundaries without parsing payloads.
 #[derive(Debug)]
-struct FrameTracker {
+struct Http2FrameTracker {
     /// Bytes until the next header.
     skip: usize,
     header: [u8; HEADER],
@@ -239,7 +239,7 @@ struct FrameTracker {
     last_stream: u32,
 }
 
-impl FrameTracker {
+impl Http2FrameTracker {
     /// Expects the first frame after `skip` bytes.
     fn after(skip: usize) -> Self {
         Self {
@@ -343,7 +343,7 @@ mod tests {
             bytes.extend(frame(kind, flags, length));
         }
         for size in [1, 2, 7, 9, 10, 64, bytes.len()] {
-            let mut frames = FrameTracker::after(PREFACE);
+            let mut frames = Http2FrameTracker::after(PREFACE);
             let pings: u32 = bytes.chunks(size).map(|chunk| frames.pings(chunk)).sum();
             assert_eq!(pings, 2, "in chunks of {size}");
         }
@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn http2_starts_with_the_first_frame() {
         let bytes = [vec![b'P'; PREFACE], frame(4, 0, 0)].concat();
-        let mut frames = FrameTracker::after(PREFACE);
+        let mut frames = Http2FrameTracker::after(PREFACE);
         frames.pings(&bytes[..bytes.len() - 1]);
         assert!(!frames.has_begun);
         frames.pings(&bytes[bytes.len() - 1..]);
@@ -370,7 +370,7 @@ mod tests {
         ] {
             let (mut client, server) = tokio::io::duplex(1024);
             let activity = Arc::new(ConnectionActivity::new());
-            let mut server = PingLimited::new(server, policy, activity.clone());
+            let mut server = PingLimitedStream::new(server, policy, activity.clone());
             let mut buffer = [0; 64];
             client.write_all(&[b'P'; PREFACE]).await.unwrap();
             assert_eq!(server.read(&mut buffer).await.unwrap(), PREFACE);
@@ -390,7 +390,7 @@ mod tests {
         for is_whole in [true, false] {
             let (mut client, server) = tokio::io::duplex(4096);
             let activity = Arc::new(ConnectionActivity::new());
-            let mut server = PingLimited::new(server, Some(policy), activity);
+            let mut server = PingLimitedStream::new(server, Some(policy), activity);
             let settings = frame(4, 0, 6);
             let sent = if is_whole { settings.len() } else { HEADER };
             server.write_all(&settings[..sent]).await.unwrap();

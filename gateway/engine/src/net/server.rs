@@ -33,11 +33,11 @@ use super::{
     accept::accept_evicting,
     activity::{ClientAddress, ConnectionActivity, CountedService},
     grpc_server,
-    large_frames::{LargeFrames, WHOLE_CONNECTIONS},
+    large_frames::{LargeFrameLimiter, WHOLE_CONNECTIONS},
     lifetime::{ConnectionLifetime, FAR, FIRST_REQUEST, LifetimeAction},
     linger::LingeringStream,
     listener::{AcceptedStream, Listener},
-    pings::{PingLimited, PingPolicy},
+    pings::{PingLimitedStream, PingPolicy},
     read_ahead::ReadAhead,
     reading::ReadFilter,
     service::{AnyError, AnyService, TowerAdapter},
@@ -251,7 +251,8 @@ impl ServerConfig {
                 service,
                 whole_frames,
             } => {
-                let wire = Box::new(LargeFrames::new(limits.frame_size, whole_frames).over(wire));
+                let wire =
+                    Box::new(LargeFrameLimiter::new(limits.frame_size, whole_frames).over(wire));
                 let activity = activity.clone();
                 let connection = pin!(grpc_server::GrpcConnection::new(
                     wire, limits, service, executor, activity, client
@@ -303,7 +304,7 @@ impl ServerConfig {
         };
         if is_grpc {
             let policy = self.limits.ping_policy;
-            wire = Box::new(PingLimited::new(wire, policy, activity.clone()));
+            wire = Box::new(PingLimitedStream::new(wire, policy, activity.clone()));
         }
         Some(wire)
     }
@@ -348,7 +349,7 @@ impl ServerConfig {
 enum RequestService {
     Http(Arc<dyn AnyService>),
     Grpc {
-        service: Arc<dyn grpc_server::AnyService>,
+        service: Arc<dyn grpc_server::ErasedGrpcService>,
         /// Permits for connections whose large frames are not split.
         whole_frames: Arc<Semaphore>,
     },

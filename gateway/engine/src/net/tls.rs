@@ -324,7 +324,7 @@ fn client_config(
     let builder = if skip_verify {
         builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyServer(schemes(&provider))))
+            .with_custom_certificate_verifier(Arc::new(AcceptAnyServerVerifier(schemes(&provider))))
     } else {
         let verifier = trusted(settings)?
             .of_servers(provider)
@@ -547,7 +547,7 @@ fn group(name: &str) -> Result<&'static dyn SupportedKxGroup, TlsError> {
 /// Accepts every server. The handshake signature is not verified either: an attacker could present
 /// any certificate anyway, and old devices use keys that rustls cannot verify.
 #[derive(Debug)]
-struct AnyServer(Vec<SignatureScheme>);
+struct AcceptAnyServerVerifier(Vec<SignatureScheme>);
 
 /// All signature schemes that a server's certificate may require.
 fn schemes(provider: &CryptoProvider) -> Vec<SignatureScheme> {
@@ -561,7 +561,7 @@ fn schemes(provider: &CryptoProvider) -> Vec<SignatureScheme> {
     schemes
 }
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for AcceptAnyServerVerifier {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

@@ -16,7 +16,7 @@ const PREEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Lets an operator's command take a queue from its consumer, and find the running destinations.
 #[derive(Debug, Default)]
-pub struct QueueRegistry {
+pub struct QueueLockRegistry {
     locks: Mutex<HashMap<String, Weak<QueueLock>>>,
     /// For each destination, the signals that make its senders look for new queues. There are two
     /// senders while a reload replaces one.
@@ -67,7 +67,7 @@ impl QueueLock {
     }
 }
 
-impl QueueRegistry {
+impl QueueLockRegistry {
     /// The lock of the queue with this name.
     pub fn lock_of(&self, queue: &str) -> Arc<QueueLock> {
         let mut locks = lock(&self.locks);

@@ -65,14 +65,14 @@ pub struct AttributeSelector {
     /// The attribute key.
     pub key: String,
     /// The value to use if the attribute is missing.
-    pub default: Option<DefaultValue>,
+    pub default: Option<AttributeDefault>,
     /// Whether items without the attribute are still counted.
     pub is_optional: bool,
 }
 
 /// The default value of an attribute.
 #[derive(Clone, Debug, PartialEq)]
-pub enum DefaultValue {
+pub enum AttributeDefault {
     /// A string.
     Text(String),
     /// An integer.
@@ -83,7 +83,7 @@ pub enum DefaultValue {
     Bool(bool),
 }
 
-impl DefaultValue {
+impl AttributeDefault {
     fn lend(&self) -> AttributeValue<'_> {
         match self {
             Self::Text(text) => AttributeValue::Text(text),
@@ -251,7 +251,7 @@ fn labels<'a>(
             .filter_map(|around| item.attribute(*around, &wanted.key));
         match found
             .next()
-            .or_else(|| wanted.default.as_ref().map(DefaultValue::lend))
+            .or_else(|| wanted.default.as_ref().map(AttributeDefault::lend))
         {
             Some(value) => labels.add(&wanted.key, value),
             None if wanted.is_optional => {}
@@ -274,7 +274,7 @@ fn resource<'a>(
     }
     for wanted in &definition.resource {
         let found = item.attribute(AttributeLevel::Resource, &wanted.key);
-        if let Some(value) = found.or_else(|| wanted.default.as_ref().map(DefaultValue::lend)) {
+        if let Some(value) = found.or_else(|| wanted.default.as_ref().map(AttributeDefault::lend)) {
             labels.add(&wanted.key, value);
         }
     }

@@ -75,7 +75,7 @@ impl ArchiveFormat {
 }
 
 /// The contents of an open file, decompressed if necessary.
-pub(crate) struct FileContents<D: FileSystem> {
+pub(crate) struct DecompressingReader<D: FileSystem> {
     disk: Arc<D>,
     file: Arc<D::File>,
     decompressor: Option<Decompressor>,
@@ -99,7 +99,7 @@ pub(crate) struct FileFingerprint {
     pub(crate) line: u64,
 }
 
-impl<D: FileSystem> FileContents<D> {
+impl<D: FileSystem> DecompressingReader<D> {
     pub(crate) fn new(disk: Arc<D>, file: D::File, format: Option<ArchiveFormat>) -> Self {
         let decompressor = format.map(|format| Decompressor {
             format,

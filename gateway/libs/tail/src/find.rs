@@ -11,7 +11,7 @@ use encoding_rs::Encoding;
 
 use crate::{
     ArchiveFormat, FileStat, FileSystem, ReadPosition, TailNotice, TailStart, Tailer,
-    archive::{FileContents, FileFingerprint},
+    archive::{DecompressingReader, FileFingerprint},
     lines::{encoding_of, last_end},
     log::{EofAction, file_version},
     log_file::{LogFile, begins_with, recognise},
@@ -116,7 +116,7 @@ impl<D: FileSystem> Tailer<D> {
     fn open_at(
         &mut self,
         place: ReadPosition,
-        mut text: FileContents<D>,
+        mut text: DecompressingReader<D>,
         stat: FileStat,
         now: u64,
     ) -> bool {
@@ -188,7 +188,12 @@ impl<D: FileSystem> Tailer<D> {
 
     /// Starts on a file that was not read under this path before. Returns `None` if it should be
     /// ignored for now.
-    fn first(&mut self, mut text: FileContents<D>, stat: FileStat, now: u64) -> Option<LogFile<D>> {
+    fn first(
+        &mut self,
+        mut text: DecompressingReader<D>,
+        stat: FileStat,
+        now: u64,
+    ) -> Option<LogFile<D>> {
         if self.is_read_by_other(&stat) || self.is_early(&stat, now) {
             return None;
         }
@@ -229,7 +234,7 @@ impl<D: FileSystem> Tailer<D> {
     /// IDs are reused.
     fn read_before(
         &self,
-        text: &mut FileContents<D>,
+        text: &mut DecompressingReader<D>,
         stat: &FileStat,
     ) -> Option<(u64, FileFingerprint)> {
         let place = self.known.place(stat.id)?;
@@ -242,7 +247,7 @@ impl<D: FileSystem> Tailer<D> {
     /// `may_be_copied`, have the same modification time.
     fn read_in_any_file(
         &self,
-        text: &mut FileContents<D>,
+        text: &mut DecompressingReader<D>,
         stat: &FileStat,
         may_be_copied: bool,
     ) -> Option<(u64, FileFingerprint)> {
@@ -276,7 +281,7 @@ impl<D: FileSystem> Tailer<D> {
     /// Whether the file is compressed, by name and magic bytes, while decompression is disabled.
     /// Its bytes are not text, and if it belongs to a tailed log, its lines were read before
     /// compression.
-    fn is_archive(&mut self, text: &mut FileContents<D>, stat: FileStat) -> bool {
+    fn is_archive(&mut self, text: &mut DecompressingReader<D>, stat: FileStat) -> bool {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
         let (_, format) = names::unpacked(&name);
         let head = text.read(0, 4).unwrap_or_default();
@@ -395,7 +400,7 @@ impl<D: FileSystem> Tailer<D> {
         &self,
         name: &Path,
         format: Option<ArchiveFormat>,
-    ) -> Option<(FileContents<D>, FileStat)> {
+    ) -> Option<(DecompressingReader<D>, FileStat)> {
         let path = self.real.with_file_name(name);
         self.open_file(&path, format).ok()
     }
@@ -464,7 +469,7 @@ impl<D: FileSystem> Tailer<D> {
         &self,
         place: &ReadPosition,
         times: RangeInclusive<u64>,
-        text: &mut FileContents<D>,
+        text: &mut DecompressingReader<D>,
         now: u64,
     ) -> Option<LogFile<D>> {
         self.copy_that(place, times, now, |copy| {
@@ -644,7 +649,7 @@ impl<D: FileSystem> Tailer<D> {
 
 /// Returns the offset of `place` if the file contains everything that was read up to `end`.
 fn after<D: FileSystem>(
-    text: &mut FileContents<D>,
+    text: &mut DecompressingReader<D>,
     stat: &FileStat,
     end: &ReadPosition,
     place: &ReadPosition,
@@ -667,7 +672,7 @@ fn is_file_of(stat: &FileStat, place: &ReadPosition) -> bool {
 
 /// Converts another agent's position in a compressed file to an offset. Most agents count lines
 /// there, so a number that does not fall after a newline is taken as a line count.
-fn decompressed_offset<D: FileSystem>(text: &mut FileContents<D>, number: u64) -> u64 {
+fn decompressed_offset<D: FileSystem>(text: &mut DecompressingReader<D>, number: u64) -> u64 {
     let before = number.checked_sub(1).map(|at| text.read(at, 1));
     if before.is_none_or(|byte| byte.is_ok_and(|byte| byte == b"\n")) {
         return number;
@@ -689,7 +694,7 @@ fn decompressed_offset<D: FileSystem>(text: &mut FileContents<D>, number: u64) -
 
 /// Returns the end of the last complete line, so that reading does not start mid-line.
 fn last_line<D: FileSystem>(
-    text: &mut FileContents<D>,
+    text: &mut DecompressingReader<D>,
     stat: &FileStat,
     default_encoding: &'static Encoding,
 ) -> u64 {

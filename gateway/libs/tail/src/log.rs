@@ -13,7 +13,7 @@ use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::{
     ArchiveFormat, FileRegistry, FileStat, FileSystem, ReadPosition,
-    archive::FileContents,
+    archive::DecompressingReader,
     log_file::{LogFile, ReadProgress},
 };
 
@@ -113,7 +113,7 @@ pub struct Tailer<D: FileSystem> {
     /// The file being read.
     pub(crate) part: Option<LogFile<D>>,
     /// Files that have appeared at the path in the meantime, oldest first.
-    pub(crate) held: VecDeque<(FileContents<D>, FileStat)>,
+    pub(crate) held: VecDeque<(DecompressingReader<D>, FileStat)>,
     /// Finished files that may still receive late writes, oldest first.
     late: VecDeque<LogFile<D>>,
     /// The file at the path when the last search for a successor found nothing.
@@ -282,10 +282,13 @@ impl<D: FileSystem> Tailer<D> {
         &self,
         path: &Path,
         format: Option<ArchiveFormat>,
-    ) -> io::Result<(FileContents<D>, FileStat)> {
+    ) -> io::Result<(DecompressingReader<D>, FileStat)> {
         let file = self.disk.open(path)?;
         let stat = self.disk.stat_open(&file)?;
-        Ok((FileContents::new(self.disk.clone(), file, format), stat))
+        Ok((
+            DecompressingReader::new(self.disk.clone(), file, format),
+            stat,
+        ))
     }
 
     /// Returns the next lines, which may be none.

@@ -6,7 +6,7 @@ use encoding_rs::Encoding;
 
 use crate::{
     FileStat, FileSystem, ReadPosition, TailedLine,
-    archive::{FileContents, FileFingerprint},
+    archive::{DecompressingReader, FileFingerprint},
     lines::{ContentPosition, LineSplitter, SplitLine},
     position,
 };
@@ -37,7 +37,7 @@ const MARKS_AT_ONCE: usize = 8;
 
 /// A file and its read progress.
 pub(crate) struct LogFile<D: FileSystem> {
-    pub(crate) text: FileContents<D>,
+    pub(crate) text: DecompressingReader<D>,
     pub(crate) lines: LineSplitter,
     /// The metadata at the last poll.
     pub(crate) stat: FileStat,
@@ -80,7 +80,7 @@ pub(crate) enum ReadProgress {
 impl<D: FileSystem> LogFile<D> {
     /// Starts reading at `start`, or at the beginning.
     pub(crate) fn new(
-        text: FileContents<D>,
+        text: DecompressingReader<D>,
         stat: FileStat,
         default_encoding: &'static Encoding,
         start: Option<(u64, FileFingerprint)>,
@@ -231,7 +231,7 @@ impl<D: FileSystem> LogFile<D> {
     /// at the match.
     pub(crate) fn kept(
         &mut self,
-        other: Option<(&mut FileContents<D>, &FileStat)>,
+        other: Option<(&mut DecompressingReader<D>, &FileStat)>,
     ) -> Option<(u64, FileFingerprint)> {
         let (end, place, is_cut) = (self.end(), self.place(), self.is_cut);
         let (text, stat) = other.unwrap_or((&mut self.text, &self.stat));
@@ -359,7 +359,7 @@ impl<D: FileSystem> LogFile<D> {
 
 /// Returns the end of the NUL run at `offset` and whether it is the end of the file.
 fn zeros_end<D: FileSystem>(
-    text: &mut FileContents<D>,
+    text: &mut DecompressingReader<D>,
     mut offset: u64,
 ) -> io::Result<(u64, bool)> {
     loop {
@@ -375,8 +375,8 @@ fn zeros_end<D: FileSystem>(
 
 /// Whether `text` starts with the first `size` bytes of `other`.
 pub(crate) fn begins_with<D: FileSystem>(
-    text: &mut FileContents<D>,
-    other: &mut FileContents<D>,
+    text: &mut DecompressingReader<D>,
+    other: &mut DecompressingReader<D>,
     size: u64,
 ) -> bool {
     let around = [text.around(size), other.around(size)];
@@ -388,7 +388,7 @@ pub(crate) fn begins_with<D: FileSystem>(
 
 /// Returns the bytes that identify `place` if the file's contents match it.
 pub(crate) fn recognise<D: FileSystem>(
-    text: &mut FileContents<D>,
+    text: &mut DecompressingReader<D>,
     stat: &FileStat,
     place: &ReadPosition,
 ) -> Option<FileFingerprint> {

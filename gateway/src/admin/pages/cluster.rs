@@ -2,7 +2,7 @@
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use ui::{ClusterPage, MemberRow, OwnerQuery, TenantHolder, TraceOwner};
+use ui::{ClusterPage, MemberRow, OwnerQuery, TenantDataNode, TraceOwner};
 
 use super::PageRequest;
 use crate::{
@@ -56,7 +56,7 @@ async fn seek(app: &App, query: &str) -> OwnerQuery {
     let holders = given.into_iter();
     let holders = holders.filter(|(_, holding)| *holding != TenantCounts::default());
     sought.holders = holders
-        .map(|(node, holding)| TenantHolder {
+        .map(|(node, holding)| TenantDataNode {
             node,
             taken: holding.taken,
             queued: holding.queued,

@@ -4,7 +4,7 @@ use axum::{
     extract::{Path, Query, RawQuery},
     response::{Redirect, Response},
 };
-use ui::{ManageQueue, PlannedChange};
+use ui::{ManageQueuePage, PlannedChange};
 
 use super::PageRequest;
 use crate::{
@@ -55,21 +55,21 @@ pub(super) async fn apply(
     Ok(Redirect::to(&format!("{}/queues", visit.frame.prefix)))
 }
 
-fn forms(visit: &PageRequest, query: &QueueQuery) -> Result<ManageQueue, QueueApiError> {
+fn forms(visit: &PageRequest, query: &QueueQuery) -> Result<ManageQueuePage, QueueApiError> {
     let services = visit.app.services();
     let (items, bytes) = totals(&QueueAdmin::new(services).list(&query.selector()?));
     let destination = query.component.clone().unwrap_or_default();
     let running = services.queues().destinations().into_iter();
     let targets = running
         .filter(|name| **name != destination && exporter_type(name) == exporter_type(&destination));
-    Ok(ManageQueue {
+    Ok(ManageQueuePage {
         targets: targets.map(|name| name.to_string()).collect(),
         signal: query.signal.clone().unwrap_or_default(),
         tenant: query.tenant.clone().unwrap_or_default(),
         destination,
         items,
         bytes,
-        ..ManageQueue::default()
+        ..ManageQueuePage::default()
     })
 }
 

@@ -8,8 +8,8 @@ use protos::prometheus::LabelSet;
 use serde::Deserialize;
 use syntax::{FromValue, Object, Value};
 use ui::{
-    DiscoveredTarget, DisplayState, Labels, MissingDataPage, RecentData, RelabelStep, RelabelTrace,
-    ScrapedTarget,
+    DiscoveredTarget, DisplayState, Labels, MissingDataPage, RecentData, RelabelExplanation,
+    RelabelStep, ScrapedTarget,
 };
 
 use super::{PageRequest, missing_data, state, trace, value::statements};
@@ -17,7 +17,7 @@ use crate::{
     admin::{peer_queries::trace_id, redact},
     app::App,
     discovery::Target,
-    graph::NodeValues,
+    graph::ComponentValues,
     relabel::{RelabelRules, RelabelScratch},
 };
 
@@ -127,7 +127,7 @@ fn contains_whole(text: &str, word: &str) -> bool {
 }
 
 /// Whether a component has a target that matches the terms as whole words.
-fn has(node: &NodeValues, words: &SearchTerms) -> bool {
+fn has(node: &ComponentValues, words: &SearchTerms) -> bool {
     let words = SearchTerms {
         texts: words.texts.clone(),
         are_whole: true,
@@ -154,7 +154,7 @@ fn targets(value: Option<&Value>) -> Vec<Target> {
 }
 
 /// Returns the matching targets that a component exports.
-fn found(node: &NodeValues, words: &SearchTerms) -> Vec<DiscoveredTarget> {
+fn found(node: &ComponentValues, words: &SearchTerms) -> Vec<DiscoveredTarget> {
     let exports = node.exports.as_object();
     let targets = targets(exports.as_ref().and_then(|exports| exports.get("targets")));
     let meant = targets.iter().filter(|target| words.are_in(target.iter()));
@@ -166,7 +166,7 @@ fn found(node: &NodeValues, words: &SearchTerms) -> Vec<DiscoveredTarget> {
 }
 
 /// Returns the matching targets with the effect of each relabeling rule.
-fn relabelled(node: &NodeValues, words: &SearchTerms) -> Vec<RelabelTrace> {
+fn relabelled(node: &ComponentValues, words: &SearchTerms) -> Vec<RelabelExplanation> {
     let exports = node.exports.as_object();
     let rules = exports.as_ref().and_then(|exports| exports.get("rules"));
     let rules = rules
@@ -180,7 +180,7 @@ fn relabelled(node: &NodeValues, words: &SearchTerms) -> Vec<RelabelTrace> {
             let goes_out = output
                 .as_ref()
                 .is_some_and(|output| words.are_in(output.iter()));
-            (goes_out || words.are_in(target.iter())).then(|| RelabelTrace {
+            (goes_out || words.are_in(target.iter())).then(|| RelabelExplanation {
                 component: node.id.to_string(),
                 labels: labels(target.iter()),
                 steps,
@@ -233,7 +233,7 @@ fn changes(before: &Target, after: &Target) -> Vec<(String, Option<String>)> {
 }
 
 /// Adds the text of its rule to each step.
-async fn explain(app: &App, ways: &mut [RelabelTrace]) {
+async fn explain(app: &App, ways: &mut [RelabelExplanation]) {
     let mut known: BTreeMap<String, Vec<ui::DisplayStatement>> = BTreeMap::new();
     for way in ways {
         if !known.contains_key(&way.component) {
@@ -259,7 +259,7 @@ async fn explain(app: &App, ways: &mut [RelabelTrace]) {
 
 /// Returns the matching targets that a component consumes. Scrapers report a result per target;
 /// other components only have their health.
-fn asked(node: &NodeValues, words: &SearchTerms) -> Vec<ScrapedTarget> {
+fn asked(node: &ComponentValues, words: &SearchTerms) -> Vec<ScrapedTarget> {
     let shown = node.info.iter().filter(|(name, _)| *name == "target");
     let shown: Vec<ScrapedTarget> = shown
         .filter_map(|(_, info)| scraped(node, info, words))
@@ -298,7 +298,7 @@ fn asked(node: &NodeValues, words: &SearchTerms) -> Vec<ScrapedTarget> {
 }
 
 /// Returns the result of a target's last scrape, if the target matches.
-fn scraped(node: &NodeValues, info: &Object, words: &SearchTerms) -> Option<ScrapedTarget> {
+fn scraped(node: &ComponentValues, info: &Object, words: &SearchTerms) -> Option<ScrapedTarget> {
     let text = |name: &str| match info.get(name) {
         Some(Value::String(text)) => text.to_string(),
         _ => String::new(),

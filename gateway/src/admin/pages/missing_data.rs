@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ui::{DisplayStatement, DisplayValue, RecentData, RelabelStep, RelabelTrace};
+use ui::{DisplayStatement, DisplayValue, RecentData, RelabelExplanation, RelabelStep};
 
 use super::value::statements;
 use crate::{admin::redact, app::App, relabel::search, usage::UsageDimension};
@@ -35,7 +35,7 @@ pub(super) fn recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Vec<Rec
 
 /// Returns the relabel components that would drop a series or stream with the labels in `query`.
 /// A term without `=` is a metric name.
-pub(super) async fn dropped(app: &App, query: &str) -> Vec<RelabelTrace> {
+pub(super) async fn dropped(app: &App, query: &str) -> Vec<RelabelExplanation> {
     let terms = query.split_whitespace();
     let labels: BTreeMap<&str, &str> = terms
         .map(|term| {
@@ -57,7 +57,7 @@ pub(super) async fn dropped(app: &App, query: &str) -> Vec<RelabelTrace> {
             let labels = labels
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            found.push(RelabelTrace {
+            found.push(RelabelExplanation {
                 component: view.id.to_string(),
                 labels: labels.collect(),
                 steps: vec![step],

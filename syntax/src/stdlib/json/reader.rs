@@ -18,7 +18,7 @@ const EXPONENT_MAX: u64 = 1022;
 
 /// How numbers are parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) enum Numbers {
+pub(in super::super) enum NumberMode {
     /// As floats, like `from_json`. Overflow is an error.
     Floats,
     /// As integers or floats, like `json_path`. A number that fits neither becomes a string, so a
@@ -29,23 +29,23 @@ pub(in super::super) enum Numbers {
 struct JsonReader<'a> {
     text: &'a str,
     at: usize,
-    numbers: Numbers,
+    numbers: NumberMode,
     nesting: usize,
 }
 
 /// Parses a single JSON value. For `json_path`, empty input is null.
-pub(in super::super) fn parse(text: &str, numbers: Numbers) -> Result<Value, String> {
+pub(in super::super) fn parse(text: &str, numbers: NumberMode) -> Result<Value, String> {
     let mut reader = JsonReader {
         text,
         at: 0,
         numbers,
         nesting: 0,
     };
-    if numbers == Numbers::Exact {
+    if numbers == NumberMode::Exact {
         reader.eat("\u{feff}");
     }
     reader.skip_whitespace();
-    if numbers == Numbers::Exact && reader.peek().is_none() {
+    if numbers == NumberMode::Exact && reader.peek().is_none() {
         return Ok(Value::Null);
     }
     let value = reader.value()?;
@@ -201,7 +201,7 @@ impl JsonReader<'_> {
         let point = self.eat(".");
         if point {
             fraction = self.digits();
-            if fraction == 0 && self.numbers == Numbers::Floats {
+            if fraction == 0 && self.numbers == NumberMode::Floats {
                 return Err(self.expected("a digit"));
             }
         }
@@ -216,7 +216,7 @@ impl JsonReader<'_> {
         }
         let text = &self.text[start..self.at];
         let float = text.parse::<f64>().unwrap_or(f64::NAN);
-        if self.numbers == Numbers::Floats {
+        if self.numbers == NumberMode::Floats {
             return if float.is_finite() {
                 Ok(float.into())
             } else {
@@ -301,13 +301,13 @@ mod tests {
         ];
         for (text, floats, exact) in table {
             let shown = |numbers| parse(text, numbers).map(|value| value.to_string());
-            assert_eq!(shown(Numbers::Floats).as_deref(), Ok(floats), "{text}");
+            assert_eq!(shown(NumberMode::Floats).as_deref(), Ok(floats), "{text}");
             let exact = if exact.is_empty() { floats } else { exact };
-            assert_eq!(shown(Numbers::Exact).as_deref(), Ok(exact), "{text}");
+            assert_eq!(shown(NumberMode::Exact).as_deref(), Ok(exact), "{text}");
         }
         for text in ["", " ", "1.", "1e400", "\u{feff}1"] {
-            assert!(parse(text, Numbers::Floats).is_err(), "{text}");
-            assert!(parse(text, Numbers::Exact).is_ok(), "{text}");
+            assert!(parse(text, NumberMode::Floats).is_err(), "{text}");
+            assert!(parse(text, NumberMode::Exact).is_ok(), "{text}");
         }
     }
 
@@ -336,13 +336,13 @@ mod tests {
             ("[[", "expected a value, found the end of the text"),
         ];
         for (text, expected) in table {
-            for numbers in [Numbers::Floats, Numbers::Exact] {
+            for numbers in [NumberMode::Floats, NumberMode::Exact] {
                 let error = parse(text, numbers).expect_err(text);
                 assert!(error.contains(expected), "{text}: {error}");
             }
         }
         let deep = "[".repeat(100_000);
-        let error = parse(&deep, Numbers::Floats).expect_err("too deep");
+        let error = parse(&deep, NumberMode::Floats).expect_err("too deep");
         assert!(error.contains("limit: nesting, 128"), "{error}");
     }
 }

@@ -81,7 +81,10 @@ impl ApiServerConfig {
 
     /// Creates a client. `opened` is notified whenever a watch is established.
     #[boxed]
-    pub async fn connect(&self, opened: Arc<dyn OpenListener>) -> Result<Client, AccessError> {
+    pub async fn connect(
+        &self,
+        opened: Arc<dyn WatchOpenedListener>,
+    ) -> Result<Client, AccessError> {
         let layer = WatchOpenedLayer(opened);
         let server = match self {
             Self::Server(..) => self.clone(),
@@ -208,18 +211,18 @@ impl Service<Request<Body>> for KubeTransport {
 }
 
 /// Is notified when a watch is established.
-pub trait OpenListener: Send + Sync {
+pub trait WatchOpenedListener: Send + Sync {
     /// The watch on `path` is established.
     fn opened(&self, path: &str);
 }
 
-impl OpenListener for () {
+impl WatchOpenedListener for () {
     fn opened(&self, _: &str) {}
 }
 
 /// Detects when the server accepts a watch, because the watcher is silent until something changes.
 #[derive(Clone)]
-struct WatchOpenedLayer(Arc<dyn OpenListener>);
+struct WatchOpenedLayer(Arc<dyn WatchOpenedListener>);
 
 impl<S> Layer<S> for WatchOpenedLayer {
     type Service = WatchOpenedService<S>;
@@ -235,7 +238,7 @@ impl<S> Layer<S> for WatchOpenedLayer {
 #[derive(Clone)]
 struct WatchOpenedService<S> {
     inner: S,
-    opened: Arc<dyn OpenListener>,
+    opened: Arc<dyn WatchOpenedListener>,
 }
 
 impl<S, B> Service<Request<Body>> for WatchOpenedService<S>

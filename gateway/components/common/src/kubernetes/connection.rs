@@ -12,7 +12,7 @@ use prometheus_client::metrics::counter::Counter;
 
 use super::{
     AccessError,
-    client::{ApiServerConfig, ConnectionKey, OpenListener},
+    client::{ApiServerConfig, ConnectionKey, WatchOpenedListener},
     feed::SharedWatch,
     watch::{
         ResourceWatch, StatusListener, WatchEventCounters, WatchSelector, WatchStatus,
@@ -128,7 +128,7 @@ impl ApiServerConnection {
     }
 }
 
-impl OpenListener for WatchRegistry {
+impl WatchOpenedListener for WatchRegistry {
     fn opened(&self, path: &str) {
         let places = lock(&self.0);
         let there = places.iter().filter(|place| place.path == path);

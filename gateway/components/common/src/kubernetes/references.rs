@@ -94,7 +94,7 @@ pub struct KeySelector {
 /// A key in either a Secret or a ConfigMap.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct AnyKey {
+pub struct SecretOrConfigMapKey {
     secret: Option<KeySelector>,
     config_map: Option<KeySelector>,
 }
@@ -128,7 +128,7 @@ impl<'a> ReferenceResolver<'a> {
     ///
     /// # Errors
     /// Fails if the object or key is missing.
-    pub fn any(&self, key: &AnyKey) -> Result<Option<Secret>, ReferenceError> {
+    pub fn any(&self, key: &SecretOrConfigMapKey) -> Result<Option<Secret>, ReferenceError> {
         match (&key.secret, &key.config_map) {
             (Some(key), _) => self.text(ReferenceKind::Secret, key).map(Some),
             (None, Some(key)) => self.text(ReferenceKind::ConfigMap, key).map(Some),
@@ -180,14 +180,14 @@ pub struct ReferenceCache {
 
 /// The last result of reading an object.
 #[derive(Default)]
-struct LastRead {
+struct LastObjectRead {
     known: Known,
     /// Whether every request for the object has failed with a server error or a timeout.
     is_unanswered: bool,
 }
 
 struct WatchedReference {
-    known: Arc<Mutex<LastRead>>,
+    known: Arc<Mutex<LastObjectRead>>,
     /// Aborted on drop.
     _task: JoinSet<()>,
 }
@@ -232,7 +232,7 @@ impl ReferenceCache {
     }
 
     fn follow(&self, reference: &ObjectReference) -> WatchedReference {
-        let known: Arc<Mutex<LastRead>> = Arc::default();
+        let known: Arc<Mutex<LastObjectRead>> = Arc::default();
         let (client, board) = (self.client.clone(), self.board.clone());
         let (reference, kept) = (reference.clone(), known.clone());
         let mut task = JoinSet::new();
@@ -283,7 +283,7 @@ async fn follow<K: HasData>(
     client: Client,
     board: Arc<WatchStatus>,
     reference: ObjectReference,
-    last: Arc<Mutex<LastRead>>,
+    last: Arc<Mutex<LastObjectRead>>,
 ) {
     let objects: Api<K> = Api::namespaced(client, &reference.namespace);
     loop {
@@ -386,13 +386,18 @@ mod tests {
                 words
             );
         }
-        let any = AnyKey {
+        let any = SecretOrConfigMapKey {
             secret: None,
             config_map: Some(key("gone", "ca")),
         };
         let error = reader.any(&any).unwrap_err().to_string();
         assert_eq!(error, "the config map shop/gone does not exist");
-        assert!(reader.any(&AnyKey::default()).unwrap().is_none());
+        assert!(
+            reader
+                .any(&SecretOrConfigMapKey::default())
+                .unwrap()
+                .is_none()
+        );
         assert_eq!(reader.into_read().len(), 6);
     }
 }

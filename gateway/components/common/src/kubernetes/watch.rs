@@ -20,7 +20,7 @@ use tokio::{sync::Notify, task::JoinSet};
 use super::store::ObjectStore;
 pub use super::store::{Cacheable, keyed};
 use super::{
-    client::{OpenListener, explain},
+    client::{WatchOpenedListener, explain},
     connection::{ApiServerConnection, WatchListener},
     feed::{SharedWatch, StoreHandle},
     labels::{name, namespace},
@@ -118,7 +118,7 @@ impl StatusListener for WatchStatus {
     }
 }
 
-impl OpenListener for WatchStatus {
+impl WatchOpenedListener for WatchStatus {
     fn opened(&self, path: &str) {
         self.set_healthy(path);
     }

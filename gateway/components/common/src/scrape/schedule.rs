@@ -8,7 +8,7 @@ use std::{
 };
 
 use engine::{
-    cluster::{Lease, LoadMeter, PeerRequest, RingKey, Workload},
+    cluster::{LoadMeter, OwnershipLease, PeerRequest, RingKey, Workload},
     graph::{ComponentContext, ComponentError, Health},
 };
 use tokio::{
@@ -164,7 +164,7 @@ pub async fn follow<W: Scraper>(
         common,
         workload: share.workload(),
         share,
-        lease: Lease::default(),
+        lease: OwnershipLease::default(),
         statuses,
         pool,
         stop: stop.clone(),
@@ -207,7 +207,7 @@ struct ScrapeLoops<W: Scraper> {
     workload: Workload,
     share: LocalShard,
     /// The lease on the ownership by which the loops were started.
-    lease: Lease,
+    lease: OwnershipLease,
     statuses: Arc<TargetStatuses>,
     pool: Arc<ScrapePool<W::Memory>>,
     stop: CancellationToken,
@@ -233,7 +233,7 @@ struct RunningTarget<W> {
     work: Arc<W>,
     released: CancellationToken,
     /// Set on release. It makes the next owner wait until the last scrape is in the WAL.
-    lease: Option<Lease>,
+    lease: Option<OwnershipLease>,
 }
 
 impl<W> RunningTarget<W> {

@@ -6,7 +6,9 @@ mod router;
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    cluster::{ClusterNode, KeyChecksum, Lease, OwnershipSnapshot, PeerRequest, RingKey, Workload},
+    cluster::{
+        ClusterNode, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey, Workload,
+    },
     graph::{ComponentContext, ComponentError, Health},
 };
 pub use handoff::{Handoff, HandoffInbox, Handoffs, peer_request};
@@ -135,9 +137,9 @@ impl LocalShard {
 
     /// Like [`LocalShard::acquire`]. Keys that move to another node are not worked on there until the lease
     /// is dropped, if that node waits for [`LocalShard::agreed`].
-    pub async fn take_with_lease(&mut self, keys: &[RingKey]) -> (Vec<bool>, Lease) {
+    pub async fn take_with_lease(&mut self, keys: &[RingKey]) -> (Vec<bool>, OwnershipLease) {
         let Some((tier, owners)) = &mut self.clustered else {
-            return (vec![true; keys.len()], Lease::default());
+            return (vec![true; keys.len()], OwnershipLease::default());
         };
         let (owners, lease) = {
             let owners = owners.borrow_and_update();

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use engine::{
     batch::{self, Batch, BatchContext, Consumer, MemoryReservation, Payload, Refusal},
     cluster::{
-        ClusterNode, HandlerGuard, Lease, OwnershipSnapshot, PeerAck, PeerError, PeerFuture,
-        PeerHandler, PeerRequest, Ring, Workload,
+        ClusterNode, HandlerGuard, OwnershipLease, OwnershipSnapshot, PeerAck, PeerError,
+        PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
     },
     delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, ComponentError},
@@ -159,11 +159,14 @@ impl ShardRouter {
 
     /// The owners by which to route a batch. Metrics wait until all members use the same ring, so
     /// that the samples of a series do not alternate between two nodes.
-    async fn owners_for(&self, batch: &Batch) -> (Arc<OwnershipSnapshot>, Lease) {
+    async fn owners_for(&self, batch: &Batch) -> (Arc<OwnershipSnapshot>, OwnershipLease) {
         if batch.signal() == batch::Signal::Metrics {
             self.cluster.agreed_owners().await
         } else {
-            (self.cluster.owners().borrow().clone(), Lease::default())
+            (
+                self.cluster.owners().borrow().clone(),
+                OwnershipLease::default(),
+            )
         }
     }
 
@@ -197,7 +200,7 @@ impl ShardRouter {
         owner: &str,
         shard: Batch,
         fingerprint: u64,
-        lease: Lease,
+        lease: OwnershipLease,
     ) -> Result<AcceptedBatch, Refusal> {
         let mut owners = self.cluster.owners();
         owners.mark_unchanged();

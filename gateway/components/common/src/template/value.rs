@@ -48,10 +48,10 @@ pub struct TemplateList {
 /// A shared, mutable map. It is copied when stored inside another value, so that cycles are
 /// impossible.
 #[derive(Clone, Debug, PartialEq)]
-pub struct TemplateMap(Rc<RefCell<Members>>);
+pub struct TemplateMap(Rc<RefCell<MapEntries>>);
 
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Members {
+struct MapEntries {
     all: BTreeMap<String, TemplateValue>,
     depth: u8,
 }

@@ -19,7 +19,7 @@ use k8s_openapi::api::{
 use prometheus_client::metrics::counter::Counter;
 use tokio::{task::JoinSet, time::Instant};
 
-use super::{Arguments, ClusterObjects, DiscoveryRole, role::Memory};
+use super::{Arguments, ClusterObjects, DiscoveryRole, role::PodTargetCache};
 use crate::TargetSink;
 
 /// Minimum and maximum delay between rebuilds of the targets. Each update is expensive for
@@ -173,7 +173,7 @@ impl KubernetesDiscovery {
         board: &WatchStatus,
         event_sink: &impl TargetSink,
     ) -> Infallible {
-        let mut memory = Memory::default();
+        let mut memory = PodTargetCache::default();
         loop {
             let world = tokio::select! {
                 biased;

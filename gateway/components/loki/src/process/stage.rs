@@ -110,7 +110,7 @@ struct TruncationLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByLabel {
+struct PerLabelDropLabels {
     component_id: String,
     label_name: String,
     label_value: String,
@@ -121,7 +121,7 @@ struct ByLabel {
 pub(super) struct DropsByLabel {
     component_id: String,
     name: String,
-    family: Family<ByLabel, Counter>,
+    family: Family<PerLabelDropLabels, Counter>,
 }
 
 impl DropsByLabel {
@@ -135,8 +135,8 @@ impl DropsByLabel {
         self.family.remove(&self.labels(value));
     }
 
-    fn labels(&self, value: &str) -> ByLabel {
-        ByLabel {
+    fn labels(&self, value: &str) -> PerLabelDropLabels {
+        PerLabelDropLabels {
             component_id: self.component_id.clone(),
             label_name: self.name.clone(),
             label_value: value.to_owned(),
@@ -149,7 +149,7 @@ impl DropsByLabel {
 pub(super) struct DropCounters {
     component_id: String,
     family: Family<DropLabels, Counter>,
-    by_label: Family<ByLabel, Counter>,
+    by_label: Family<PerLabelDropLabels, Counter>,
 }
 
 impl DropCounters {

@@ -15,8 +15,8 @@ use std::{collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
-        Batch, BatchContext, CommitEffects, LokiPayload, LokiStream, Payload, QueueKey,
-        RefusalKind, Signal, WithEffects,
+        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, LokiStream,
+        Payload, QueueKey, RefusalKind, Signal,
     },
     delivery::{Intake, body_of, record_of},
     graph::ComponentError,
@@ -294,7 +294,7 @@ impl TenantWorker {
             done,
         } = outcome;
         let mut payload = loki.unwrap_or_else(|| LokiPayload::new(Vec::new()));
-        let mut with = WithEffects {
+        let mut with = CommitEffectsConsumer {
             consumer: self.component.outputs.clone(),
             appends,
             effects,

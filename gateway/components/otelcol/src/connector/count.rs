@@ -102,7 +102,7 @@ impl AttributeBlock {
     }
 
     fn build(&self) -> AttributeSelector {
-        use connectors::measured::DefaultValue::{Double, Int, Text};
+        use connectors::measured::AttributeDefault::{Double, Int, Text};
         let default = self
             .default_value
             .as_ref()

@@ -152,14 +152,14 @@ impl<A: MeasuredArguments> Component<A> {
 ///
 /// # Errors
 /// Fails if it is a list or an object.
-pub(super) fn default_of(value: &Value) -> Result<measured::DefaultValue, ArgumentError> {
+pub(super) fn default_of(value: &Value) -> Result<measured::AttributeDefault, ArgumentError> {
     Ok(match value {
-        Value::Bool(value) => measured::DefaultValue::Bool(*value),
-        Value::Number(Number::Float(number)) => measured::DefaultValue::Double(*number),
-        Value::Number(number) => measured::DefaultValue::Int(number.to_i64()),
-        Value::String(text) => measured::DefaultValue::Text(text.to_string()),
+        Value::Bool(value) => measured::AttributeDefault::Bool(*value),
+        Value::Number(Number::Float(number)) => measured::AttributeDefault::Double(*number),
+        Value::Number(number) => measured::AttributeDefault::Int(number.to_i64()),
+        Value::String(text) => measured::AttributeDefault::Text(text.to_string()),
         // The value is unknown when the configuration is only being validated.
-        Value::Unknown => measured::DefaultValue::Text(String::new()),
+        Value::Unknown => measured::AttributeDefault::Text(String::new()),
         _ => {
             let why = "must be a string, a number or a boolean".to_owned();
             return Err(ArgumentError::new("default_value", why));

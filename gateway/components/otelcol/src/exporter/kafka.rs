@@ -106,13 +106,13 @@ pub struct Arguments {
     debug_metrics: Option<DebugMetrics>,
     /// Topic and encoding for logs.
     #[block]
-    logs: Option<SignalBlock>,
+    logs: Option<SignalTopicBlock>,
     /// How cluster metadata is fetched.
     #[block]
     metadata: Option<MetadataBlock>,
     /// Topic and encoding for metrics.
     #[block]
-    metrics: Option<SignalBlock>,
+    metrics: Option<SignalTopicBlock>,
     /// Producer settings.
     #[block(default)]
     producer: ProducerBlock,
@@ -130,12 +130,12 @@ pub struct Arguments {
     tls: Option<ClientTlsBlock>,
     /// Topic and encoding for traces.
     #[block]
-    traces: Option<SignalBlock>,
+    traces: Option<SignalTopicBlock>,
 }
 
 /// The topic and encoding for one signal.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct SignalBlock {
+pub struct SignalTopicBlock {
     /// Message encoding: `otlp_proto` or `otlp_json`. Logs also support `raw`, which writes only
     /// the body of each log record.
     #[attr(default)]
@@ -352,10 +352,10 @@ impl Arguments {
             Signal::Traces => (&self.traces, "otlp_spans"),
         };
         // As in Alloy, the deprecated top-level arguments apply if the signal has no block.
-        let old = SignalBlock {
+        let old = SignalTopicBlock {
             encoding: self.encoding.clone(),
             topic: self.topic.clone(),
-            ..SignalBlock::default()
+            ..SignalTopicBlock::default()
         };
         let block = block.as_ref().unwrap_or(&old);
         let partition = match signal {

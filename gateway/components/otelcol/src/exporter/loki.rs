@@ -128,7 +128,7 @@ impl Consumer for Component {
             let request = request.map_err(|error| malformed(error.to_string()))?;
             let held = batch.context.reservation.as_ref();
             let held = held.map_or(0, |reservation| reservation.bytes());
-            let mut memory = LineMemory::new(self.ctx.services().memory(), held)?;
+            let mut memory = LineMemoryBudget::new(self.ctx.services().memory(), held)?;
             let (loki, failed) = translate(&request, now(), &mut memory)?;
             // Keep the request's own reservation until the entries have been forwarded.
             let reservation = Arc::new(memory.reservation);
@@ -159,13 +159,13 @@ struct ConversionErrors {
 
 /// Charges converted entries to the memory budget. Every line repeats its resource and scope, so
 /// the entries can be thousands of times larger than the request.
-struct LineMemory {
+struct LineMemoryBudget {
     reservation: MemoryReservation,
     /// The size above which a request is rejected permanently.
     max_bytes: u64,
 }
 
-impl LineMemory {
+impl LineMemoryBudget {
     /// `held` is the memory that is already reserved for the request.
     fn new(budget: &MemoryBudget, held: u64) -> Result<Self, Refusal> {
         let reservation = budget.reserve(0);
@@ -203,7 +203,7 @@ impl LineMemory {
 fn translate(
     request: &ExportLogsServiceRequest,
     now: i64,
-    memory: &mut LineMemory,
+    memory: &mut LineMemoryBudget,
 ) -> Result<(LokiPayload, ConversionErrors), Refusal> {
     let mut lines = Vec::new();
     let mut failed = ConversionErrors::default();
@@ -584,7 +584,7 @@ mod tests {
     }
 
     fn convert(request: &ExportLogsServiceRequest) -> (LokiPayload, ConversionErrors) {
-        let mut memory = LineMemory::new(&MemoryBudget::new(1 << 20), 0).unwrap();
+        let mut memory = LineMemoryBudget::new(&MemoryBudget::new(1 << 20), 0).unwrap();
         translate(request, 7, &mut memory).unwrap()
     }
 
@@ -707,7 +707,7 @@ mod tests {
         let reserved_for = |records: usize| {
             let mut request = request(record(&[]), &[("process.command_line", &long)]);
             request.resource_logs[0].scope_logs[0].log_records = vec![record(&[]); records];
-            let mut memory = LineMemory::new(&budget, 0)?;
+            let mut memory = LineMemoryBudget::new(&budget, 0)?;
             translate(&request, 7, &mut memory).map(|_| budget.used())
         };
 

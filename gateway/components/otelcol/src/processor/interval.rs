@@ -62,7 +62,7 @@ pub struct Arguments {
     interval: Duration,
     /// Selects metric types to forward immediately.
     #[block(default)]
-    passthrough: PassthroughBlock,
+    passthrough: PassthroughMetricTypes,
     /// Where to send the metrics.
     #[block]
     output: OutputBlock,
@@ -73,7 +73,7 @@ pub struct Arguments {
 
 /// Selects metric types to forward immediately.
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
-pub struct PassthroughBlock {
+pub struct PassthroughMetricTypes {
     /// Whether to forward gauges immediately.
     #[attr(default = false)]
     gauge: bool,
@@ -92,7 +92,7 @@ impl Arguments {
     }
 }
 
-impl PassthroughBlock {
+impl PassthroughMetricTypes {
     /// Whether a metric is held until the next interval.
     fn is_held(self, metric: Metric<'_>) -> bool {
         // `AggregationTemporality`.
@@ -135,7 +135,7 @@ pub struct Exports {
 /// tenant.
 pub struct Component {
     ctx: ComponentContext,
-    passthrough: PassthroughBlock,
+    passthrough: PassthroughMetricTypes,
     backlog: InputBacklog,
     shared: Arc<SharedState>,
 }

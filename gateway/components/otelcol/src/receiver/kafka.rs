@@ -46,7 +46,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
 };
 use futures::future::{join_all, try_join_all};
-use group::{PerRecord, RecordGroup};
+use group::{RecordBatchSplitter, RecordGroup};
 use kafka::{
     balance::AssignmentStrategy,
     cluster::{PartitionEnd, PartitionId},
@@ -618,7 +618,7 @@ impl RecordForwarder {
     /// Retries a group of records until it is accepted or permanently refused.
     async fn forward(&self, tenant: Tenant, group: RecordGroup) {
         let body = bytes::Bytes::from(group.body);
-        let consumer = PerRecord {
+        let consumer = RecordBatchSplitter {
             parts: group.parts,
             next: self.admission.outputs.of(self.signal).clone(),
         };

@@ -77,7 +77,7 @@ pub struct Arguments {
     settings: HttpSettings,
     /// Where to send the events.
     #[block]
-    output: LogsAndMetrics,
+    output: HecOutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -124,7 +124,7 @@ impl Default for HecAttributeNames {
 
 /// Where to send the events.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct LogsAndMetrics {
+pub struct HecOutputBlock {
     /// The consumers of metric events.
     #[attr(default)]
     metrics: Vec<ConsumerHandle>,
@@ -146,7 +146,7 @@ impl HttpReceiver for Arguments {
     }
 
     fn output(&self) -> OutputBlock {
-        let LogsAndMetrics { logs, metrics } = self.output.clone();
+        let HecOutputBlock { logs, metrics } = self.output.clone();
         OutputBlock {
             logs,
             metrics,

@@ -64,7 +64,7 @@ struct QueueMetadata {
 
 /// A request stored with its context.
 #[derive(Clone, PartialEq, Message)]
-struct WithContext {
+struct StoredQueueRequest {
     #[prost(bytes = "bytes", tag = "3")]
     data: Bytes,
 }
@@ -220,7 +220,7 @@ impl PersistentQueue {
                 if is_plain {
                     Ok(bytes.into())
                 } else {
-                    WithContext::decode(&*bytes)
+                    StoredQueueRequest::decode(&*bytes)
                         .map(|request| request.data)
                         .map_err(io::Error::other)
                 }

@@ -133,7 +133,7 @@ impl Arguments {
 /// Arguments of the operator components that have a fixed discovery role.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
-pub struct OneRole {
+pub struct FixedRoleArguments {
     #[squash]
     pub(super) common: Arguments,
     /// Has no effect: only `prometheus.operator.servicemonitors` supports more than one role.
@@ -141,7 +141,7 @@ pub struct OneRole {
     kubernetes_role: String,
 }
 
-impl OneRole {
+impl FixedRoleArguments {
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
         let why = "has no effect here: it applies only to prometheus.operator.servicemonitors";
         let is_set = !self.kubernetes_role.is_empty();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use common::{
     blocks::http_client::{Authorization, BasicAuth, HttpClientArguments, OAuth2, TlsConfig},
-    kubernetes::references::{AnyKey, KeySelector, ReferenceResolver},
+    kubernetes::references::{KeySelector, ReferenceResolver, SecretOrConfigMapKey},
 };
 use engine::graph::ComponentError;
 use serde::Deserialize;
@@ -54,7 +54,7 @@ struct BasicAuthFields {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct OAuth2Fields {
-    client_id: AnyKey,
+    client_id: SecretOrConfigMapKey,
     client_secret: KeySelector,
     token_url: String,
     scopes: Vec<String>,
@@ -67,8 +67,8 @@ struct OAuth2Fields {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct TlsFields {
-    ca: AnyKey,
-    cert: AnyKey,
+    ca: SecretOrConfigMapKey,
+    cert: SecretOrConfigMapKey,
     key_secret: Option<KeySelector>,
     ca_file: String,
     cert_file: String,
@@ -232,7 +232,7 @@ impl OAuth2Fields {
 
 impl TlsFields {
     fn read(&self, reader: &ReferenceResolver<'_>) -> Result<TlsConfig, ComponentError> {
-        let text = |key: &AnyKey| {
+        let text = |key: &SecretOrConfigMapKey| {
             let text = reader.any(key)?;
             Ok::<_, ComponentError>(text.map_or_else(String::new, |text| text.expose().to_owned()))
         };

@@ -26,7 +26,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 
 use super::{
-    arguments::{Arguments, OneRole},
+    arguments::{Arguments, FixedRoleArguments},
     component::OperatorComponent,
     job::{
         AttachMetadata, EndpointSettings, JobBuilder, JobTargets, NamespaceSelector,
@@ -70,17 +70,17 @@ struct PodMonitorEndpoint {
 }
 
 impl MonitorKind for PodMonitor {
-    type Arguments = OneRole;
+    type Arguments = FixedRoleArguments;
 
     const KIND: &'static str = "PodMonitor";
     const PLURAL: &'static str = "podmonitors";
 
-    fn common(arguments: &OneRole) -> &Arguments {
+    fn common(arguments: &FixedRoleArguments) -> &Arguments {
         &arguments.common
     }
 
     fn jobs(
-        _: &OneRole,
+        _: &FixedRoleArguments,
         spec: &serde_json::Value,
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {

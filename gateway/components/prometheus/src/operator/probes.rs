@@ -26,7 +26,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 
 use super::{
-    arguments::{Arguments, OneRole},
+    arguments::{Arguments, FixedRoleArguments},
     component::OperatorComponent,
     job::{
         EndpointSettings, JobBuilder, JobTargets, NamespaceSelector, ObjectSelector, ScrapeJob,
@@ -97,17 +97,17 @@ struct StaticTargets {
 }
 
 impl MonitorKind for Probe {
-    type Arguments = OneRole;
+    type Arguments = FixedRoleArguments;
 
     const KIND: &'static str = "Probe";
     const PLURAL: &'static str = "probes";
 
-    fn common(arguments: &OneRole) -> &Arguments {
+    fn common(arguments: &FixedRoleArguments) -> &Arguments {
         &arguments.common
     }
 
     fn jobs(
-        _: &OneRole,
+        _: &FixedRoleArguments,
         spec: &serde_json::Value,
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {

@@ -30,13 +30,13 @@ use engine::graph::ComponentError;
 use serde::Deserialize;
 
 use super::{
-    arguments::{Arguments, OneRole},
+    arguments::{Arguments, FixedRoleArguments},
     component::OperatorComponent,
     http::HttpClientFields,
     job::{EndpointSettings, JobBuilder, JobTargets, ScrapeJob, ScrapeLimits, targets},
     lists::DiscoveryConfig,
     monitor::{MonitorKind, read},
-    searches::ClusterSearch,
+    searches::KubernetesSdConfig,
     services::{ConsulSdConfig, DnsSdConfig, Ec2SdConfig, LightsailSdConfig, SdConfig, interval},
 };
 
@@ -59,7 +59,7 @@ struct ScrapeConfigSpec {
     #[serde(rename = "httpSDConfigs")]
     servers: Vec<HttpSdConfig>,
     #[serde(rename = "kubernetesSDConfigs")]
-    clusters: Vec<ClusterSearch>,
+    clusters: Vec<KubernetesSdConfig>,
     #[serde(rename = "consulSDConfigs")]
     consuls: Vec<ConsulSdConfig>,
     #[serde(rename = "dnsSDConfigs")]
@@ -104,18 +104,18 @@ struct HttpSdConfig {
 }
 
 impl MonitorKind for ScrapeConfig {
-    type Arguments = OneRole;
+    type Arguments = FixedRoleArguments;
 
     const KIND: &'static str = "ScrapeConfig";
     const PLURAL: &'static str = "scrapeconfigs";
     const VERSION: &'static str = "v1alpha1";
 
-    fn common(arguments: &OneRole) -> &Arguments {
+    fn common(arguments: &FixedRoleArguments) -> &Arguments {
         &arguments.common
     }
 
     fn jobs(
-        _: &OneRole,
+        _: &FixedRoleArguments,
         json: &serde_json::Value,
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {

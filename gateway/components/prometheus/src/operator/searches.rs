@@ -17,7 +17,7 @@ use super::{
 /// An entry of `kubernetesSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct ClusterSearch {
+pub(super) struct KubernetesSdConfig {
     api_server: Option<String>,
     attach_metadata: AttachMetadata,
     namespaces: NamespaceDiscovery,
@@ -44,7 +44,7 @@ struct RoleSelector {
     field: String,
 }
 
-impl SdConfig for ClusterSearch {
+impl SdConfig for KubernetesSdConfig {
     fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
         let role = role(&self.role)?;
         let has_nodes = self.attach_metadata.node && role.has_nodes();
@@ -93,7 +93,7 @@ impl SdConfig for ClusterSearch {
     }
 }
 
-impl ClusterSearch {
+impl KubernetesSdConfig {
     /// Returns the API server settings if the entry targets another cluster.
     fn server(&self, builder: &JobBuilder<'_>) -> Result<Option<ServerArguments>, ComponentError> {
         let client = self.http.client(&builder.reader, builder.files)?;

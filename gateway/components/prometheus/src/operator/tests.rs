@@ -395,7 +395,7 @@ fn scrape_class_fills_unset_fields() {
         ("scrape_class { name = \"\" }".to_owned(), "empty"),
     ] {
         let arguments = format!("forward_to = []\n{classes}");
-        let error = decode::<super::arguments::OneRole>(&arguments).unwrap_err();
+        let error = decode::<super::arguments::FixedRoleArguments>(&arguments).unwrap_err();
         assert!(format!("{error:?}").contains(why), "{error:?}");
     }
 }

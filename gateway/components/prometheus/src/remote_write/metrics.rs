@@ -43,14 +43,14 @@ struct DroppedLabels {
 
 /// Counters of samples, histograms, exemplars and metadata entries.
 #[derive(Clone, Debug)]
-pub(super) struct KindCounters {
+pub(super) struct CountersByDataType {
     samples: Counter,
     histograms: Counter,
     exemplars: Counter,
     metadata: Counter,
 }
 
-impl KindCounters {
+impl CountersByDataType {
     fn new(
         names: [&'static str; 4],
         outcome: &str,
@@ -91,8 +91,8 @@ pub(super) struct EndpointMetrics {
     pub(super) too_old: Counter,
     histograms_off: Counter,
     pub(super) custom_buckets: Counter,
-    pub(super) sent: KindCounters,
-    pub(super) retried: KindCounters,
+    pub(super) sent: CountersByDataType,
+    pub(super) retried: CountersByDataType,
     /// Samples and histograms together, because the WAL does not count them separately.
     pub(super) failed: Counter,
     pub(super) bytes: Counter,
@@ -153,8 +153,8 @@ impl EndpointMetrics {
             histograms_off: by_reason("native_histograms_off"),
             custom_buckets: by_reason(CUSTOM_BUCKETS),
             dropped,
-            sent: KindCounters::new(SENT, "that the endpoint accepted", metrics, &labels),
-            retried: KindCounters::new(RETRIED, "that were retried", metrics, &labels),
+            sent: CountersByDataType::new(SENT, "that the endpoint accepted", metrics, &labels),
+            retried: CountersByDataType::new(RETRIED, "that were retried", metrics, &labels),
             failed: counter(
                 "prometheus_remote_storage_samples_failed",
                 "Number of samples and native histograms that failed permanently",

@@ -6,7 +6,7 @@ use xxhash_rust::xxh64::xxh64;
 
 use crate::{
     batch::{QueueKey, Signal},
-    cluster::order::Backlogs,
+    cluster::order::HandoverBacklogs,
 };
 
 /// The tenants of a destination are reported in this many groups, which bounds the size of gossip.
@@ -18,13 +18,13 @@ const GROUPS_MAX: usize = 128;
 /// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST...`, in hexadecimal, with `-`
 /// for an absent value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Report {
+pub(super) struct HandoverReport {
     /// The fingerprint of the only ring by which it may route metrics, or `None` if it routes none.
     pub(super) ring: Option<u64>,
-    pub(super) backlogs: Backlogs,
+    pub(super) backlogs: HandoverBacklogs,
 }
 
-impl Report {
+impl HandoverReport {
     /// Whether this node routes by no other ring.
     pub(super) fn agrees_on(&self, ring: u64) -> bool {
         self.ring.is_none_or(|own| own == ring)
@@ -37,9 +37,9 @@ impl Report {
     }
 
     /// The oldest backlogs of all these nodes.
-    pub(super) fn merge(reports: &[Self]) -> Backlogs {
+    pub(super) fn merge(reports: &[Self]) -> HandoverBacklogs {
         let all = || reports.iter().map(|report| &report.backlogs);
-        Backlogs {
+        HandoverBacklogs {
             changing_since: all().filter_map(|one| one.changing_since).min(),
             oldest: oldest_by_group(all().flat_map(|one| one.oldest.clone())),
         }
@@ -63,7 +63,7 @@ pub(super) fn oldest_by_group(times: impl Iterator<Item = (u32, u64)>) -> BTreeM
     groups
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for HandoverReport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let optional = |value: Option<u64>| value.map_or("-".to_owned(), |it| format!("{it:x}"));
         let (ring, since) = (optional(self.ring), optional(self.backlogs.changing_since));
@@ -77,7 +77,7 @@ impl fmt::Display for Report {
     }
 }
 
-impl FromStr for Report {
+impl FromStr for HandoverReport {
     type Err = ParseIntError;
 
     /// Ignores words that a newer version may have added.
@@ -93,7 +93,7 @@ impl FromStr for Report {
             let group = u32::from_str_radix(group, 16).ok()?;
             Some((group, u64::from_str_radix(oldest, 16).ok()?))
         });
-        let backlogs = Backlogs {
+        let backlogs = HandoverBacklogs {
             changing_since,
             oldest: groups.take(GROUPS_MAX).collect(),
         };
@@ -105,7 +105,7 @@ impl FromStr for Report {
 mod tests {
     use super::*;
 
-    fn report(text: &str) -> Report {
+    fn report(text: &str) -> HandoverReport {
         text.parse().unwrap()
     }
 
@@ -115,8 +115,8 @@ mod tests {
             assert_eq!(report(text).to_string(), text);
         }
         assert_eq!(report("ab - future 1:7"), report("ab - 1:7"));
-        "".parse::<Report>().unwrap_err();
-        let mut large = Report::default();
+        "".parse::<HandoverReport>().unwrap_err();
+        let mut large = HandoverReport::default();
         large.backlogs.oldest = (0..1000).map(|n| (n, 1000 - u64::from(n))).collect();
         let sent = report(&large.to_string()).backlogs.oldest;
         assert_eq!(sent.into_values().max(), Some(GROUPS_MAX as u64));
@@ -128,7 +128,7 @@ mod tests {
         assert!(running.agrees_on(0xab) && !running.agrees_on(0xcd));
         let stopped = running.stopped();
         assert!(stopped.agrees_on(0xcd));
-        let merged = Report::merge(&[stopped, report("cd 20 1:9 2:3")]);
+        let merged = HandoverReport::merge(&[stopped, report("cd 20 1:9 2:3")]);
         assert_eq!(merged, report("- 20 1:7 2:3").backlogs);
     }
 

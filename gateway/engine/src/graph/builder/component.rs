@@ -5,7 +5,7 @@ use syntax::{Diagnostics, Span, Value};
 use super::{GraphBuilder, PreparedNode, RuntimeEnvironment};
 use crate::graph::{
     Definition,
-    definition::Arguments,
+    definition::ErasedArguments,
     node::{ComponentSlot, EvaluatedBlock, GraphNode, NodeRuntime},
     plan::PlannedNode,
 };
@@ -85,7 +85,7 @@ impl GraphBuilder<'_> {
         &mut self,
         node: PlannedNode,
         definition: &'static Definition,
-        arguments: Option<&dyn Arguments>,
+        arguments: Option<&dyn ErasedArguments>,
         files: &[(Span, String)],
     ) {
         let lacks_files = node.lacks_files(files, &mut self.diagnostics);

@@ -10,8 +10,8 @@ use syntax::{
 use super::{DEPTH_MAX, GraphBuilder};
 use crate::graph::{
     module::{
-        Catalogue, CatalogueLookup, DeclareBlock, InstanceArguments, LocatedBlock, ModuleScope,
-        ScopeKind, join, local,
+        CatalogueLookup, CustomComponentCatalogue, DeclareBlock, InstanceArguments, LocatedBlock,
+        ModuleScope, ScopeKind, join, local,
     },
     plan::{BlockKind, PlannedNode, undefined},
 };
@@ -22,7 +22,7 @@ impl GraphBuilder<'_> {
         &mut self,
         mut node: PlannedNode,
         space: &ModuleScope<'_>,
-        catalogue: &Catalogue<'_>,
+        catalogue: &CustomComponentCatalogue<'_>,
     ) {
         let scope = self.scope(&node);
         let (body, library) = (&node.block.body, &self.rules.library);
@@ -93,7 +93,12 @@ impl GraphBuilder<'_> {
 
     /// Validates the custom components of a scope that have no instances, with unknown argument
     /// values.
-    pub(super) fn check_unused(&mut self, space: &str, catalogue: &Catalogue<'_>, depth: usize) {
+    pub(super) fn check_unused(
+        &mut self,
+        space: &str,
+        catalogue: &CustomComponentCatalogue<'_>,
+        depth: usize,
+    ) {
         for declare in catalogue.declares().filter(|declare| !declare.is_used()) {
             let inside = ModuleScope {
                 id: join(space, &declare.block.id()),

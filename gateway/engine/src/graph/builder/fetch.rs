@@ -10,7 +10,7 @@ use syntax::Value;
 use super::{GraphBuilder, PreparedNode, RuntimeEnvironment};
 use crate::graph::{
     ComponentError,
-    definition::{Arguments, ComponentInstance, Open, Opened},
+    definition::{ComponentInstance, ErasedArguments, Open, Opened},
     node::{ComponentSlot, GraphNode, NodeRuntime},
     plan::{BlockKind, PlannedNode},
 };
@@ -21,23 +21,23 @@ pub(in crate::graph) struct PendingFetch {
     open: Opened,
     place: ComponentSlot,
     number: u64,
-    arguments: Box<dyn Arguments>,
+    arguments: Box<dyn ErasedArguments>,
 }
 
 /// The result of a fetch.
-pub(in crate::graph) struct Fetched {
+pub(in crate::graph) struct FetchedComponent {
     place: ComponentSlot,
     number: u64,
-    arguments: Box<dyn Arguments>,
+    arguments: Box<dyn ErasedArguments>,
     result: Result<Arc<dyn ComponentInstance>, ComponentError>,
 }
 
 /// Fetch results by component ID.
-pub(in crate::graph) type FetchedById = HashMap<Arc<str>, Fetched>;
+pub(in crate::graph) type FetchedById = HashMap<Arc<str>, FetchedComponent>;
 
 impl PendingFetch {
-    pub(in crate::graph) async fn fetch(self) -> (Arc<str>, Fetched) {
-        let fetched = Fetched {
+    pub(in crate::graph) async fn fetch(self) -> (Arc<str>, FetchedComponent) {
+        let fetched = FetchedComponent {
             result: self.open.await,
             place: self.place,
             number: self.number,
@@ -55,7 +55,7 @@ impl GraphBuilder<'_> {
         live: RuntimeEnvironment<'_>,
         node: PlannedNode,
         open: Open,
-        arguments: Box<dyn Arguments>,
+        arguments: Box<dyn ErasedArguments>,
     ) -> Option<Value> {
         if let Some(fetched) = live.fetched.get(&node.id)
             && fetched.arguments.equals(&*arguments)
@@ -79,8 +79,8 @@ impl GraphBuilder<'_> {
     fn opened(
         &mut self,
         node: PlannedNode,
-        fetched: &Fetched,
-        arguments: Box<dyn Arguments>,
+        fetched: &FetchedComponent,
+        arguments: Box<dyn ErasedArguments>,
     ) -> Option<Value> {
         let instance = match &fetched.result {
             Ok(instance) => instance.clone(),

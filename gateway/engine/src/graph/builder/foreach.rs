@@ -10,7 +10,7 @@ use syntax::{
 
 use super::{DEPTH_MAX, GraphBuilder};
 use crate::graph::{
-    module::{Catalogue, LocatedBlock, ModuleScope, Names, ScopeKind, blocks, join},
+    module::{CustomComponentCatalogue, LocatedBlock, ModuleScope, Names, ScopeKind, blocks, join},
     plan::{PlannedNode, split_template},
 };
 
@@ -39,7 +39,7 @@ struct ForeachTemplate<'t> {
     node: &'t PlannedNode,
     blocks: Vec<LocatedBlock>,
     names: &'t Names,
-    catalogue: &'t Catalogue<'t>,
+    catalogue: &'t CustomComponentCatalogue<'t>,
     /// The enclosing scope.
     outer: &'t ModuleScope<'t>,
     variable: String,
@@ -52,7 +52,7 @@ impl GraphBuilder<'_> {
         &mut self,
         node: PlannedNode,
         space: &ModuleScope<'_>,
-        catalogue: &Catalogue<'_>,
+        catalogue: &CustomComponentCatalogue<'_>,
         names: &Names,
     ) {
         let scope = self.scope(&node);

@@ -7,9 +7,9 @@ use syntax::{Diagnostic, Diagnostics, Object, Severity, Value};
 use super::{DEPTH_MAX, GraphBuilder, MODULE_PATH, PreparedNode, RuntimeEnvironment};
 use crate::graph::{
     Definition,
-    definition::{Arguments, Open},
+    definition::{ErasedArguments, Open},
     import::ModuleContent,
-    module::{Catalogue, ModuleScope, ScopeKind, blocks},
+    module::{CustomComponentCatalogue, ModuleScope, ScopeKind, blocks},
     plan::PlannedNode,
 };
 
@@ -26,7 +26,7 @@ impl GraphBuilder<'_> {
         node: PlannedNode,
         definition: &'static Definition,
         space: &ModuleScope<'_>,
-        catalogue: &mut Catalogue<'_>,
+        catalogue: &mut CustomComponentCatalogue<'_>,
     ) {
         let (Some(read), Some(open)) = (definition.read, definition.open) else {
             return;
@@ -78,7 +78,7 @@ impl GraphBuilder<'_> {
         live: RuntimeEnvironment<'_>,
         node: PlannedNode,
         open: Open,
-        arguments: Box<dyn Arguments>,
+        arguments: Box<dyn ErasedArguments>,
     ) -> Option<ModuleContent> {
         let present = live.running.get(&node.id);
         if let Some(present) = present.filter(|present| present.would_be(&node, &*arguments)) {
@@ -107,7 +107,7 @@ impl GraphBuilder<'_> {
         node: &PlannedNode,
         module: &ModuleContent,
         space: &ModuleScope<'_>,
-    ) -> Option<Catalogue<'static>> {
+    ) -> Option<CustomComponentCatalogue<'static>> {
         self.files += module.files.len();
         if self.files > FILES_MAX {
             let message = format!("more than {FILES_MAX} files are imported");

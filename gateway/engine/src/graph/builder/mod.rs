@@ -22,7 +22,7 @@ use super::{
     engine::Nodes,
     export::ExportPublisher,
     metrics::EngineMetrics,
-    module::{Catalogue, LocatedBlock, ModuleScope, ScopeKind, blocks},
+    module::{CustomComponentCatalogue, LocatedBlock, ModuleScope, ScopeKind, blocks},
     node::GraphNode,
     plan::{BlockKind, PlanSettings, PlannedNode, ScopePlan},
     scope::NodeScope,
@@ -57,7 +57,7 @@ pub(super) struct GraphBuilder<'a> {
     /// The number of imported files.
     files: usize,
     /// The imported modules, during validation.
-    modules: Vec<(Arc<str>, Arc<Catalogue<'static>>)>,
+    modules: Vec<(Arc<str>, Arc<CustomComponentCatalogue<'static>>)>,
     /// Whether the node limit has been reported.
     full: bool,
 }
@@ -163,7 +163,11 @@ impl<'a> GraphBuilder<'a> {
     }
 
     /// Evaluates a scope recursively, and returns its custom components.
-    fn space<'s>(&mut self, space: &ModuleScope<'s>, blocks: &[LocatedBlock]) -> Catalogue<'s> {
+    fn space<'s>(
+        &mut self,
+        space: &ModuleScope<'s>,
+        blocks: &[LocatedBlock],
+    ) -> CustomComponentCatalogue<'s> {
         let ScopePlan {
             nodes,
             mut catalogue,

@@ -11,7 +11,7 @@ use crate::{
     batch::Consumer,
     graph::{
         ComponentContext, ComponentError, Definition, TestRole,
-        definition::{Arguments, ComponentInstance},
+        definition::{ComponentInstance, ErasedArguments},
         node::{ComponentSlot, GraphNode, NodeRuntime},
         plan::PlannedNode,
     },
@@ -82,8 +82,8 @@ impl GraphBuilder<'_> {
         let exports = test_mode.exports(&node.id, exports);
         self.exports.insert(node.id.clone(), exports.clone());
         let work = NodeRuntime {
-            arguments: Box::new(Placeholder),
-            instance: Arc::new(Placeholder),
+            arguments: Box::new(PlaceholderArguments),
+            instance: Arc::new(PlaceholderArguments),
             number: 0,
             port: place.port,
             task: None,
@@ -94,10 +94,10 @@ impl GraphBuilder<'_> {
 }
 
 /// The placeholder for a component that was not built.
-struct Placeholder;
+struct PlaceholderArguments;
 
-impl Arguments for Placeholder {
-    fn equals(&self, _: &dyn Arguments) -> bool {
+impl ErasedArguments for PlaceholderArguments {
+    fn equals(&self, _: &dyn ErasedArguments) -> bool {
         false
     }
 
@@ -114,7 +114,7 @@ impl Arguments for Placeholder {
     }
 }
 
-impl ComponentInstance for Placeholder {
+impl ComponentInstance for PlaceholderArguments {
     fn exports(&self) -> Value {
         Value::Unknown
     }

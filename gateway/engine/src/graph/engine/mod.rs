@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 
 pub use detail::NodeDetail;
 pub use load::ReloadSummary;
-pub use values::{BlockSource, NodeValues};
+pub use values::{BlockSource, ComponentValues};
 pub use view::{NodeKind, NodeView};
 
 use super::{

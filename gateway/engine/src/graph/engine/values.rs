@@ -12,7 +12,7 @@ use crate::{
 
 /// A component with its input and output values.
 #[derive(Clone, Debug)]
-pub struct NodeValues {
+pub struct ComponentValues {
     /// The component ID.
     pub id: Arc<str>,
     /// `prometheus.scrape`
@@ -115,7 +115,7 @@ impl Engine {
 
     /// The values of all running components, including one named argument.
     #[boxed]
-    pub async fn values(&self, argument: &str) -> Vec<NodeValues> {
+    pub async fn values(&self, argument: &str) -> Vec<ComponentValues> {
         let state = self.state.lock().await;
         let running = state
             .nodes
@@ -126,7 +126,7 @@ impl Engine {
             let scope = scope(&state.nodes, &planned.variables, &planned.references);
             let evaluator = Evaluator::new(&planned.source, &scope, &self.rules.library);
             let mut statements = planned.block.body.statements.iter();
-            NodeValues {
+            ComponentValues {
                 id: planned.id.clone(),
                 name: planned.name(),
                 health: node.health.get(),

@@ -9,11 +9,11 @@ use super::{DeclareBlock, ModuleScope};
 
 /// Custom components by name.
 #[derive(Debug)]
-pub(in crate::graph) struct Catalogue<'a> {
+pub(in crate::graph) struct CustomComponentCatalogue<'a> {
     outer: Option<&'a Self>,
     declares: HashMap<String, Arc<DeclareBlock>>,
     /// Imported modules by namespace; `None` until the import is available.
-    imports: HashMap<String, Option<Arc<Catalogue<'static>>>>,
+    imports: HashMap<String, Option<Arc<CustomComponentCatalogue<'static>>>>,
     /// The variables available to instances of its components.
     variables: Object,
     /// The import nesting depth.
@@ -23,14 +23,14 @@ pub(in crate::graph) struct Catalogue<'a> {
 /// The result of looking up a block name.
 pub(in crate::graph) enum CatalogueLookup<'a> {
     /// The custom component, and the catalogue that its body uses.
-    Declare(&'a Arc<DeclareBlock>, &'a Catalogue<'a>),
+    Declare(&'a Arc<DeclareBlock>, &'a CustomComponentCatalogue<'a>),
     /// A component of a module that could not be read, or that validation does not fetch.
     Unread,
     /// No such component. Holds the names that exist.
     Missing(Vec<String>),
 }
 
-impl<'a> Catalogue<'a> {
+impl<'a> CustomComponentCatalogue<'a> {
     /// Creates the catalogue of a scope.
     pub(in crate::graph) fn new(
         space: &ModuleScope<'a>,
@@ -47,7 +47,11 @@ impl<'a> Catalogue<'a> {
     }
 
     /// Adds an imported module.
-    pub(in crate::graph) fn import(&mut self, namespace: &str, module: Arc<Catalogue<'static>>) {
+    pub(in crate::graph) fn import(
+        &mut self,
+        namespace: &str,
+        module: Arc<CustomComponentCatalogue<'static>>,
+    ) {
         self.imports.insert(namespace.to_owned(), Some(module));
     }
 

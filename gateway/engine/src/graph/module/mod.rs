@@ -13,7 +13,7 @@ use syntax::{
     ast::{Block, Body, Statement},
 };
 
-pub(super) use catalogue::{Catalogue, CatalogueLookup};
+pub(super) use catalogue::{CatalogueLookup, CustomComponentCatalogue};
 pub(super) use space::{ModuleScope, Names, ScopeKind, join, local, parent};
 
 use super::plan::NodeReference;

@@ -8,7 +8,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::Object;
 
-use super::{Catalogue, InstanceArguments};
+use super::{CustomComponentCatalogue, InstanceArguments};
 
 /// Maps the names in expressions to node IDs.
 pub(in crate::graph) type Names = HashMap<Arc<str>, Arc<str>>;
@@ -41,7 +41,7 @@ pub(in crate::graph) struct ModuleScope<'a> {
     /// The outer nodes visible to a template.
     pub(in crate::graph) outer: Option<&'a Names>,
     /// The custom components of the enclosing scopes.
-    pub(in crate::graph) catalogue: Option<&'a Catalogue<'a>>,
+    pub(in crate::graph) catalogue: Option<&'a CustomComponentCatalogue<'a>>,
     /// The instance that supplies its arguments.
     pub(in crate::graph) given: Option<Arc<InstanceArguments>>,
     /// The evaluated arguments, or `None` during validation without an instance.

@@ -8,7 +8,10 @@ use super::{BlockKind, PlanSettings};
 use crate::graph::{
     Definition, Stability,
     definition::LabelRequirement,
-    module::{Catalogue, CatalogueLookup, DeclareBlock, LocatedBlock, ModuleScope, ScopeKind},
+    module::{
+        CatalogueLookup, CustomComponentCatalogue, DeclareBlock, LocatedBlock, ModuleScope,
+        ScopeKind,
+    },
 };
 
 const FOREACH_STABILITY: Stability = Stability::Experimental;
@@ -19,7 +22,7 @@ pub(super) fn catalogue<'a>(
     blocks: &[LocatedBlock],
     rules: &PlanSettings,
     diagnostics: &mut Diagnostics,
-) -> (Vec<bool>, Catalogue<'a>) {
+) -> (Vec<bool>, CustomComponentCatalogue<'a>) {
     let mut declares = HashMap::new();
     let mut namespaces: HashMap<String, &LocatedBlock> = HashMap::new();
     let mut found = Vec::with_capacity(blocks.len());
@@ -49,7 +52,7 @@ pub(super) fn catalogue<'a>(
         }
         found.push(declared);
     }
-    let catalogue = Catalogue::new(space, declares, namespaces.into_keys());
+    let catalogue = CustomComponentCatalogue::new(space, declares, namespaces.into_keys());
     (found, catalogue)
 }
 
@@ -69,7 +72,7 @@ fn definition(name: &str, rules: &PlanSettings) -> Option<&'static Definition> {
 /// Determines a block's kind.
 pub(super) fn kind(
     space: &ModuleScope<'_>,
-    catalogue: &Catalogue<'_>,
+    catalogue: &CustomComponentCatalogue<'_>,
     at: &LocatedBlock,
     rules: &PlanSettings,
 ) -> Result<BlockKind, Diagnostic> {
@@ -139,7 +142,10 @@ pub(super) fn kind(
 }
 
 /// An instance of a custom component.
-fn custom(catalogue: &Catalogue<'_>, at: &LocatedBlock) -> Result<BlockKind, Diagnostic> {
+fn custom(
+    catalogue: &CustomComponentCatalogue<'_>,
+    at: &LocatedBlock,
+) -> Result<BlockKind, Diagnostic> {
     let (block, name) = (&at.block, at.block.name.dotted());
     if block.label.is_none() {
         let message = format!("component {name:?} must have a label");

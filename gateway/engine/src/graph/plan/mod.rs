@@ -16,7 +16,7 @@ pub(super) use resolve::split_template;
 
 use super::{
     ComponentRegistry, Definition, Stability,
-    module::{Catalogue, InstanceArguments, LocatedBlock, ModuleScope, Names, join},
+    module::{CustomComponentCatalogue, InstanceArguments, LocatedBlock, ModuleScope, Names, join},
 };
 
 /// Settings shared by all configurations of a process.
@@ -33,7 +33,7 @@ pub(super) struct ScopePlan<'a> {
     /// The nodes in dependency order.
     pub(super) nodes: Vec<PlannedNode>,
     /// The available custom components.
-    pub(super) catalogue: Catalogue<'a>,
+    pub(super) catalogue: CustomComponentCatalogue<'a>,
     /// The nodes visible to its expressions.
     pub(super) names: Names,
 }

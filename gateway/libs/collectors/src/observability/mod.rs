@@ -330,9 +330,9 @@ fn list<'n>(names: impl IntoIterator<Item = &'n str>, quoted: impl Fn(&str) -> S
 }
 
 /// Reads the columns of a row in order.
-struct ColumnReader<'r>(std::slice::Iter<'r, Option<String>>);
+struct SqlRowReader<'r>(std::slice::Iter<'r, Option<String>>);
 
-impl<'r> ColumnReader<'r> {
+impl<'r> SqlRowReader<'r> {
     fn of(row: &'r [Option<String>]) -> Self {
         Self(row.iter())
     }

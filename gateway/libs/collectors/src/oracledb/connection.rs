@@ -57,16 +57,16 @@ struct LoginBackoff {
 }
 
 /// A handle to a session thread, which exits when this is dropped.
-pub(super) struct OracleConnection(mpsc::Sender<Call>);
+pub(super) struct OracleConnection(mpsc::Sender<QueryRequest>);
 
-struct Call {
+struct QueryRequest {
     sql: String,
     deadline: Instant,
     answer: oneshot::Sender<Result<ResultSet, QueryError>>,
 }
 
 /// The reason a login failed.
-enum NoSession {
+enum LoginFailure {
     Denied(String),
     Failed(String),
 }
@@ -124,8 +124,8 @@ impl sql::SqlConnection for OracleConnection {
                     let _ = opened.send(Ok(()));
                     serve(&session, &inbox);
                 }
-                Err(NoSession::Failed(why)) => drop(opened.send(Err(why))),
-                Err(NoSession::Denied(why)) => {
+                Err(LoginFailure::Failed(why)) => drop(opened.send(Err(why))),
+                Err(LoginFailure::Denied(why)) => {
                     let why = format!("{why}; retrying every five minutes");
                     let until = Instant::now() + DENIED_PAUSE;
                     set(Some(LoginBackoff {
@@ -160,7 +160,7 @@ impl sql::SqlConnection for OracleConnection {
         let gone =
             || QueryError::Connection("the driver could not process the response".to_owned());
         let (answer, answered) = oneshot::channel();
-        let call = Call {
+        let call = QueryRequest {
             sql: query.sql.clone(),
             deadline,
             answer,
@@ -173,30 +173,32 @@ impl sql::SqlConnection for OracleConnection {
     }
 }
 
-fn log_in(source: &DataSource) -> Result<oracledb::Connection, NoSession> {
+fn log_in(source: &DataSource) -> Result<oracledb::Connection, LoginFailure> {
     install_tls_provider();
     let config = source
         .config()
-        .map_err(|error| NoSession::Failed(error.to_string()))?;
+        .map_err(|error| LoginFailure::Failed(error.to_string()))?;
     let config = config.set_transport_connect_timeout(Some(CONNECT_TIMEOUT));
     oracledb::connect(config).map_err(|error| match error.kind() {
-        ErrorKind::DbError(said) if DENIED.contains(&said.code()) => NoSession::Denied(line(said)),
-        ErrorKind::CallTimeoutExceeded => NoSession::Failed("connection timed out".to_owned()),
+        ErrorKind::DbError(said) if DENIED.contains(&said.code()) => {
+            LoginFailure::Denied(line(said))
+        }
+        ErrorKind::CallTimeoutExceeded => LoginFailure::Failed("connection timed out".to_owned()),
         // The driver's messages contain a connection ID, which would defeat log deduplication.
         ErrorKind::InvalidServiceName(_, name, ..) | ErrorKind::InvalidSid(_, name, ..) => {
-            NoSession::Failed(format!("the listener does not know the service {name:?}"))
+            LoginFailure::Failed(format!("the listener does not know the service {name:?}"))
         }
-        ErrorKind::ListenerRefusedConnection(.., code) => NoSession::Failed(format!(
+        ErrorKind::ListenerRefusedConnection(.., code) => LoginFailure::Failed(format!(
             "the listener refused the connection with ORA-{code:05}"
         )),
         ErrorKind::UnexpectedRefuse(_) => {
-            NoSession::Failed("the listener refused the connection".to_owned())
+            LoginFailure::Failed("the listener refused the connection".to_owned())
         }
-        _ => NoSession::Failed(line(&error)),
+        _ => LoginFailure::Failed(line(&error)),
     })
 }
 
-fn serve(session: &oracledb::Connection, inbox: &mpsc::Receiver<Call>) {
+fn serve(session: &oracledb::Connection, inbox: &mpsc::Receiver<QueryRequest>) {
     for call in inbox {
         let _ = call.answer.send(run(session, &call.sql, call.deadline));
     }

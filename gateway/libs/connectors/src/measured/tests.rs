@@ -78,7 +78,7 @@ fn definition(kind: MetricKind, conditions: &[&str], values: &[&str]) -> MetricD
 fn wanted(key: &str, default: Option<&str>) -> AttributeSelector {
     AttributeSelector {
         key: key.to_owned(),
-        default: default.map(|text| DefaultValue::Text(text.to_owned())),
+        default: default.map(|text| AttributeDefault::Text(text.to_owned())),
         is_optional: false,
     }
 }

@@ -131,7 +131,7 @@ pub(super) struct OAuth2TokenSource {
     /// Parameters of the token request.
     form: BTreeMap<String, String>,
     /// The authentication style that the server accepts. `None` until a request succeeds.
-    style: Mutex<Option<AuthStyle>>,
+    style: Mutex<Option<ClientAuthMethod>>,
     cached: Mutex<Option<CachedToken>>,
     /// Serializes token requests, so that concurrent callers share one result.
     refreshing: tokio::sync::Mutex<()>,
@@ -139,7 +139,7 @@ pub(super) struct OAuth2TokenSource {
 
 /// How the client ID and secret are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AuthStyle {
+enum ClientAuthMethod {
     /// Basic authentication, which the RFC requires servers to support.
     Header,
     /// Form parameters, the only style that some servers support.
@@ -238,11 +238,11 @@ impl OAuth2TokenSource {
     async fn request_token(&self) -> Result<TokenResponse, TokenError> {
         let secret = self.secret.read().await?;
         let known = *lock(&self.style);
-        let first = known.unwrap_or(AuthStyle::Header);
+        let first = known.unwrap_or(ClientAuthMethod::Header);
         let mut given = self.post(&secret, first).await;
         let mut style = first;
         if known.is_none() && given.as_ref().is_err_and(TokenError::is_response) {
-            style = AuthStyle::Form;
+            style = ClientAuthMethod::Form;
             given = self.post(&secret, style).await;
         }
         match &given {
@@ -255,18 +255,22 @@ impl OAuth2TokenSource {
     }
 
     /// Sends one token request.
-    async fn post(&self, secret: &Secret, style: AuthStyle) -> Result<TokenResponse, TokenError> {
+    async fn post(
+        &self,
+        secret: &Secret,
+        style: ClientAuthMethod,
+    ) -> Result<TokenResponse, TokenError> {
         let mut form = self.form.clone();
         let mut request = Request::post(self.url.clone())
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, USER_AGENT);
         match style {
-            AuthStyle::Form => {
+            ClientAuthMethod::Form => {
                 form.insert("client_id".to_owned(), self.id.clone());
                 form.insert("client_secret".to_owned(), secret.expose().to_owned());
             }
-            AuthStyle::Header => {
+            ClientAuthMethod::Header => {
                 let (name, word) = (encode(&self.id), encode(secret.expose()));
                 let text = format!("Basic {}", STANDARD.encode(format!("{name}:{word}")));
                 let mut value =

@@ -13,7 +13,7 @@ use engine::discovery::Target;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::cluster_objects::ClusterObjects;
-pub(super) use pod::Memory;
+pub(super) use pod::PodTargetCache;
 
 /// Selects objects by namespace and labels. Endpoints are selected by their service's labels.
 type Choice<'a> = &'a dyn Fn(&str, LabelLookup<'_>) -> bool;

@@ -13,7 +13,7 @@ use super::super::cluster_objects::ClusterObjects;
 
 /// Caches each pod's targets, because only a few of thousands of pods change at a time.
 #[derive(Default)]
-pub(in super::super) struct Memory(HashMap<String, CachedTargets>);
+pub(in super::super) struct PodTargetCache(HashMap<String, CachedTargets>);
 
 /// A pod's targets and the objects that they were built from.
 struct CachedTargets {
@@ -23,7 +23,7 @@ struct CachedTargets {
     targets: Vec<Target>,
 }
 
-impl Memory {
+impl PodTargetCache {
     /// Returns the targets of all pods.
     pub(in super::super) fn targets(&mut self, world: &ClusterObjects) -> Vec<Target> {
         self.0.retain(|key, _| world.pods.contains_key(key));

@@ -8,8 +8,8 @@ use common::{
 };
 use engine::{
     batch::{
-        Batch, BatchContext, Codec, CommitEffects, Labels, LokiEntry, LokiPayload, LokiStream,
-        MemoryBudget, Payload, Refusal, Tenant, WithEffects,
+        Batch, BatchContext, Codec, CommitEffects, CommitEffectsConsumer, Labels, LokiEntry,
+        LokiPayload, LokiStream, MemoryBudget, Payload, Refusal, Tenant,
     },
     delivery::{AcceptedBatch, Intake},
     graph::{ComponentError, Fanout},
@@ -143,7 +143,7 @@ impl PushService {
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(loki);
-            let with = WithEffects {
+            let with = CommitEffectsConsumer {
                 consumer: self.outputs.clone(),
                 appends: Vec::new(),
                 effects,

@@ -73,14 +73,14 @@ pub(in super::super) struct ReusableState {
 struct LogStream {
     stream: Pin<Box<dyn AsyncBufRead + Send>>,
     lines: LineDecoder,
-    instance_log: InstanceLog,
+    instance_log: ContainerLogId,
     opened: Instant,
     seen: ResumeFilter,
 }
 
 /// Identifies the log of one container instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct InstanceLog {
+struct ContainerLogId {
     /// Hash of the container ID.
     instance: u64,
     /// Whether the instance has terminated.
@@ -192,7 +192,7 @@ impl ContainerTailer {
             return Ok(Some(NextStep::Over));
         };
         let position = self.pending.position().get();
-        let Some(instance_log) = InstanceLog::find(&pod, &self.container.name, position) else {
+        let Some(instance_log) = ContainerLogId::find(&pod, &self.container.name, position) else {
             return Ok(Some(NextStep::Later));
         };
         if instance_log.has_ended && self.rest.ended == Some(instance_log.instance) {
@@ -382,7 +382,7 @@ impl LogStream {
     }
 }
 
-impl InstanceLog {
+impl ContainerLogId {
     /// Chooses the next log to read. The previous instance comes first if it may not have been
     /// fully ingested. Returns `None` if the container has not started.
     fn find(pod: &Pod, container: &str, position: Option<[u64; 3]>) -> Option<Self> {
@@ -453,7 +453,11 @@ mod tests {
 
     use super::*;
 
-    fn instance_log(state: Value, last: Value, position: Option<[u64; 3]>) -> Option<InstanceLog> {
+    fn instance_log(
+        state: Value,
+        last: Value,
+        position: Option<[u64; 3]>,
+    ) -> Option<ContainerLogId> {
         let pod = json!({
             "metadata": {},
             "spec": { "restartPolicy": "Always", "containers": [{ "name": "app" }] },
@@ -462,7 +466,7 @@ mod tests {
                 "containerID": "c://2", "state": state, "lastState": last,
             }] },
         });
-        InstanceLog::find(&serde_json::from_value(pod).unwrap(), "app", position)
+        ContainerLogId::find(&serde_json::from_value(pod).unwrap(), "app", position)
     }
 
     fn ended(id: &str) -> Value {

@@ -52,12 +52,12 @@ pub struct SendingQueue {
     /// new data with a retryable error. `drop_oldest` drops the oldest data and counts it in
     /// `corten_ledger_items_total`.
     #[attr(default = "refuse")]
-    pub on_full: OnFullName,
+    pub on_full: QueueFullPolicy,
     /// Delivery order when there is a backlog. `auto` sends new data first and the backlog
     /// alongside it if the backend accepts data out of order: always for traces, and for logs while
     /// the backlog is less than 30 minutes old. `in_order` always sends the oldest data first.
     #[attr(default = "auto")]
-    pub catch_up: CatchUpName,
+    pub catch_up: CatchUpOrder,
     /// Whether a request waits a few seconds for space in a full queue before it is rejected.
     #[attr(default = false)]
     pub block_on_overflow: bool,
@@ -98,7 +98,7 @@ pub enum QueueSizeUnit {
 
 /// What to do when a queue is full.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnFullName {
+pub enum QueueFullPolicy {
     /// Reject new data with a retryable error.
     #[keyword("refuse")]
     Refuse,
@@ -109,7 +109,7 @@ pub enum OnFullName {
 
 /// Delivery order when there is a backlog.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CatchUpName {
+pub enum CatchUpOrder {
     /// New data first, if the backend accepts data out of order.
     #[keyword("auto")]
     Auto,
@@ -160,13 +160,13 @@ impl SendingQueue {
                 bytes: self.budget_bytes.map(|size| size.bytes()),
                 age: self.budget_age,
                 on_full: match self.on_full {
-                    OnFullName::Refuse => OnFull::Refuse,
-                    OnFullName::DropOldest => OnFull::DropOldest,
+                    QueueFullPolicy::Refuse => OnFull::Refuse,
+                    QueueFullPolicy::DropOldest => OnFull::DropOldest,
                 },
             },
             catch_up: match self.catch_up {
-                CatchUpName::Auto => CatchUp::Auto,
-                CatchUpName::InOrder => CatchUp::InOrder,
+                CatchUpOrder::Auto => CatchUp::Auto,
+                CatchUpOrder::InOrder => CatchUp::InOrder,
             },
             consumers: usize::try_from(self.num_consumers).unwrap_or(usize::MAX),
             block_on_overflow: self.waits_for_room(),
@@ -223,7 +223,7 @@ impl SendingQueue {
         if self.budget_age.is_some_and(|age| age < BUDGET_AGE_MIN) {
             return Err(ArgumentError::new("budget_age", "must be at least \"1s\""));
         }
-        if self.waits_for_room() && self.on_full == OnFullName::DropOldest {
+        if self.waits_for_room() && self.on_full == QueueFullPolicy::DropOldest {
             let reason = "cannot be used with on_full = \"drop_oldest\", which never blocks";
             return Err(ArgumentError::new("block_on_overflow", reason));
         }

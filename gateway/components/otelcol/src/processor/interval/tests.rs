@@ -123,7 +123,7 @@ fn passthrough_selects_held_metrics() {
         (false, "gauge{}=1@1 total{}=1@1", "level{}=1@1 part{}=+1@1"),
         (true, "total{}=1@1", "gauge{}=1@1 level{}=1@1 part{}=+1@1"),
     ] {
-        let passthrough = PassthroughBlock {
+        let passthrough = PassthroughMetricTypes {
             gauge,
             summary: false,
         };

@@ -72,12 +72,12 @@ impl RecordGroup {
 }
 
 /// Splits the batch of a [`RecordGroup`] into one batch per record.
-pub(super) struct PerRecord<C> {
+pub(super) struct RecordBatchSplitter<C> {
     pub(super) parts: Vec<GroupedRecord>,
     pub(super) next: C,
 }
 
-impl<C: Consumer> Consumer for PerRecord<C> {
+impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let otlp = batch.payload.otlp()?;
@@ -193,7 +193,7 @@ mod tests {
             context: BatchContext::default(),
             payload: OtlpPayload::plain(Signal::Logs, 3, group.body.into()).into(),
         };
-        let consumer = PerRecord {
+        let consumer = RecordBatchSplitter {
             parts: group.parts,
             next: BatchRecorder::default(),
         };

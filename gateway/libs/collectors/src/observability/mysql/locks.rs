@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{ColumnReader, DatabaseCollector, EventSender, LogLine, text::LogfmtBuilder},
+    super::{DatabaseCollector, EventSender, LogLine, SqlRowReader, text::LogfmtBuilder},
     Server, milliseconds,
 };
 use crate::observability::ObserveError;
@@ -49,7 +49,7 @@ impl DatabaseCollector for LocksCollector<'_> {
 }
 
 fn line(row: &[Option<String>]) -> LogLine {
-    let mut fields = ColumnReader::of(row);
+    let mut fields = SqlRowReader::of(row);
     let mut text = LogfmtBuilder::new();
     for name in [
         "waiting_digest",

@@ -20,7 +20,7 @@ use futures::future::{BoxFuture, join_all};
 use protos::prometheus::exposition::Exposition;
 
 use super::{
-    CONNECTIONS, ColumnReader, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, list,
+    CONNECTIONS, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, SqlRowReader, list,
     run_periodically,
 };
 use crate::{
@@ -161,7 +161,7 @@ impl DatabaseObserver for ObservedServer {
         });
         let rows = asked.await?;
         let mut fields =
-            ColumnReader::of(rows.rows.first().ok_or(ObserveError::NoRows("identity"))?);
+            SqlRowReader::of(rows.rows.first().ok_or(ObserveError::NoRows("identity"))?);
         let [id, host, version] = std::array::from_fn(|_| fields.text());
         Ok(ServerIdentity::of(&format!("{id}:{host}"), version))
     }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{
     super::{
-        ColumnReader, DatabaseCollector, EventSender, KeyThrottle,
+        DatabaseCollector, EventSender, KeyThrottle, SqlRowReader,
         lexer::SqlDialect,
         plan::{Outcome, PlanSubject},
         statement::{is_cut, is_reading},
@@ -87,7 +87,7 @@ impl<'o> ExplainPlanCollector<'o> {
         );
         let rows = self.server.run_query(|_| query).await?;
         for row in &rows.rows {
-            let mut fields = ColumnReader::of(row);
+            let mut fields = SqlRowReader::of(row);
             let [schema, digest, text] = std::array::from_fn(|_| fields.text());
             let seen = fields.next().map(str::to_owned);
             self.last_seen = self.last_seen.take().max(seen);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     super::{
-        ColumnReader, DatabaseCollector, EventSender, LogLine, statement::traceparent,
+        DatabaseCollector, EventSender, LogLine, SqlRowReader, statement::traceparent,
         text::LogfmtBuilder,
     },
     MetricState, QuerySampleOptions, Server, is_mariadb, milliseconds,
@@ -124,7 +124,7 @@ impl<'o> QuerySampleCollector<'o> {
     fn send_lines(&self, clock: ServerClock, rows: &ResultSet) -> Vec<LogLine> {
         let (mut lines, mut last) = (Vec::new(), None);
         for row in &rows.rows {
-            let mut fields = ColumnReader::of(row);
+            let mut fields = SqlRowReader::of(row);
             let statement = SampledStatement::read(&mut fields);
             let time = Some(clock.time(statement.end.wrapping_sub(statement.took)));
             // A statement has one row per wait event.
@@ -171,7 +171,7 @@ impl DatabaseCollector for QuerySampleCollector<'_> {
             )
         });
         let rows = rows.await?;
-        let mut fields = ColumnReader::of(rows.rows.first().ok_or(ObserveError::NoRows("uptime"))?);
+        let mut fields = SqlRowReader::of(rows.rows.first().ok_or(ObserveError::NoRows("uptime"))?);
         let clock = ServerClock {
             now: fields.number().unwrap_or_default(),
             uptime: fields.number().unwrap_or_default(),
@@ -214,8 +214,8 @@ struct SampledStatement {
 }
 
 impl SampledStatement {
-    fn read(fields: &mut ColumnReader<'_>) -> Self {
-        let number = |fields: &mut ColumnReader<'_>| fields.number().unwrap_or_default();
+    fn read(fields: &mut SqlRowReader<'_>) -> Self {
+        let number = |fields: &mut SqlRowReader<'_>| fields.number().unwrap_or_default();
         Self {
             schema: fields.text(),
             thread: fields.text(),
@@ -278,7 +278,7 @@ struct WaitEvent {
 }
 
 impl WaitEvent {
-    fn read(fields: &mut ColumnReader<'_>) -> Option<Self> {
+    fn read(fields: &mut SqlRowReader<'_>) -> Option<Self> {
         let event = fields.next();
         let [end_event, name, object, object_type] = std::array::from_fn(|_| fields.text());
         let took = fields.number();

@@ -10,7 +10,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 
 use super::{
     super::{
-        ColumnReader, DatabaseCollector, EventSender, KeyThrottle, LogLine, list,
+        DatabaseCollector, EventSender, KeyThrottle, LogLine, SqlRowReader, list,
         table::{ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encoded},
         text::LogfmtBuilder,
     },
@@ -55,7 +55,7 @@ impl DatabaseCollector for SchemaCollector<'_> {
         );
         let mut schemas: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for row in &lease.run_query(&query).await?.rows {
-            let mut fields = ColumnReader::of(row);
+            let mut fields = SqlRowReader::of(row);
             schemas
                 .entry(fields.text())
                 .or_default()
@@ -160,7 +160,7 @@ async fn describe(
     );
     let mut found: BTreeMap<String, TableDefinition> = BTreeMap::new();
     for row in &lease.run_query(&columns).await?.rows {
-        let mut fields = ColumnReader::of(row);
+        let mut fields = SqlRowReader::of(row);
         found
             .entry(fields.text())
             .or_default()
@@ -168,11 +168,11 @@ async fn describe(
             .push(column(fields));
     }
     for row in &lease.run_query(&indexes).await?.rows {
-        let mut fields = ColumnReader::of(row);
+        let mut fields = SqlRowReader::of(row);
         index(&mut found.entry(fields.text()).or_default().indexes, fields);
     }
     for row in &lease.run_query(&keys).await?.rows {
-        let mut fields = ColumnReader::of(row);
+        let mut fields = SqlRowReader::of(row);
         let [
             table,
             name,
@@ -194,7 +194,7 @@ async fn describe(
     Ok(found)
 }
 
-fn column(mut fields: ColumnReader<'_>) -> ColumnDefinition {
+fn column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
     let [name, kind, nullable] = std::array::from_fn(|_| fields.text());
     let default = fields.next();
     let (key, extra) = (fields.text(), fields.text().to_uppercase());
@@ -213,7 +213,7 @@ fn column(mut fields: ColumnReader<'_>) -> ColumnDefinition {
 }
 
 /// Adds a column to the last index, or starts a new index.
-fn index(indexes: &mut Vec<IndexDefinition>, mut fields: ColumnReader<'_>) {
+fn index(indexes: &mut Vec<IndexDefinition>, mut fields: SqlRowReader<'_>) {
     let (name, kind, is_repeatable) = (fields.text(), fields.text(), fields.flag());
     let nullable = fields.flag();
     let (column, expression) = (fields.next(), fields.next());
@@ -256,7 +256,7 @@ mod tests {
                 "on update current_timestamp()",
             ]],
         );
-        let found = column(ColumnReader::of(&rows.rows[0]));
+        let found = column(SqlRowReader::of(&rows.rows[0]));
         assert_eq!(found.default_value, "now() ON UPDATE CURRENT_TIMESTAMP");
         assert!(found.not_null && !found.primary_key && !found.auto_increment);
         let rows = ResultSet::of(
@@ -270,7 +270,7 @@ mod tests {
         let mut found = Vec::new();
         rows.rows
             .iter()
-            .for_each(|row| index(&mut found, ColumnReader::of(row)));
+            .for_each(|row| index(&mut found, SqlRowReader::of(row)));
         let [primary, both] = &found[..] else {
             panic!("{found:?}");
         };

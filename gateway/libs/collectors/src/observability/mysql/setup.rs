@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{ColumnReader, DatabaseCollector, EventSender},
+    super::{DatabaseCollector, EventSender, SqlRowReader},
     MetricState, Server, lock, text,
 };
 use crate::observability::ObserveError;
@@ -26,7 +26,7 @@ impl DatabaseCollector for SetupConsumers<'_> {
         let query = "SELECT name, enabled FROM performance_schema.setup_consumers";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let consumers = rows.rows.iter().map(|row| {
-            let mut fields = ColumnReader::of(row);
+            let mut fields = SqlRowReader::of(row);
             (fields.text(), fields.flag())
         });
         *lock(&self.seen.consumers) = consumers.collect();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     super::{
-        ColumnReader, DatabaseCollector, EventSender, LogLine,
+        DatabaseCollector, EventSender, LogLine, SqlRowReader,
         lexer::SqlDialect,
         statement::{is_cut, tables},
         text::LogfmtBuilder,
@@ -44,7 +44,7 @@ impl DatabaseCollector for QueryDetailsCollector<'_> {
         });
         let mut lines = Vec::new();
         for row in &rows.await?.rows {
-            let mut fields = ColumnReader::of(row);
+            let mut fields = SqlRowReader::of(row);
             let [schema, digest, statement] = std::array::from_fn(|_| fields.text());
             write(&schema, &digest, &statement, fields.next(), &mut lines);
             teller.send_if_full(&mut lines).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{CheckResult, ColumnReader, DatabaseCollector, EventSender, send_checks},
+    super::{CheckResult, DatabaseCollector, EventSender, SqlRowReader, send_checks},
     Exclusions, Server, single,
 };
 use crate::observability::ObserveError;
@@ -58,7 +58,7 @@ impl HealthChecks<'_> {
             .rows
             .first()
             .ok_or(ObserveError::NoRows("privileges"))?;
-        let mut fields = ColumnReader::of(row);
+        let mut fields = SqlRowReader::of(row);
         let [selects, monitors, reads, is_hidden] = std::array::from_fn(|_| fields.flag());
         let value = format!(
             "can_select_view={selects},has_pg_monitor_role={monitors},has_pg_read_all_stats_role={reads},\

@@ -20,7 +20,7 @@ use futures::future::{BoxFuture, join_all};
 use protos::prometheus::exposition::Exposition;
 
 use super::{
-    CONNECTIONS, ColumnReader, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, list,
+    CONNECTIONS, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, SqlRowReader, list,
     run_periodically,
 };
 use crate::{
@@ -125,7 +125,7 @@ impl ObservedServer {
     async fn excluded_users(&self) -> Result<Vec<String>, ObserveError> {
         let query = "SELECT current_user, current_setting('log_timezone')";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
-        let mut fields = ColumnReader::of(
+        let mut fields = SqlRowReader::of(
             rows.rows
                 .first()
                 .ok_or(ObserveError::NoRows("current_user"))?,
@@ -149,7 +149,7 @@ impl DatabaseObserver for ObservedServer {
         });
         let rows = asked.await?;
         let row = rows.rows.first().ok_or(ObserveError::NoRows("identity"))?;
-        let mut fields = ColumnReader::of(row);
+        let mut fields = SqlRowReader::of(row);
         let [system, address, port, version] = std::array::from_fn(|_| fields.text());
         Ok(ServerIdentity::of(
             &format!("{system}:{address}:{port}"),

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{
     super::{
-        ColumnReader, DatabaseCollector, EventSender, KeyThrottle,
+        DatabaseCollector, EventSender, KeyThrottle, SqlRowReader,
         lexer::{SqlDialect, TokenKind, tokens},
         plan::{PlanDetails, PlanNode, PlanSubject},
         statement::{is_cut, is_reading, redacted},
@@ -108,7 +108,7 @@ impl<'o> ExplainPlanCollector<'o> {
         );
         let rows = self.server.run_query(|_| query).await?;
         let texts = rows.rows.iter().map(|row| {
-            let mut fields = ColumnReader::of(row);
+            let mut fields = SqlRowReader::of(row);
             ((fields.text(), fields.text()), fields.text())
         });
         let texts = texts.filter(|(key, _)| keys.contains(key));
@@ -204,7 +204,7 @@ impl DatabaseCollector for ExplainPlanCollector<'_> {
 }
 
 fn read(row: &[Option<String>]) -> (Key, u64) {
-    let mut fields = ColumnReader::of(row);
+    let mut fields = SqlRowReader::of(row);
     (
         (fields.text(), fields.text()),
         fields.number().unwrap_or_default(),

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     super::{
-        ColumnReader, DatabaseCollector, EventSender, LogLine,
+        DatabaseCollector, EventSender, LogLine, SqlRowReader,
         statement::traceparent,
         text::{LogfmtBuilder, duration},
     },
@@ -188,8 +188,8 @@ impl DatabaseCollector for QuerySampleCollector<'_> {
 impl SessionRow {
     /// Reads the columns in the order of the query.
     fn read(row: &[Option<String>]) -> Self {
-        let mut fields = ColumnReader::of(row);
-        let time = |fields: &mut ColumnReader<'_>| Some(fields.number::<i64>()? * 1000);
+        let mut fields = SqlRowReader::of(row);
+        let time = |fields: &mut SqlRowReader<'_>| Some(fields.number::<i64>()? * 1000);
         Self {
             now: time(&mut fields).unwrap_or_default(),
             pid: fields.number().unwrap_or_default(),

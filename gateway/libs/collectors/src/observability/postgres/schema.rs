@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{
     super::{
-        ColumnReader, DatabaseCollector, EventSender, KeyThrottle, LogLine, list,
+        DatabaseCollector, EventSender, KeyThrottle, LogLine, SqlRowReader, list,
         table::{ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encoded},
         text::LogfmtBuilder,
     },
@@ -72,7 +72,7 @@ impl<'o> SchemaCollector<'o> {
         let places: BTreeSet<TableName> = rows
             .rows
             .iter()
-            .map(|row| place(&mut ColumnReader::of(row)))
+            .map(|row| place(&mut SqlRowReader::of(row)))
             .collect();
         let detected = places.iter().map(|place| LogLine {
             op: "table_detection",
@@ -147,7 +147,7 @@ fn key(database: &str, (schema, table): &TableName) -> String {
     [database, schema, table].join("\0")
 }
 
-fn place(fields: &mut ColumnReader<'_>) -> TableName {
+fn place(fields: &mut SqlRowReader<'_>) -> TableName {
     (fields.text(), fields.text())
 }
 
@@ -202,7 +202,7 @@ async fn describe(
     );
     let mut tables: BTreeMap<TableName, TableDefinition> = BTreeMap::new();
     for row in &lease.run_query(&columns).await?.rows {
-        let mut fields = ColumnReader::of(row);
+        let mut fields = SqlRowReader::of(row);
         tables
             .entry(place(&mut fields))
             .or_default()
@@ -210,7 +210,7 @@ async fn describe(
             .push(column(fields));
     }
     for row in &lease.run_query(&indexes).await?.rows {
-        let mut fields = ColumnReader::of(row);
+        let mut fields = SqlRowReader::of(row);
         tables
             .entry(place(&mut fields))
             .or_default()
@@ -218,7 +218,7 @@ async fn describe(
             .push(index(fields));
     }
     for row in &lease.run_query(&keys).await?.rows {
-        let mut fields = ColumnReader::of(row);
+        let mut fields = SqlRowReader::of(row);
         let place = place(&mut fields);
         let [
             name,
@@ -240,7 +240,7 @@ async fn describe(
     Ok(tables)
 }
 
-fn column(mut fields: ColumnReader<'_>) -> ColumnDefinition {
+fn column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
     let (name, kind, not_null) = (fields.text(), fields.text(), fields.flag());
     let default_value = fields.text();
     let is_identity = matches!(fields.next(), Some("a" | "d"));
@@ -254,7 +254,7 @@ fn column(mut fields: ColumnReader<'_>) -> ColumnDefinition {
     }
 }
 
-fn index(mut fields: ColumnReader<'_>) -> IndexDefinition {
+fn index(mut fields: SqlRowReader<'_>) -> IndexDefinition {
     let (name, kind, unique) = (fields.text(), fields.text(), fields.flag());
     let mut names = || -> Option<Vec<String>> {
         let names: Value = serde_json::from_str(fields.next()?).ok()?;
@@ -278,8 +278,8 @@ mod tests {
     use super::*;
     use crate::sql::ResultSet;
 
-    fn fields(rows: &ResultSet) -> ColumnReader<'_> {
-        ColumnReader::of(&rows.rows[0])
+    fn fields(rows: &ResultSet) -> SqlRowReader<'_> {
+        SqlRowReader::of(&rows.rows[0])
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     super::{
-        ColumnReader, DatabaseCollector, EventSender, LogLine,
+        DatabaseCollector, EventSender, LogLine, SqlRowReader,
         fingerprint::fingerprint,
         lexer::SqlDialect,
         statement::{TableName, bare, tables},
@@ -50,7 +50,7 @@ impl DatabaseCollector for QueryDetailsCollector<'_> {
         let (tables, none) = (tables.unwrap_or_default(), BTreeSet::new());
         let mut lines = Vec::new();
         for row in &rows.rows {
-            let mut fields = ColumnReader::of(row);
+            let mut fields = SqlRowReader::of(row);
             let [id, database, statement] = std::array::from_fn(|_| fields.text());
             let known = tables.get(&database).unwrap_or(&none);
             let number = self.with_fingerprints.then(|| fingerprint(&statement));

@@ -1,7 +1,7 @@
 //! Converts receivers to Alertmanager's format: field names become snake case, with a few
 //! exceptions, and secret references are inlined.
 
-use common::kubernetes::references::{AnyKey, KeySelector, ReferenceResolver};
+use common::kubernetes::references::{KeySelector, ReferenceResolver, SecretOrConfigMapKey};
 use engine::graph::{ComponentError, ErrorContext};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
@@ -124,7 +124,8 @@ fn value(value: &Json, reader: &ReferenceResolver<'_>) -> Result<Json, Component
         Json::Object(members)
             if members.contains_key("secret") || members.contains_key("configMap") =>
         {
-            let key = AnyKey::deserialize(value).map_err(|error| error.to_string())?;
+            let key =
+                SecretOrConfigMapKey::deserialize(value).map_err(|error| error.to_string())?;
             let text = reader.any(&key)?;
             Ok(text.map_or(Json::Null, |text| text.expose().into()))
         }
