@@ -465,11 +465,11 @@ pub struct FmtOptions {
 /// `corten demo`
 #[derive(Debug, Args)]
 pub struct DemoOptions {
-    /// How long to send load
+    /// How long the demo sends load
     #[arg(long, default_value = "60s", value_parser = duration)]
     pub duration: Duration,
 
-    /// Items per second for each signal
+    /// Items per second that the demo sends for each signal
     #[arg(long)]
     pub rate: Option<f64>,
 

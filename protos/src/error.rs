@@ -47,7 +47,7 @@ impl fmt::Display for WireErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated => f.write_str("truncated value"),
-            Self::Number => f.write_str("unfinished or oversized number"),
+            Self::Number => f.write_str("truncated or oversized varint"),
             Self::Key => f.write_str("invalid field key"),
             Self::WireType => f.write_str("wrong wire type"),
             Self::Group => f.write_str("misplaced end of group"),

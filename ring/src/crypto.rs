@@ -344,15 +344,15 @@ impl fmt::Display for DatagramRejection {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unauthenticated => formatter.write_str(
-                "it was not encrypted with the cluster key; all nodes need the same key",
+                "the packet was not encrypted with the cluster key; all nodes need the same key",
             ),
-            Self::Replayed => formatter.write_str("it is a duplicate or arrived too late"),
+            Self::Replayed => formatter.write_str("the packet is a duplicate or arrived too late"),
             Self::Clock { off } => write!(
                 formatter,
                 "the sender's clock differs from this node's by {off:?}, more than \
                  {CLOCK_TOLERANCE:?}; synchronise the clocks"
             ),
-            Self::Malformed => formatter.write_str("it is malformed"),
+            Self::Malformed => formatter.write_str("the packet is malformed"),
         }
     }
 }

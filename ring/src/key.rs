@@ -147,8 +147,8 @@ impl fmt::Debug for KeyRing {
 impl fmt::Display for KeyError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Empty => formatter.write_str("it contains no key"),
-            Self::TooMany => write!(formatter, "it contains more than {KEYS_MAX} keys"),
+            Self::Empty => formatter.write_str("the file contains no key"),
+            Self::TooMany => write!(formatter, "the file contains more than {KEYS_MAX} keys"),
             Self::NoKey { line } => {
                 write!(
                     formatter,

@@ -230,7 +230,7 @@ impl EncryptedSocket {
             IpAddr::V4(ip) if self.is_ipv6 => (ip.to_ipv6_mapped(), to.port()).into(),
             _ => to,
         };
-        for datagram in datagrams.context("the message is too large")? {
+        for datagram in datagrams.context("the gossip message is too large")? {
             self.socket.send_to(&datagram, to).await?;
             add(&self.shared.metrics.sent_bytes, datagram.len());
             add(&self.shared.metrics.sent_datagrams, 1);

@@ -184,7 +184,10 @@ impl<'a> Parser<'a> {
             self.error(name.span(), message);
             self.recovering = false;
         } else if let Some(label) = label {
-            self.error(label.span, "an attribute takes no label");
+            self.error(
+                label.span,
+                "an attribute cannot have a label; remove the label, or the `=` if this is a block",
+            );
             self.recovering = false;
         }
         let value = self.expression();

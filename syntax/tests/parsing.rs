@@ -39,7 +39,12 @@ fn reports_each_error_with_position() {
             "a.b = 1",
             &["1:1 the attribute name `a.b` may not have dots"],
         ),
-        ("a \"l\" = 1", &["1:3 an attribute takes no label"]),
+        (
+            "a \"l\" = 1",
+            &[
+                "1:3 an attribute cannot have a label; remove the label, or the `=` if this is a block",
+            ],
+        ),
         ("a `l` {}", &["1:3 a block's label needs double quotes"]),
         ("a \"\" {}\n", &[]),
         (

@@ -370,8 +370,8 @@ impl WalIndex {
                     queue = &*queue.name,
                     before = queue.kept.accepted,
                     after = accepted,
-                    "the count of accepted items was corrupt and has been recomputed from the \
-                     other counts"
+                    "the WAL's count of accepted items was corrupt and has been recomputed from \
+                     the other counts"
                 );
                 queue.kept.accepted = accepted;
             }

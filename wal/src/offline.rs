@@ -208,7 +208,7 @@ impl ReadOnlyWal {
         };
         let options = Options::new(path);
         let mined = salvage::is_mined(&recovery::store_path(path));
-        if mined.map_err(|error| failed("cannot inspect the log files", &error))? {
+        if mined.map_err(|error| failed("cannot inspect RocksDB's log files", &error))? {
             let reason = "a corrupt log file prevents RocksDB from opening the store";
             return Err(damaged(StoreError::other(reason)));
         }

@@ -115,15 +115,16 @@ pub(crate) fn open(options: &Options) -> Result<RecoveredWal, OpenError> {
             reason: format!("{doing}: {error}"),
         }
     };
-    create_directory(path).map_err(failed("cannot create the directory"))?;
+    create_directory(path).map_err(failed("cannot create the WAL directory"))?;
     let lock = DirectoryLock::acquire(path).map_err(|error| match error {
         LockError::Taken => OpenError::Locked { path: path.clone() },
-        LockError::Failed(error) => failed("cannot lock the directory")(error),
+        LockError::Failed(error) => failed("cannot lock the WAL directory")(error),
     })?;
     version::check(path)?;
-    let mut mark =
-        HighWatermark::open(&mark_path(path)).map_err(failed("cannot open the high watermark"))?;
-    let aside = quarantine::put_aside(path).map_err(failed("cannot link the log files"))?;
+    let mut mark = HighWatermark::open(&mark_path(path))
+        .map_err(failed("cannot open the high watermark file"))?;
+    let aside =
+        quarantine::put_aside(path).map_err(failed("cannot hard-link RocksDB's log files"))?;
     let mut recovery = Recovery::default();
     salvage::defuse(&store_path(path), &mut recovery.damage)
         .map_err(failed("cannot inspect the log files"))?;
@@ -147,8 +148,8 @@ pub(crate) fn open(options: &Options) -> Result<RecoveredWal, OpenError> {
         };
         store.write(&changes, true).map_err(refused)?;
     }
-    version::write(path).map_err(failed("cannot write the format"))?;
-    sync_directory(path).map_err(failed("cannot sync the directory"))?;
+    version::write(path).map_err(failed("cannot write the format version file"))?;
+    sync_directory(path).map_err(failed("cannot fsync the WAL directory"))?;
     let marked = mark.marked();
     recovery.clean = marked.closed || found_format.is_none();
     check_end(&mark, &aside, &replayed, &mut index, &mut recovery);
@@ -178,14 +179,15 @@ pub(crate) fn open(options: &Options) -> Result<RecoveredWal, OpenError> {
         quarantine::forget(path, &aside);
     }
     let appender = SegmentAppender::begin(options, &store, &replayed).map_err(refused)?;
-    let handed = ReadWatermark::open(path).map_err(failed("cannot open the read watermark"))?;
+    let handed =
+        ReadWatermark::open(path).map_err(failed("cannot open the read watermark file"))?;
     for (id, queue) in &mut index.queues {
         queue.was_handed(handed.of(*id).min(index.clock.sequence));
     }
     // Not the clock, which may have skipped an unfinished group in memory only.
     let heads = index.streams.values().map(|stream| stream.head.sequence);
     mark.reset(heads.fold(marked.sequence, u64::max))
-        .map_err(failed("cannot sync the high watermark"))?;
+        .map_err(failed("cannot fsync the high watermark file"))?;
     let once = Deduplicator::of(&store, options);
     recovery.took = began.elapsed();
     report(&recovery, recovery.missing > 0 || replayed.before.is_some());

@@ -312,7 +312,8 @@ impl RocksStore {
                 .ingest_external_file_cf_opts(self.bulk(), &options, vec![file])
             {
                 Ok(()) => self.has_bulk.store(true, Ordering::Release),
-                Err(error) => tracing::info!(file = %file.display(), %error, "not a bulk file"),
+                Err(error) => tracing::info!(file = %file.display(), %error, "skipping an SST \
+                    file that cannot be ingested as WAL records"),
             }
         }
         // The repair put their records into the metadata family, whose own keys start with a

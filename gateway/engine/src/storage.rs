@@ -54,7 +54,7 @@ fn memory(
     }
     let limit = encoder.encode_descriptor(
         "corten_wal_memory_limit_bytes",
-        "Approximate maximum of the memory that the WAL uses",
+        "Approximate upper limit on the WAL's memory usage",
         None,
         MetricType::Gauge,
     )?;

@@ -168,7 +168,12 @@ impl LiveSubscriber {
                 Err(RecvError::Lagged(missed)) => {
                     if !std::mem::replace(&mut self.has_missed, true) {
                         let component = &*self.id;
-                        tracing::warn!(component, missed, "live debugging cannot keep up");
+                        tracing::warn!(
+                            component,
+                            missed,
+                            "live debugging cannot keep up with the \
+                            component; skipping batches"
+                        );
                     }
                 }
                 Err(RecvError::Closed) => return None,

@@ -71,7 +71,7 @@ pub(super) async fn change(
     let is_meant = |known: &String| *known == name || owner(known) == name;
     if !known.iter().any(is_meant) {
         let names = if known.is_empty() {
-            "there are none".to_owned()
+            "no destination has a queue yet".to_owned()
         } else {
             format!("choose one of: {}", known.join(", "))
         };

@@ -83,7 +83,11 @@ pub(super) async fn attempt(
     let output = match timeout(TIMEOUT, answered).await {
         Ok(output) => output?,
         Err(_) => {
-            return Err(format!("timed out after {} seconds", TIMEOUT.as_secs()).into());
+            return Err(format!(
+                "the trial process timed out after {} seconds",
+                TIMEOUT.as_secs()
+            )
+            .into());
         }
     };
     serde_json::from_slice(&output.stdout).map_err(|_| {

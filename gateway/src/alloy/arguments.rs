@@ -89,7 +89,8 @@ pub fn annotate(files: &[SourceFile], diagnostics: Diagnostics) -> Diagnostics {
         let here =
             |(file, span): &(&SourceFile, Span)| found.file.same(file) && found.span == *span;
         if found.message.starts_with("unknown ") && places.iter().any(here) {
-            found.notes = vec!["note: Alloy has it; Corten does not have it yet".to_owned()];
+            found.notes =
+                vec!["note: this setting exists in Alloy; Corten does not have it yet".to_owned()];
         }
         found
     };

@@ -20,7 +20,7 @@ pub struct QueueOptions {
 pub enum QueueCommand {
     /// List queues with their pending data, including those of removed components
     List {
-        /// Component ID or endpoint. Default: all
+        /// List only the queues of this component ID or endpoint. Default: all
         component: Option<String>,
         #[command(flatten)]
         filter: QueueFilter,
@@ -48,7 +48,7 @@ pub enum QueueCommand {
     Move {
         #[command(flatten)]
         change: QueueChange,
-        /// The target: a component ID, or ID#NAME if the component has several endpoints
+        /// Destination to move the data to: a component ID, or ID#NAME if the component has several endpoints
         #[arg(long, value_name = "DESTINATION")]
         to: String,
     },
@@ -56,7 +56,7 @@ pub enum QueueCommand {
     Retag {
         #[command(flatten)]
         change: QueueChange,
-        /// The new tenant
+        /// Tenant to send the pending data under
         #[arg(long, value_name = "TENANT")]
         to: String,
     },
@@ -125,7 +125,7 @@ pub enum LiveDeadLettersCommand {
     Remove {
         #[command(flatten)]
         filter: LiveDeadLetterFilter,
-        /// Delete them. Without this flag, the command lists them and exits with 1
+        /// Delete the selected dead letters. Without this flag, the command lists them and exits with 1
         #[arg(long)]
         yes: bool,
     },

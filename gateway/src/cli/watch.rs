@@ -33,7 +33,7 @@ pub struct TopOptions {
     #[command(flatten)]
     pub node: NodeOptions,
 
-    /// Refresh interval
+    /// How often to refresh the display
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = interval)]
     pub interval: Duration,
 }

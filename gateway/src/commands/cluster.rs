@@ -133,7 +133,7 @@ fn problems(cluster_status: &Value) -> Vec<String> {
     let left_out = cluster_status["leftOut"].as_u64().unwrap_or_default();
     report(
         left_out > 0,
-        format!("{left_out} members exceed the cluster size limit and own nothing"),
+        format!("{left_out} members exceed the cluster size limit and are assigned no work"),
     );
     report(
         cluster_status["minority"] == true,

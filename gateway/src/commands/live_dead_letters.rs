@@ -43,7 +43,7 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), String> {
         Remove { yes: false, .. } => {
             write_out(&letter_table(&admin.get(&path).await?))?;
             Err(
-                "these dead letters would be deleted; nothing has changed, add --yes to proceed"
+                "the listed dead letters would be deleted; nothing has changed, add --yes to proceed"
                     .to_owned(),
             )
         }

@@ -119,7 +119,7 @@ async fn gateway(
         // Nothing has been written yet, and the next start recovers the WAL as it would after a
         // crash.
         () = signals.stop() => {
-            tracing::info!("stopped before the WAL was open");
+            tracing::info!("received a stop signal before the WAL was open; exiting");
             return Ok(());
         }
     };
@@ -128,7 +128,7 @@ async fn gateway(
     services.keep_in(options.storage.clone());
     let ended = tokio::select! {
         joined = join(&options, &services) => joined,
-        () = signals.stop() => Err("stopped before joining the cluster".into()),
+        () = signals.stop() => Err("Corten was stopped before joining the cluster".into()),
     };
     let ended = match ended {
         Ok(()) => serve(options, sources, services.clone(), &mut signals).await,

@@ -226,7 +226,7 @@ fn custom_component_errors_are_reported() {
         ),
         (
             "declare \"a\" { argument \"x\" { comment = \"the x\" } }\na \"y\" { }",
-            "it is an argument at test.alloy:1: the x",
+            "the argument is declared at test.alloy:1: the x",
         ),
         (
             "declare \"a\" { argument \"size\" { } }\na \"y\" { size = 1\n sise = 2 }",

@@ -357,7 +357,7 @@ fn errors_name_field_and_offset() {
         (b"\x0a\x05", "truncated value in resource_logs at byte 0"),
         (
             b"\x0a\x01\x0a",
-            "unfinished or oversized number in resource_logs.resource at byte 2",
+            "truncated or oversized varint in resource_logs.resource at byte 2",
         ),
         (b"\x00", "invalid field key at byte 0"),
         (b"\x0c", "misplaced end of group in resource_logs at byte 0"),

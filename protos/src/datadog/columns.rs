@@ -123,7 +123,11 @@ pub(super) fn series<'a>(
 /// Returns the next value of a column.
 fn next<T>(column: &mut impl Iterator<Item = Result<T>>) -> Result<T> {
     let next = column.next();
-    next.unwrap_or_else(|| Err(FormatError::new("a column is too short")))
+    next.unwrap_or_else(|| {
+        Err(FormatError::new(
+            "a column of the Datadog payload is too short",
+        ))
+    })
 }
 
 fn map<'a, const N: usize>(members: [(&'static str, ValueTree<'a>); N]) -> ValueTree<'a> {

@@ -71,7 +71,7 @@ fn combine_maps(arguments: &Arguments<'_>) -> Call {
     if keys.is_empty() {
         return Err(FunctionError::argument(
             2,
-            "should name at least one key to join by",
+            "should contain at least one key on which to join the arrays",
         ));
     }
     let keep_left = match arguments.values().get(3) {

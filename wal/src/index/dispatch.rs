@@ -34,7 +34,7 @@ pub(crate) struct ReadRange {
 
 /// Describes records that a queue could not read.
 fn missed(queue: &str, lost: Counts) -> Corruption {
-    let what = format!("records of {queue:?} were written and cannot be read");
+    let what = format!("records of {queue:?} were written but cannot be read back");
     Corruption {
         records: Some(lost.records),
         items: Some(lost.items),

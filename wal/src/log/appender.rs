@@ -192,7 +192,8 @@ impl SegmentAppender {
         store: &Arc<RocksStore>,
     ) -> Result<(), StoreError> {
         let oldest = self.sealed.pop_front();
-        let oldest = oldest.ok_or_else(|| StoreError::other("no segment is available"))?;
+        let oldest =
+            oldest.ok_or_else(|| StoreError::other("no sealed WAL segment is available"))?;
         let (name, shared, store) = (self.name(), shared.clone(), store.clone());
         let work = move || {
             let (options, log) = (&shared.options, &shared.options.path);

@@ -83,7 +83,7 @@ impl SharedState {
             Some(store) => Ok(store.clone()),
             None if self.is_closed() => Err(Error::Closed),
             None => Err(Error::Store(
-                "the store is being reopened after a failed write".to_owned(),
+                "the WAL store is being reopened after a failed write".to_owned(),
             )),
         }
     }

@@ -82,7 +82,7 @@ impl Check {
         }) {
             Ok(found) => found,
             Err(error) => {
-                let what = format!("the log files cannot be read: {error}");
+                let what = format!("RocksDB's log files cannot be read: {error}");
                 return self.damage.push(Corruption::new(None, what));
             }
         };

@@ -57,7 +57,7 @@ pub fn repair(path: &Path) -> Result<Repaired, OfflineError> {
             continue;
         };
         let salvage = salvage::read(&kept, |sequence| (first..=last).contains(&sequence))
-            .map_err(|error| failed("cannot read the quarantined log files", &error))?;
+            .map_err(|error| failed("cannot read the quarantined RocksDB log files", &error))?;
         put_back(&log, salvage, (first, last), &mut repaired)?;
         quarantine::settle(&kept)
             .map_err(|error| failed("cannot mark the quarantined files as salvaged", &error))?;

@@ -66,7 +66,7 @@ pub(crate) fn forget(path: &Path, aside: &Path) {
         return;
     }
     if let Err(error) = fs::remove_dir_all(aside) {
-        tracing::warn!(%error, "cannot remove the links to the log files");
+        tracing::warn!(%error, "cannot remove the hard links to RocksDB's log files");
     }
     // Fails, as intended, if the quarantine holds older files.
     let _ = fs::remove_dir(folder(path));

@@ -64,16 +64,16 @@ pub enum HostError {
 #[derive(Debug, thiserror::Error)]
 pub enum DockerError {
     /// The Unix socket is missing or not accessible.
-    #[error("cannot access the socket: {0}")]
+    #[error("cannot access the socket of the Docker daemon: {0}")]
     Socket(#[source] io::Error),
     /// The Docker client cannot be built.
     #[error(transparent)]
     Client(Box<Error>),
     /// The socket does not accept a connection.
-    #[error("failed to connect: {0}")]
+    #[error("failed to connect to the Docker daemon: {0}")]
     Connect(#[source] io::Error),
     /// The path cannot be appended to the daemon's URL.
-    #[error("invalid request path")]
+    #[error("invalid Docker API request path")]
     InvalidPath,
     /// The request cannot be built.
     #[error(transparent)]
@@ -85,7 +85,7 @@ pub enum DockerError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The response did not start in time.
-    #[error("request timed out after {0:?}")]
+    #[error("Docker API request timed out after {0:?}")]
     Timeout(Duration),
 }
 

@@ -22,10 +22,10 @@ pub enum LabelSyntaxError {
     #[error("expected {0}")]
     Expected(&'static str),
     /// The input ends inside a quoted value.
-    #[error("the value has no closing quote")]
+    #[error("a label value has no closing quote")]
     UnclosedQuote,
     /// The escape sequences of a value do not form UTF-8.
-    #[error("the value is not valid UTF-8")]
+    #[error("a label value is not valid UTF-8")]
     NotUtf8(#[source] std::string::FromUtf8Error),
     /// A backslash precedes a character that starts no escape sequence.
     #[error("invalid escape sequence \\{0}")]

@@ -172,8 +172,8 @@ impl Sigv4Signer {
         match self.region() {
             "" => self.fetcher.region().await.map_err(|why| {
                 format!(
-                    "set region, or AWS_REGION in the environment; failed to get the region \
-                     from instance metadata: {why}"
+                    "AWS region is unknown: set region, or AWS_REGION in the environment; failed \
+                     to get the region from instance metadata: {why}"
                 )
             }),
             region => Ok(region.to_owned()),
@@ -196,7 +196,7 @@ impl Sigv4Signer {
     fn with(block: &Sigv4, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let signer = Self::anywhere(block, variable)?;
         if signer.scope.region.is_empty() {
-            Err("set region, or AWS_REGION in the environment".to_owned())
+            Err("AWS region is unknown: set region, or AWS_REGION in the environment".to_owned())
         } else {
             Ok(signer)
         }

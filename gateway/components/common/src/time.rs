@@ -183,16 +183,16 @@ struct ParsedFields {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TimeError {
     /// The string differs from the layout, starting at `rest`.
-    #[error("{text:?} does not match the layout at {rest:?}")]
+    #[error("{text:?} does not match the time layout at {rest:?}")]
     Mismatch { text: String, rest: String },
     /// The string continues after the end of the layout.
-    #[error("{text:?} has extra text {rest:?}")]
+    #[error("{text:?} does not match the time layout: it has extra text {rest:?}")]
     ExtraText { text: String, rest: String },
     /// The string matches the layout, but is not a valid time.
     #[error("{text:?}: {source}")]
     Field { text: String, source: FieldError },
     /// The time cannot be represented in nanoseconds since 1970.
-    #[error("{text:?} is out of range")]
+    #[error("{text:?} is out of range for a timestamp")]
     OutOfRange { text: String },
 }
 
@@ -607,12 +607,12 @@ impl ParsedFields {
             small(self.second),
             nanosecond,
         );
-        let time = time.map_err(|_| FieldError::OutOfRange("the time"))?;
+        let time = time.map_err(|_| FieldError::OutOfRange("the time of day"))?;
         let civil = DateTime::from_parts(date, time);
         let zone = match self.offset_seconds {
             Some(seconds) => {
                 let offset = Offset::from_seconds(seconds);
-                TimeZone::fixed(offset.map_err(|_| FieldError::OutOfRange("the zone"))?)
+                TimeZone::fixed(offset.map_err(|_| FieldError::OutOfRange("the time zone offset"))?)
             }
             None => self.named_zone(zone, civil),
         };

@@ -198,7 +198,7 @@ impl FileDiscovery {
         let patterns = arguments.files.iter().map(|file| PathPattern::new(file));
         let patterns: Result<Vec<PathPattern>, _> = patterns.collect();
         Ok(Self {
-            patterns: patterns.map_err(|why| format!("files: a path {why}"))?,
+            patterns: patterns.map_err(|why| format!("files contains an invalid path, {why}"))?,
             found: Mutex::default(),
             errors,
             arguments,

@@ -79,8 +79,14 @@ impl Processor for LogRelabeler {
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let metric = |name, help| counter(ctx, name, help);
         let cache = [
-            metric("loki_relabel_cache_hits", "Total number of cache hits"),
-            metric("loki_relabel_cache_misses", "Total number of cache misses"),
+            metric(
+                "loki_relabel_cache_hits",
+                "Total number of relabel cache hits",
+            ),
+            metric(
+                "loki_relabel_cache_misses",
+                "Total number of relabel cache misses",
+            ),
         ];
         Ok(Self {
             relabeller: Relabeller::new(&arguments.relabel, cache)?,

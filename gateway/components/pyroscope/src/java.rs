@@ -146,7 +146,7 @@ impl ProfilingConfig {
             return Err(ArgumentError::new("sample_rate", "must be above zero"));
         }
         if self.tlab && self.alloc.is_empty() {
-            Err(ArgumentError::new("tlab", "needs alloc"))
+            Err(ArgumentError::new("tlab", "needs alloc to be set"))
         } else {
             Ok(())
         }
@@ -423,7 +423,7 @@ mod tests {
         for (bad, part) in [
             ("sample_rate = 0", "above zero"),
             ("interval = \"10ms\"", "a second"),
-            ("alloc = \"\"\ntlab = true", "needs alloc"),
+            ("alloc = \"\"\ntlab = true", "needs alloc to be set"),
         ] {
             let error = options(bad).unwrap_err();
             assert!(error.contains(part), "{bad}: {error}");

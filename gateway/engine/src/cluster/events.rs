@@ -96,8 +96,8 @@ pub(super) fn log_changes(before: &View, after: &View) {
     }
     if news(View::is_superseded).0 {
         tracing::error!(
-            "a newer process has this node's name, so this one no longer owns anything; stop \
-             one of them or change --cluster.node-name"
+            "a newer process has this node's name, so this process no longer owns any targets or \
+             streams; stop one of them or change --cluster.node-name"
         );
     }
     log_size(Some(before), after);
@@ -126,8 +126,8 @@ pub(super) fn log_size(before: Option<&View>, after: &View) {
         tracing::error!(
             members_max = ring::MEMBERS_MAX,
             left_out = after.left_out(),
-            "the cluster has too many members, and the last ones by name own nothing; split it \
-             into several clusters (--cluster.name)"
+            "the cluster has too many members, so those whose names sort last are assigned no \
+             work; split it into several clusters (--cluster.name)"
         );
     }
 }

@@ -132,7 +132,7 @@ impl MetricWriter<'_> {
         )?;
         self.gauge(
             "corten_cluster_gossip_digest_entries",
-            "Number of live and recently failed processes listed in each gossip message",
+            "Number of live and recently failed cluster nodes listed in each gossip message",
             gossip.digest_entries as f64,
         )?;
         self.counter(

@@ -127,7 +127,9 @@ impl PeerClient {
         let answer = queue.send(request);
         match timeout(REQUEST_TIMEOUT, answer).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(PeerError::Unreachable("the call was aborted".to_owned())),
+            Ok(Err(_)) => Err(PeerError::Unreachable(
+                "the request to the cluster member was aborted".to_owned(),
+            )),
             Err(_) => {
                 let why = format!("member {member} did not respond within {REQUEST_TIMEOUT:?}");
                 Err(PeerError::Unreachable(why))
@@ -160,7 +162,7 @@ impl PeerClient {
         }
         let connection = connections
             .get_mut(name)
-            .ok_or("the connection was removed")?;
+            .ok_or("the connection to the cluster member was removed")?;
         let key = (request.component.clone(), request.signal);
         let queue = connection.queues.entry(key).or_insert_with(|| {
             Arc::new(PeerChannel {

@@ -126,7 +126,10 @@ impl<'de> Visitor<'de> for GroupVisitor {
 impl TargetGroup {
     fn from_value(value: &Value) -> Result<Self, String> {
         let Value::Object(fields) = value else {
-            return Err(format!("a group is {}", value.describe()));
+            return Err(format!(
+                "a group is {}, expected an object",
+                value.describe()
+            ));
         };
         let mut group = Self::default();
         for (name, value) in fields.iter() {

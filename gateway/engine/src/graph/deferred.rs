@@ -64,7 +64,7 @@ async fn retry_build(
     while let Err(error) = make() {
         let reason = error.to_string();
         if reason != told {
-            tracing::error!(component = %ctx.id(), "cannot start yet: {reason}");
+            tracing::error!(component = %ctx.id(), "component cannot start yet: {reason}");
             ctx.report(Health::unhealthy(reason.clone()));
             told = reason;
         }

@@ -107,7 +107,7 @@ enum ConnectError {
     Timeout,
     #[error("{0} is not a valid address")]
     InvalidAddress(SocketAddr),
-    #[error("no host")]
+    #[error("the address has no host")]
     NoHost,
     /// hyper-util does not export the error types of its connectors.
     #[error("{}", sentence(&**.0))]

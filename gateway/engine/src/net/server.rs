@@ -367,7 +367,7 @@ async fn run<C: Future<Output = Result<(), impl Display>>>(
         tokio::select! {
             result = poll_fn(|context| subtasks.poll_with(connection.as_mut(), context)) => {
                 if let Err(error) = result {
-                    tracing::debug!(%error, "connection ended");
+                    tracing::debug!(%error, "client connection ended with an error");
                 }
                 return;
             }

@@ -153,7 +153,7 @@ fn explain(error: &regex::Error) -> String {
     match error {
         regex::Error::CompiledTooBig(limit) => {
             format!(
-                "it compiles to more than {limit} bytes: use smaller repetition counts, or split it"
+                "the pattern compiles to more than {limit} bytes: use smaller repetition counts, or split it"
             )
         }
         // The regex crate's message has several lines, and the last one states the error.

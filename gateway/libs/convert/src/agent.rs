@@ -135,7 +135,7 @@ fn instances<'a>(root: &'a YamlNode, section: &str) -> &'a [YamlNode] {
 fn name<'a>(converter: &mut Converter, instance: &'a YamlNode) -> &'a str {
     let name = instance.text_of("name");
     if name.is_empty() {
-        let message = "this instance requires a `name`";
+        let message = "this Grafana Agent instance requires a `name`";
         converter
             .report
             .add(DiagnosticLevel::Critical, instance.line, message);

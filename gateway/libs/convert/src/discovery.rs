@@ -121,15 +121,15 @@ const CONSUL: &[FieldMapping] = &[
     map("node_meta"),
     unsupported(
         "health_filter",
-        "drop unhealthy targets with a relabel rule on `__meta_consul_health`",
+        "health filters are not supported; drop unhealthy targets with a relabel rule on `__meta_consul_health`",
     ),
     unsupported(
         "path_prefix",
-        "add the prefix in a proxy and point `server` at it",
+        "path prefixes are not supported; add the prefix in a proxy and point `server` at it",
     ),
     unsupported(
         "filter",
-        "drop unwanted targets with a rule in `relabel_configs`",
+        "server-side filters are not supported; drop unwanted targets with a rule in `relabel_configs`",
     ),
     duration("refresh_interval").default("30s"),
     also(CLIENT),
@@ -174,8 +174,8 @@ const AWS: &[FieldMapping] = &[
     text("role_arn"),
     unsupported(
         "external_id",
-        "put `role_arn` and `external_id` in a profile in the shared AWS config file and set \
-         `profile`",
+        "there is no equivalent argument; put `role_arn` and `external_id` in a profile in the \
+         shared AWS config file and set `profile`",
     ),
     duration("refresh_interval").default("60s"),
     number("port").default("80"),

@@ -33,10 +33,22 @@ const FILE: &[FieldMapping] = &[
             elsewhere("outputs"),
         ],
     ),
-    unsupported("@include", "inline the file and convert again"),
-    unsupported("includes", "inline the files and convert again"),
-    unsupported("@set", "substitute the value and convert again"),
-    unsupported("env", "substitute the values and convert again"),
+    unsupported(
+        "@include",
+        "included files are not read; inline the file and convert again",
+    ),
+    unsupported(
+        "includes",
+        "included files are not read; inline the files and convert again",
+    ),
+    unsupported(
+        "@set",
+        "variables set in the file are not expanded; substitute the value and convert again",
+    ),
+    unsupported(
+        "env",
+        "variables set in the file are not expanded; substitute the values and convert again",
+    ),
     unsupported("customs", "custom plugins are not supported"),
     unsupported("plugins", "external plugins are not supported"),
     unsupported("stream_processor", "stream processing is not supported"),
@@ -65,11 +77,11 @@ const FILE: &[FieldMapping] = &[
             unsupported("streams_file", "stream processing is not supported"),
             ignored(
                 "scheduler.base",
-                "see `min_backoff_period` in the write component",
+                "configure retries with `min_backoff_period` in the write component",
             ),
             ignored(
                 "scheduler.cap",
-                "see `max_backoff_period` in the write component",
+                "configure retries with `max_backoff_period` in the write component",
             ),
             ignored("json.convert_nan_to_null", "JSON is not re-encoded"),
             ignored(
@@ -129,7 +141,10 @@ const COMMON: &[FieldMapping] = &[
     elsewhere("tag"),
     elsewhere("match"),
     unsupported("match_regex", "rewrite it as a `match` with wildcards"),
-    unsupported("processors", "rewrite them as filters and convert again"),
+    unsupported(
+        "processors",
+        "rewrite the processors as Fluent Bit filters and convert again",
+    ),
     ignored(
         "log_level",
         "the level is set globally in the `logging` block",
@@ -265,7 +280,9 @@ fn check_routing(pipeline: &FluentBitPipeline<'_>, converter: &mut Converter) {
             let tag = input.tag();
             if part.matches(&tag) && !part.patterns().any(|pattern| matches_tag(pattern, &tag)) {
                 let message = format!(
-                    "`match` is not converted: the tags of the input `{}` are only known at run time, so the result passes all its records to `{}`; select them by label instead",
+                    "`match` is not converted: the tags of the input `{}` are only known at run \
+                     time, so the generated configuration passes all its records to `{}`; select \
+                     them by label instead",
                     input.key, part.key
                 );
                 converter.report.error(part.settings.line, message);
@@ -397,8 +414,8 @@ impl FluentBitPipeline<'_> {
             .filter_map(|output| outputs::consumer(output, form))
             .collect();
         if consumers.is_empty() {
-            let message = "no converted output matches this input, so its data is discarded; connect it \
-                 in the result";
+            let message = "no converted output matches this input, so its data is discarded; \
+                connect it in the generated configuration";
             converter
                 .report
                 .add(DiagnosticLevel::Warning, line, message);

@@ -73,7 +73,10 @@ const FILE: &[FieldMapping] = &[
                             ignored("sampling", NO_EQUIVALENT),
                             ignored("output_paths", "logs are written to standard error"),
                             ignored("error_output_paths", "logs are written to standard error"),
-                            unsupported("initial_fields", "add the fields in the log collector"),
+                            unsupported(
+                                "initial_fields",
+                                "add the fields in the agent that collects Corten's logs",
+                            ),
                             unsupported("processors", OWN_LOGS),
                         ],
                     ),

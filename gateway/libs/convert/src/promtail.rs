@@ -61,7 +61,8 @@ const FILE: &[FieldMapping] = &[
             elsewhere("sync_period"),
             unsupported(
                 "stdin",
-                "write the lines to a file, or push them to a `loki.source.api`",
+                "Corten does not read logs from standard input; write the lines to a file, or \
+                 push them to a `loki.source.api`",
             ),
         ],
     ),

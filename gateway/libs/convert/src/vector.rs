@@ -33,7 +33,7 @@ const FILE: &[FieldMapping] = &[
     ignored("acknowledgements", QUEUED_IN_WAL),
     ignored(
         "healthchecks",
-        "an unreachable backend does not prevent startup",
+        "Corten runs no startup health checks, so an unreachable backend does not prevent startup",
     ),
     unsupported("log_schema", "use the default field names"),
     ignored("schema", "log lines have no named fields"),
@@ -45,8 +45,8 @@ const FILE: &[FieldMapping] = &[
         "use `loki.enrich` or `prometheus.enrich`",
     ),
     unsupported("secret", "read secrets with `remote.vault` or `local.file`"),
-    unsupported("tests", "rewrite them for `corten test`"),
-    unsupported("include", "convert those files separately"),
+    unsupported("tests", "rewrite the unit tests for `corten test`"),
+    unsupported("include", "convert the included files separately"),
 ];
 
 const QUEUED_IN_WAL: &str = "accepted data is queued in the WAL until it is delivered";
@@ -187,7 +187,7 @@ impl<'a> VectorTopology<'a> {
                 let is_ambiguous =
                     |other: &String| *other != path && events::name(other) == events::name(&path);
                 let problem = if kinds.iter().any(|kind| sources::lacks(kind, &path)) {
-                    "which is not available in the result; set it with a relabel rule or stage"
+                    "which is not available in the generated configuration; set it with a relabel rule or stage"
                 } else if self.read.iter().any(is_ambiguous) {
                     "which maps to the same label as another field; rename one of them"
                 } else {

@@ -222,14 +222,16 @@ impl<'a> YamlComposer<'a> {
         depth: usize,
     ) -> Result<YamlNode, SyntaxError> {
         if depth > NESTING_MAX {
-            let reason = format!("nested too deeply (limit: {NESTING_MAX} levels)");
+            let reason = format!("YAML is nested too deeply (limit: {NESTING_MAX} levels)");
             return Err(SyntaxError::new(line, reason));
         }
         self.count(1, line)?;
         let (anchor, content) = match event {
             Event::Alias(anchor) => {
                 let target = self.anchors.get(&anchor).cloned();
-                let target = target.ok_or_else(|| SyntaxError::new(line, "unknown anchor"))?;
+                let target = target.ok_or_else(|| {
+                    SyntaxError::new(line, "YAML alias refers to an unknown anchor")
+                })?;
                 self.count(target.size(), line)?;
                 return Ok(target);
             }
@@ -240,7 +242,7 @@ impl<'a> YamlComposer<'a> {
             }
             Event::SequenceStart(anchor, _) => (anchor, self.list(depth + 1)?),
             Event::MappingStart(anchor, _) => (anchor, self.map(depth + 1)?),
-            _ => return Err(SyntaxError::new(line, "expected a value")),
+            _ => return Err(SyntaxError::new(line, "expected a YAML value")),
         };
         let node = YamlNode { line, content };
         if anchor > 0 {
@@ -254,7 +256,7 @@ impl<'a> YamlComposer<'a> {
         if self.nodes > NODES_MAX {
             Err(SyntaxError::new(
                 line,
-                format!("too many values (limit: {NODES_MAX})"),
+                format!("YAML document has too many values (limit: {NODES_MAX})"),
             ))
         } else {
             Ok(())

@@ -203,7 +203,7 @@ pub(crate) struct FunctionCall {
 impl FunctionCall {
     pub(crate) fn get<'v>(&'v self, scope: EvalScope<'v>) -> Result<Value<'v>, EvalError> {
         let FunctionImpl::Convert(run) = self.function.run else {
-            return Err(EvalError::new("an editor does not return a value"));
+            return Err(EvalError::new("an editor function does not return a value"));
         };
         let value = run(FunctionInputs::new(&self.arguments, scope))?;
         match &*self.keys {

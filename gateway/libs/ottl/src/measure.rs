@@ -129,7 +129,8 @@ impl NumericExpressions {
         compile: Compile,
     ) -> Result<Self, Vec<StatementError>> {
         if !belongs(level, signal) {
-            let error = CompileError::new(0, format!("{signal} have no context {}", level.name()));
+            let error =
+                CompileError::new(0, format!("{signal} have no OTTL context {}", level.name()));
             let text = String::new();
             return Err(vec![StatementError { text, error }]);
         }

@@ -43,7 +43,7 @@ struct Parser<'t> {
 impl<'t> Parser<'t> {
     fn new(text: &'t str) -> Result<Self, CompileError> {
         if text.len() > STATEMENT_BYTES_MAX {
-            let message = format!("longer than {STATEMENT_BYTES_MAX} bytes");
+            let message = format!("the statement is longer than {STATEMENT_BYTES_MAX} bytes");
             return Err(CompileError::new(STATEMENT_BYTES_MAX, message));
         }
         Ok(Self {
@@ -97,7 +97,7 @@ impl<'t> Parser<'t> {
         if self.depth > NESTING_MAX {
             Err(CompileError::new(
                 self.peek().at,
-                format!("nested more than {NESTING_MAX} levels deep"),
+                format!("the statement is nested more than {NESTING_MAX} levels deep"),
             ))
         } else {
             Ok(())

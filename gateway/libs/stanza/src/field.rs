@@ -203,7 +203,7 @@ fn split(text: &str) -> Result<Vec<String>, &'static str> {
         }
     }
     if names.is_empty() {
-        return Err("the field is empty");
+        return Err("the field name is empty");
     }
     Ok(names)
 }

@@ -94,7 +94,7 @@ fn faults(standing: &ClusterStatus) -> Vec<String> {
         ),
         (
             standing.left_out > 0,
-            "The cluster exceeds the maximum number of members; some own nothing.",
+            "The cluster exceeds the maximum number of members; some are assigned no work.",
         ),
     ];
     let told = told.into_iter().filter(|(is_so, _)| *is_so);

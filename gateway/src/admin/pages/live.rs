@@ -121,7 +121,7 @@ pub(super) async fn watch(
     Query(wanted): Query<WatchParameters>,
 ) -> Response {
     let Some(share) = live::share(wanted.share.as_deref()) else {
-        let reason = "share must be a number from 0 to 1\n";
+        let reason = "the share parameter must be a number from 0 to 1\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
     let text = |passed: &crate::batch::Batch| {

@@ -48,7 +48,7 @@ pub enum KubeconfigError {
     #[error("{kind} {name:?} not found")]
     NotFound { kind: &'static str, name: String },
     /// The selected cluster has no URL.
-    #[error("the cluster has no server")]
+    #[error("the cluster has no server URL")]
     NoServer,
     /// An inline certificate or key cannot be decoded.
     #[error("{0}-data is not valid base64-encoded text")]

@@ -54,7 +54,7 @@ impl SelectorBlock {
                 let needs = if wants_values { "needs" } else { "takes no" };
                 return Err(ArgumentError::new(
                     "match_expression",
-                    format!("with {operator} {needs} values"),
+                    format!("with the operator {operator} {needs} values"),
                 ));
             }
         }

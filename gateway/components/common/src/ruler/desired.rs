@@ -313,7 +313,7 @@ mod tests {
         assert_eq!(text["source_tenants"], json!(["x", "y"]));
         assert_eq!(text["rules"][0]["expr"], "up{team=\"a\"}");
         assert_eq!(text["rules"][0]["labels"], json!({ "from": "k8s" }));
-        assert_eq!(both.problems["shop/bc"], "unclosed brace: x{");
+        assert_eq!(both.problems["shop/bc"], "unclosed brace in the query: x{");
 
         let (mut known, mut written) = (Groups::new(), WrittenGroups::default());
         let set = [RulerChange::Set(one, group)];

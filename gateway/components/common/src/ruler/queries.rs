@@ -71,8 +71,8 @@ pub(super) fn add_matchers(
                 rest = &rest[end..];
                 continue;
             }
-            '[' => rest.find(']').ok_or("unclosed bracket")? + 1,
-            '(' if groups => rest.find(')').ok_or("unclosed parenthesis")? + 1,
+            '[' => rest.find(']').ok_or("unclosed bracket in the query")? + 1,
+            '(' if groups => rest.find(')').ok_or("unclosed parenthesis in the query")? + 1,
             digit if digit.is_ascii_digit() => word_end(rest, |it| it == '.'),
             letter if letter.is_ascii_alphabetic() || matches!(letter, '_' | ':') => {
                 let end = word_end(rest, |_| false);
@@ -124,7 +124,7 @@ fn text_end(text: &str) -> Result<usize, ComponentError> {
             letters.next();
         }
     }
-    Err("unterminated string".into())
+    Err("unterminated string in the query".into())
 }
 
 /// Returns the end of the braces at the start of `text`.
@@ -137,7 +137,7 @@ fn braces_end(text: &str) -> Result<usize, ComponentError> {
             other => at += other.len_utf8(),
         }
     }
-    Err("unclosed brace".into())
+    Err("unclosed brace in the query".into())
 }
 
 /// Builds a selector from the existing matchers in `inside` and the added ones.

@@ -302,7 +302,9 @@ impl ShardRouter {
     ) -> Result<PeerAck, Refusal> {
         let signal = request.signal;
         if !self.signals.contains(&signal) {
-            let message = format!("this node does not accept {signal}; the configurations differ");
+            let message = format!(
+                "this node does not accept {signal}; the cluster nodes run different configurations"
+            );
             return Err(Refusal::unavailable("no_consumer", message));
         }
         if let Some(ring) = request.ring {

@@ -59,7 +59,7 @@ impl AwsCredentials {
     /// Parses the JSON format of instance metadata, container endpoints and `credential_process`.
     fn of_json(text: &[u8]) -> Result<Self, String> {
         let fields: serde_json::Value = serde_json::from_slice(text)
-            .map_err(|_| "the response is not valid JSON".to_owned())?;
+            .map_err(|_| "the credentials response is not valid JSON".to_owned())?;
         let text = |name: &str| fields[name].as_str().filter(|text| !text.is_empty());
         let token = text("Token").or(text("SessionToken"));
         Self::of_parts(

@@ -122,7 +122,7 @@ fn letters(args: Args<'_>, change: impl FnOnce(&str) -> String) -> CallResult {
 /// Checks an output size against the limit.
 fn check_size(bytes: usize) -> Result<(), TemplateError> {
     if bytes > RESULT_BYTES_MAX {
-        Err(format!("the result would exceed {RESULT_BYTES_MAX} bytes").into())
+        Err(format!("the function's result would exceed {RESULT_BYTES_MAX} bytes").into())
     } else {
         Ok(())
     }

@@ -55,7 +55,7 @@ pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, TemplateError> 
             Some(comment) => {
                 let (_, behind) = comment
                     .split_once("*/")
-                    .ok_or_else(|| TemplateError::parse("a comment is not closed"))?;
+                    .ok_or_else(|| TemplateError::parse("a comment is not closed with */"))?;
                 let trimmed = behind.trim_start_matches(blank);
                 trims = trimmed.starts_with("-}}");
                 let behind = trimmed.strip_prefix('-').unwrap_or(trimmed);
@@ -117,7 +117,7 @@ fn token(text: &str) -> Result<(ActionToken, &str), TemplateError> {
     let first = text
         .chars()
         .next()
-        .ok_or_else(|| TemplateError::parse("an action is not closed with }}"))?;
+        .ok_or_else(|| TemplateError::parse("a template action is not closed with }}"))?;
     let behind = &text[first.len_utf8()..];
     let is_signed = matches!(first, '-' | '+') && behind.starts_with(|c: char| c.is_ascii_digit());
     match first {
@@ -135,7 +135,7 @@ fn token(text: &str) -> Result<(ActionToken, &str), TemplateError> {
         '`' => {
             let (raw, rest) = behind
                 .split_once('`')
-                .ok_or_else(|| TemplateError::parse("a quote is not closed"))?;
+                .ok_or_else(|| TemplateError::parse("a quoted string is not closed"))?;
             Ok((ActionToken::Text(raw.to_owned()), rest))
         }
         _ if first.is_ascii_digit() || is_signed => number(text),
@@ -187,7 +187,7 @@ fn quoted(text: &str, quote: char) -> Result<(ActionToken, &str), TemplateError>
         escaped = letter == '\\' && !escaped;
         ends.then_some(at)
     });
-    let end = end.ok_or_else(|| TemplateError::parse("a quote is not closed"))?;
+    let end = end.ok_or_else(|| TemplateError::parse("a quoted string is not closed"))?;
     let mut reader = crate::labels::LabelTokenizer::new(&text[..=end]);
     let inner = reader.quoted().map_err(TemplateError::parse)?;
     let inner = inner.unwrap_or_default();

@@ -344,7 +344,7 @@ impl TemplateParser {
 
     fn action(&mut self, mut words: TokenCursor) -> Result<TemplateNode, TemplateError> {
         if words.peek().is_none() {
-            return Err(TemplateError::parse("empty action"));
+            return Err(TemplateError::parse("empty template action"));
         }
         let mut ahead = TokenCursor {
             tokens: words.tokens.clone(),

@@ -154,7 +154,7 @@ impl CriStage {
             ),
             truncated: builder.counter(
                 "loki_process_cri_lines_truncated",
-                "Joined lines truncated at max_partial_line_size",
+                "Reassembled CRI log lines truncated at max_partial_line_size",
             ),
         }
     }

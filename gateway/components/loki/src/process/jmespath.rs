@@ -164,12 +164,12 @@ fn tokens(text: &str) -> Result<Vec<JmesPathToken>, String> {
                 let digits = rest.bytes().skip(1).take_while(u8::is_ascii_digit).count();
                 let number = rest[..=digits].parse();
                 tokens.push(JmesPathToken::Number(
-                    number.map_err(|_| "number is too large")?,
+                    number.map_err(|_| "a number in the expression is too large")?,
                 ));
                 digits + 1
             }
             '"' | '\'' | '`' => {
-                let end = closing(rest, first).ok_or("unterminated quote")?;
+                let end = closing(rest, first).ok_or("unterminated quote in the expression")?;
                 let inner = &rest[1..end];
                 tokens.push(match first {
                     '"' => {
@@ -396,7 +396,7 @@ impl JmesPathParser {
                     Box::new(JmesPathNode::Index(index)),
                 ));
             }
-            (0, _) => return Err("empty brackets".to_owned()),
+            (0, _) => return Err("expected an index or a slice between the brackets".to_owned()),
             (_, [_, _, Some(0)]) => return Err("slice step must not be 0".to_owned()),
             (_, [start, end, step]) => JmesPathNode::Slice(start, end, step.unwrap_or(1)),
         };
@@ -453,7 +453,7 @@ impl JmesPathParser {
         let mut members = Vec::new();
         loop {
             let (JmesPathToken::Name(name) | JmesPathToken::Quoted(name)) = self.next()? else {
-                return Err("expected a name in braces".to_owned());
+                return Err("expected a key name inside the braces".to_owned());
             };
             self.expect(":")?;
             members.push((name, self.expression(0)?));
@@ -817,7 +817,7 @@ mod tests {
             ("#id", "must be quoted"),
             ("a[?b", "expected ]"),
             ("a$", "unexpected character"),
-            ("\"a", "unterminated quote"),
+            ("\"a", "unterminated quote in the expression"),
             ("a[0:1:0]", "step"),
         ] {
             let error = JmesPath::new(expression).unwrap_err().to_string();

@@ -177,11 +177,11 @@ impl TenantStage {
             1 => Ok(()),
             0 => Err(ArgumentError::new(
                 "value",
-                "or label or source must be set",
+                "must be set unless label or source is set",
             )),
             _ => Err(ArgumentError::new(
                 "value",
-                "and label and source are mutually exclusive; set only one",
+                "is mutually exclusive with label and source; set only one",
             )),
         }
     }

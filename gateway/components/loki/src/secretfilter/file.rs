@@ -170,7 +170,11 @@ impl RuleTable {
         let groups = pattern.as_ref().and_then(|pattern| pattern.regex());
         let groups = groups.map_or(usize::MAX, |regex| regex.captures_len());
         if self.secretgroup >= groups {
-            return Err(format!("its regex has no group {}", self.secretgroup).into());
+            return Err(format!(
+                "secretGroup is invalid: the rule's regex has no group {}",
+                self.secretgroup
+            )
+            .into());
         }
         let lists = self.allowlists.into_iter().chain(self.allowlist);
         let exceptions = lists.filter_map(|list| list.exception().transpose());
@@ -229,7 +233,7 @@ impl AllowlistTable {
         let speaks_of_files = !self.commits.is_empty() || !self.paths.is_empty();
         let has_other = !self.regexes.is_empty() || !self.stopwords.is_empty();
         if !speaks_of_files && !has_other {
-            return Err("an allowlist is empty".into());
+            return Err("an allowlist is empty; add a condition or remove the allowlist".into());
         }
         if !has_other || (needs_all && speaks_of_files) {
             return Ok(None);

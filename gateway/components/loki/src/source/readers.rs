@@ -369,8 +369,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             Ok((_, HandoffOutcome::Lost)) => {
                 tracing::warn!(
                     component = %self.ctx.id(),
-                    "failed to hand off a position; the new owner starts {ASSUMED_LAG:?} back or at \
-                     its own last position"
+                    "failed to hand off a target's read position; its new owner resumes from \
+                     {ASSUMED_LAG:?} ago or from its own last position"
                 );
             }
             _ => {}

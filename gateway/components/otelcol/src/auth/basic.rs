@@ -335,7 +335,7 @@ impl ClientAuth for BasicCredentials {
     fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
         let pair = format!("{}:{}", self.username.get()?, self.password.get()?);
         let mut value = HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(pair)))
-            .map_err(|_| "the credentials are too long for a header".to_owned())?;
+            .map_err(|_| "the credentials are too long for an HTTP header".to_owned())?;
         value.set_sensitive(true);
         headers.insert(AUTHORIZATION, value);
         Ok(())

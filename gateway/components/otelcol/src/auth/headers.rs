@@ -118,8 +118,8 @@ impl HeaderBlock {
         let name = self.from_attribute.as_deref();
         let name = name.filter(|name| *name != "username")?;
         let reason = format!(
-            "is {name:?}, which no receiver provides, so the header is sent empty; \
-             otelcol.auth.basic provides \"username\""
+            "is {name:?}, but no receiver provides this auth attribute, so the header is sent \
+             empty; otelcol.auth.basic provides only \"username\""
         );
         Some(("from_attribute", reason))
     }

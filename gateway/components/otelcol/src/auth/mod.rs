@@ -40,7 +40,9 @@ struct CachedToken(Mutex<Result<HeaderValue, String>>);
 
 impl Default for CachedToken {
     fn default() -> Self {
-        Self(Mutex::new(Err("no token has been issued yet".to_owned())))
+        Self(Mutex::new(Err(
+            "no authentication token has been issued yet".to_owned(),
+        )))
     }
 }
 

@@ -141,7 +141,8 @@ impl ServerAuth for UserRegistry {
                 component = &*self.component,
                 user,
                 %tenant,
-                "a user is writing as another tenant; set delegates to the users that may do so, or to [] for none"
+                "a user is writing as another tenant; list the users that may do so in delegates, \
+                 or set delegates = [] to forbid it"
             );
         }
         is_allowed

@@ -315,7 +315,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let mut counts = self
             .counts
             .take()
-            .ok_or_else(|| failed("aggregation state was lost"))?;
+            .ok_or_else(|| failed("span aggregation state was lost"))?;
         let worked = offload(bytes, move || {
             let result = work(&mut counts);
             (counts, result)

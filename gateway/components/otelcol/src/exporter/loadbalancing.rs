@@ -324,7 +324,7 @@ impl Component {
             let start = || RunningSender::start(sender.clone());
             running.entry(backend.clone()).or_insert_with(start);
         }
-        tracing::info!(component = %self.ctx.id(), backends = ?present, "backends changed");
+        tracing::info!(component = %self.ctx.id(), backends = ?present, "the set of load balancing backends changed");
         self.pool.store(pool.into());
         let gone = running.extract_if(.., |backend, _| !present.contains(backend));
         let gone: Vec<RunningSender> = gone.map(|(_, running)| running).collect();

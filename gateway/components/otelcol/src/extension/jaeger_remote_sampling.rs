@@ -101,7 +101,7 @@ const METADATA_UNUSED: &str = "has no effect: this component forwards no data";
 impl Arguments {
     fn check(&self) -> Result<(), String> {
         if self.http.is_none() && self.grpc.is_none() {
-            Err("http or grpc must be configured to serve the document".to_owned())
+            Err("http or grpc must be configured to serve the sampling strategies".to_owned())
         } else {
             Ok(())
         }

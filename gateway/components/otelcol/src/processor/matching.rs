@@ -418,10 +418,10 @@ impl MatchBlock {
                 .iter()
                 .filter(|(.., signals)| signals.contains(&signal));
             let known: Vec<&str> = known.map(|(name, ..)| *name).collect();
-            return Err(format!("it requires one of {}", known.join(", ")));
+            return Err(format!("the block requires one of {}", known.join(", ")));
         }
         if let Some((name, ..)) = given.find(|(.., signals)| !signals.contains(&signal)) {
-            return Err(format!("{signal} have no {name}"));
+            return Err(format!("{signal} have no {name} to match on"));
         }
         let unknown = |kind: &&String| !SPAN_KINDS[1..].contains(&kind.as_str());
         match self.span_kinds.iter().find(unknown) {

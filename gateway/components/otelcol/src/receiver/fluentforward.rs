@@ -316,7 +316,11 @@ impl StreamParser for ForwardConnection {
             } = &*self.listener;
             if let Some(times) = failures.count("events", tokio::time::Instant::now()) {
                 let component = &**component;
-                tracing::warn!(component, times, "closing a connection: {why}");
+                tracing::warn!(
+                    component,
+                    times,
+                    "closing a Fluent Forward connection: {why}"
+                );
             }
             self.is_lost = true;
         }

@@ -57,7 +57,7 @@ impl BoltBucket {
         let metas = PAGE_BYTES.into_iter().flat_map(|bytes| [0, bytes]);
         let metas = metas.filter_map(|at| BoltMeta::read(&file, at));
         let Some(meta) = metas.max_by_key(|meta| meta.transaction) else {
-            return Err(corrupt("no valid meta page"));
+            return Err(corrupt("no valid bbolt meta page"));
         };
         let pages = PageReader {
             file,
@@ -114,7 +114,7 @@ impl PageReader {
                 _ => page = self.read(long(&page.0, entry(place.saturating_sub(1)) + 8)?)?,
             }
         }
-        Err(corrupt("the tree is too deep"))
+        Err(corrupt("the bbolt B+tree is too deep"))
     }
 }
 
@@ -123,7 +123,7 @@ impl BoltPage {
         let bytes = self.0.get(8..10).and_then(|bytes| bytes.try_into().ok());
         match bytes.map(u16::from_le_bytes) {
             Some(kind @ (IS_BRANCH | IS_LEAF)) => Ok(kind),
-            _ => Err(corrupt("unexpected page type")),
+            _ => Err(corrupt("unexpected bbolt page type")),
         }
     }
 
@@ -217,6 +217,6 @@ fn long(bytes: &[u8], at: usize) -> io::Result<u64> {
 fn corrupt(how: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("the file is corrupt: {how}"),
+        format!("the storage file is corrupt: {how}"),
     )
 }

@@ -194,7 +194,9 @@ impl PersistentQueue {
         flock(&file, FlockOperation::NonBlockingLockShared)?;
         let bytes = file.metadata()?.len();
         let Some(bucket) = BoltBucket::open(file, BUCKET)? else {
-            return Err(io::Error::other("not a Collector storage file"));
+            return Err(io::Error::other(
+                "the file is not an OpenTelemetry Collector storage file",
+            ));
         };
         let metadata = match bucket.get("qmv0")? {
             Some(bytes) => QueueMetadata::decode(&*bytes).map_err(io::Error::other)?,

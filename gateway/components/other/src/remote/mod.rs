@@ -66,7 +66,8 @@ impl<T: Clone + Default + PartialEq> CachedValue<T> {
                     }
                 }
                 Err(why) => {
-                    tracing::error!(component = %self.ctx.id(), "cannot fetch: {why}; keeping the previous value");
+                    tracing::error!(component = %self.ctx.id(), "cannot fetch the remote value: \
+                        {why}; keeping the previous value");
                     self.ctx.report(Health::unhealthy(why));
                     polls.reset_after(polls.period().min(AGAIN));
                 }

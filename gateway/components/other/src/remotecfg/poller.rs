@@ -160,7 +160,10 @@ impl ConfigPoller {
         if self.is_registered
             && let Ok(Err(error)) = leave.await
         {
-            tracing::warn!(block = "remotecfg", "failed to unregister: {error}");
+            tracing::warn!(
+                block = "remotecfg",
+                "failed to unregister from the remote configuration server: {error}"
+            );
         }
     }
 

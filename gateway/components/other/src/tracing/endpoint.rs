@@ -69,8 +69,10 @@ impl SpanEndpoint {
     pub(super) async fn send(&self, spans: Vec<SpanData>) -> bool {
         let sent = quietly(self.exporter.export(spans)).await;
         if let Err(error) = &sent {
-            quietly(async { tracing::warn!(block = "tracing", "cannot send spans: {error}") })
-                .await;
+            quietly(async {
+                tracing::warn!(block = "tracing", "cannot send Corten's own spans: {error}")
+            })
+            .await;
         }
         sent.is_ok()
     }

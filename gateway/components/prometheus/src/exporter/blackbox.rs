@@ -317,7 +317,7 @@ impl BlackboxSource {
                 Err(error) => {
                     tracing::warn!(
                         component = %self.id,
-                        "keeping the previous modules: {error}"
+                        "failed to reload the blackbox configuration; keeping the previous modules: {error}"
                     );
                     loaded.written = written(file);
                 }

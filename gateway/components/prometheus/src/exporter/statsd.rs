@@ -239,7 +239,11 @@ impl StatsdServer {
                 Ok(mappings) => self.statsd.map(mappings),
                 Err(why) => {
                     let component = &*self.id;
-                    tracing::warn!(component, "keeping the previous mappings: {why}");
+                    tracing::warn!(
+                        component,
+                        "failed to reload the mapping file; keeping the \
+                        previous mappings: {why}"
+                    );
                 }
             }
             known = found;

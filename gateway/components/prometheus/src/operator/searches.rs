@@ -101,7 +101,7 @@ impl KubernetesSdConfig {
             "" if client
                 != HttpClientFields::default().client(&builder.reader, builder.files)? =>
             {
-                Err("HTTP client settings need apiServer".into())
+                Err("HTTP client settings need apiServer to be set".into())
             }
             "" => Ok(None),
             _ if self.namespaces.own_namespace => {

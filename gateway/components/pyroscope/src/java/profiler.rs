@@ -134,7 +134,10 @@ impl Drop for JfrRecording<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
             // The recording times out on its own, and the next one overwrites its file.
-            tracing::debug!(pid = self.pid, "recording was abandoned");
+            tracing::debug!(
+                pid = self.pid,
+                "JFR recording was abandoned before it finished"
+            );
         }
     }
 }

@@ -170,7 +170,7 @@ impl<'a> OutputBuffer<'a> {
             match reader.read(&mut self.bytes[filled..]) {
                 Ok(0) => break,
                 Ok(read) => filled += read,
-                Err(_) => return Err(self.corrupt("it is truncated or corrupt")),
+                Err(_) => return Err(self.corrupt("the compressed data is truncated or corrupt")),
             }
             if filled as u64 > self.cap {
                 return Err(self.too_large());
@@ -209,7 +209,7 @@ fn gzip(
             return Ok(members);
         }
         if !rest.starts_with(b"\x1f\x8b") {
-            return Err(out.corrupt("it has trailing bytes"));
+            return Err(out.corrupt("the compressed data has trailing bytes"));
         }
     }
 }
@@ -231,7 +231,7 @@ fn deflate(
     if rest.is_empty() {
         Ok(1)
     } else {
-        Err(out.corrupt("it has trailing bytes"))
+        Err(out.corrupt("the compressed data has trailing bytes"))
     }
 }
 
@@ -249,7 +249,7 @@ fn deflate_member<'a>(
         let rest = remaining(body, read);
         let status = context
             .decompress_vec(rest, &mut out.bytes, FlushDecompress::None)
-            .map_err(|_| out.corrupt("it is corrupt"))?;
+            .map_err(|_| out.corrupt("the compressed data is corrupt"))?;
         if out.bytes.len() as u64 > out.cap {
             return Err(out.too_large());
         }
@@ -257,7 +257,7 @@ fn deflate_member<'a>(
             Status::StreamEnd => return Ok(remaining(body, context.total_in())),
             Status::Ok | Status::BufError => {
                 if context.total_in() == read && out.bytes.len() == written {
-                    return Err(out.corrupt("it is truncated"));
+                    return Err(out.corrupt("the compressed data is truncated"));
                 }
             }
         }
@@ -293,14 +293,16 @@ fn zstd(
     body: &[u8],
     out: &mut OutputBuffer<'_>,
 ) -> Result<u32, CodecError> {
-    let failed = |out: &OutputBuffer<'_>| out.corrupt("it is corrupt or its window is too large");
+    let failed = |out: &OutputBuffer<'_>| {
+        out.corrupt("the compressed data is corrupt or its window is too large")
+    };
     context
         .reset(ResetDirective::SessionOnly)
         .map_err(|_| failed(out))?;
     match zstd_safe::get_frame_content_size(body) {
         Ok(Some(length)) => out.expect(length)?,
         Ok(None) => {}
-        Err(_) => return Err(out.corrupt("it has no zstd header")),
+        Err(_) => return Err(out.corrupt("the data has no zstd header")),
     }
     let mut input = InBuffer::around(body);
     let mut members = 0;
@@ -319,22 +321,23 @@ fn zstd(
                 return Ok(members);
             }
         } else if input.pos() == read && out.bytes.len() == written {
-            return Err(out.corrupt("it is truncated"));
+            return Err(out.corrupt("the compressed data is truncated"));
         }
     }
 }
 
 fn snappy(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
-    let length = snap::raw::decompress_len(body).map_err(|_| out.corrupt("it has no length"))?;
+    let length = snap::raw::decompress_len(body)
+        .map_err(|_| out.corrupt("the data has no length prefix"))?;
     out.expect(length as u64)?;
     if length as u64 > (body.len() as u64).saturating_mul(SNAPPY_RATIO_MAX) {
-        return Err(out.corrupt("it is truncated or corrupt"));
+        return Err(out.corrupt("the compressed data is truncated or corrupt"));
     }
     (out.admit)(length as u64)?;
     out.bytes = vec![0; length];
     match snap::raw::Decoder::new().decompress(body, &mut out.bytes) {
         Ok(written) if written == length => Ok(1),
-        Ok(_) | Err(_) => Err(out.corrupt("it is truncated or corrupt")),
+        Ok(_) | Err(_) => Err(out.corrupt("the compressed data is truncated or corrupt")),
     }
 }
 
@@ -379,10 +382,10 @@ impl Read for Lz4Frames<'_> {
 /// Skips one LZ4 frame and returns the bytes after it.
 fn lz4_frame(body: &[u8]) -> Result<&[u8], &'static str> {
     const MAGIC: &[u8] = &[0x04, 0x22, 0x4d, 0x18];
-    const TRUNCATED: &str = "it is truncated";
+    const TRUNCATED: &str = "the compressed data is truncated";
     let descriptor = body
         .strip_prefix(MAGIC)
-        .ok_or("it has no lz4 frame header")?;
+        .ok_or("the data has no lz4 frame header")?;
     let flags = *descriptor.first().ok_or(TRUNCATED)?;
     let has = |bit: u8| usize::from(flags >> bit & 1);
     // Flags, block size, content size, dictionary id, header checksum.

@@ -67,7 +67,7 @@ impl GraphBuilder<'_> {
         let line = node.source.line_of(node.block.span.start);
         let (of, file) = (block.name.dotted(), node.source.name());
         let message = format!("missing required attribute {name:?} in block {of:?}");
-        let mut note = format!("note: it is an argument at {file}:{line}");
+        let mut note = format!("note: the argument is declared at {file}:{line}");
         if !comment.is_empty() {
             note = format!("{note}: {comment}");
         }

@@ -85,7 +85,7 @@ impl GraphBuilder<'_> {
             let note = did_you_mean(name, known.iter().copied());
             let note = note.unwrap_or_else(|| match known.as_slice() {
                 [] => format!("note: block {:?} has no arguments", node.name()),
-                known => format!("note: there are {}", known.join(", ")),
+                known => format!("note: the declared arguments are {}", known.join(", ")),
             });
             self.diagnostics.push(error.with_note(note));
         }

@@ -42,7 +42,7 @@ impl GraphBuilder<'_> {
         };
         if space.imports >= IMPORT_DEPTH_MAX || space.depth >= DEPTH_MAX {
             return self.diagnostics.push(node.error(format!(
-                "more than {IMPORT_DEPTH_MAX} modules import each other; does one import itself?"
+                "more than {IMPORT_DEPTH_MAX} modules import each other; check for an import cycle"
             )));
         }
         let known = node.clone();

@@ -65,8 +65,8 @@ impl GraphBuilder<'_> {
         };
         if (test_mode.part)(definition.name) == TestRole::Runs {
             if !self.diagnostics.has_errors() {
-                let message = "this depends on a value that tests do not fetch; specify that component's \
-                     exports in the test";
+                let message = "this block depends on a component whose value tests do not fetch; \
+                    specify that component's exports in the test";
                 self.diagnostics.push(node.error(message));
             }
             return;

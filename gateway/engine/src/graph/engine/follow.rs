@@ -79,7 +79,8 @@ impl Engine {
                 Ok(false) => {}
                 Err(reason) => {
                     let node = &nodes[at];
-                    tracing::error!(component = %node.planned.id, "failed to evaluate: {reason}");
+                    tracing::error!(component = %node.planned.id, "failed to evaluate the \
+                        component's arguments: {reason}");
                     node.health.evaluated(Health::unhealthy(reason));
                 }
             }

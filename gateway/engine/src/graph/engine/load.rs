@@ -112,8 +112,7 @@ impl Engine {
     fn unstable_imports_error(&self, files: Option<Arc<[SourceFile]>>) -> Diagnostics {
         let file = files.and_then(|files| files.first().cloned());
         let file = file.unwrap_or_else(|| SourceFile::new("configuration", ""));
-        let message =
-            "the imports depend on values that keep changing; nothing was changed, try again";
+        let message = "the imports depend on values that keep changing; the configuration was not applied, try again";
         Diagnostic::error(&file, Span::default(), message).into()
     }
 

@@ -48,7 +48,7 @@ pub(crate) enum GrpcError {
     Lookup(#[from] address::LookupError),
     #[error("health check failed with {:?}: {}", .0.code(), .0.message())]
     Check(#[source] Status),
-    #[error("serving status is {0}")]
+    #[error("gRPC health check serving status is {0}")]
     NotServing(&'static str),
 }
 

@@ -32,9 +32,9 @@ const LINE_BYTES: u64 = 64 << 10;
 pub(crate) enum DialogueError {
     #[error(transparent)]
     Tls(#[from] TlsError),
-    #[error("cannot send: {0}")]
+    #[error("cannot send to the probe target: {0}")]
     Send(#[source] io::Error),
-    #[error("cannot read a line: {0}")]
+    #[error("cannot read a line from the probe target: {0}")]
     ReadLine(#[source] io::Error),
     #[error(
         "no line matched {expected:?} before the connection closed; the last line was \

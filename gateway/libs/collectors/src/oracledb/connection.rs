@@ -92,7 +92,7 @@ impl SessionDialer {
             ));
         }
         if threads + 1 >= THREADS_MANY {
-            let why = "several logins are hung; retrying every minute".to_owned();
+            let why = "several Oracle logins are hung; retrying every minute".to_owned();
             let until = now + LOGIN_PAUSE;
             *pause = Some(LoginBackoff { until, why });
         }

@@ -27,7 +27,7 @@ pub(super) enum FileError {
     Yaml(#[source] Box<serde_saphyr::Error>),
     #[error("the file has no {0} list")]
     NoList(String),
-    #[error("metric number {number}: {reason}")]
+    #[error("metric definition number {number} is invalid: {reason}")]
     Metric { number: usize, reason: String },
 }
 

@@ -49,7 +49,7 @@ pub enum SourceError {
     NoCredentials,
     #[error("has an invalid role: expected sysdba, sysoper, sysasm or sysdg")]
     Role,
-    #[error("has an ssl that is neither true nor false")]
+    #[error("has an ssl option that is neither true nor false")]
     Ssl,
     #[error("has an invalid protocol: expected tcp:// or tcps://")]
     Protocol,
@@ -64,13 +64,16 @@ pub enum SourceError {
     #[error("has a parenthesis, a quote, a space or = in a host or service name")]
     SpecialCharacter,
     #[error(
-        "has ssl or sid after a descriptor or alias: put PROTOCOL=TCPS or SID in the \
-                 descriptor"
+        "cannot combine the ssl or sid option with a connect descriptor or TNS alias: put \
+         PROTOCOL=TCPS or SID in the descriptor"
     )]
     OptionAfterDescriptor,
-    #[error("is an invalid descriptor: check that its parentheses match")]
+    #[error("is an invalid connect descriptor: check that its parentheses match")]
     Descriptor,
-    #[error("write host:1521/service, or set TNS_ADMIN to the directory of tnsnames.ora")]
+    #[error(
+        "no TNS directory is configured: write host:1521/service, or set TNS_ADMIN to the \
+        directory of tnsnames.ora"
+    )]
     NoAdminDirectory,
     #[error(transparent)]
     Alias(#[from] AliasError),

@@ -74,7 +74,11 @@ fn histogram_buckets_are_sorted() {
 fn invalid_definitions_are_reported() {
     let (none, one) = (ResultSet::of(&["N"], &[]), ResultSet::of(&["M"], &[&["1"]]));
     for (toml, rows, words) in [
-        ("", &none, "metric number 1: request and metricsdesc"),
+        (
+            "",
+            &none,
+            "metric definition number 1 is invalid: request and metricsdesc",
+        ),
         ("= 1", &none, "line 3"),
         ("metricsdesc.n = 'h'", &none, "set ignorezeroresult"),
         ("metricsdesc.n = 'h'", &one, "the columns M"),

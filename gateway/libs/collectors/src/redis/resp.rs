@@ -109,7 +109,9 @@ impl RespConnection {
         match replies.pop() {
             Some(RespReply::Refusal(why)) => Err(RespError::Refused(why)),
             Some(reply) => Ok(reply),
-            None => Err(RespError::Broken("missing reply".to_owned())),
+            None => Err(RespError::Broken(
+                "the Redis server sent no reply".to_owned(),
+            )),
         }
     }
 

@@ -38,6 +38,6 @@ pub enum QueryError {
     #[error("{0}")]
     Rejected(String),
     /// The server lacks the queried table or feature.
-    #[error("not supported by this server")]
+    #[error("the query is not supported by this server")]
     Unsupported,
 }

@@ -163,7 +163,9 @@ impl<C: SqlConnection> ConnectionLease<'_, C> {
             ..SqlQuery::default()
         };
         let Some(connection) = &mut self.connection else {
-            return Err(QueryError::Connection("connection closed".to_owned()));
+            return Err(QueryError::Connection(
+                "database connection closed".to_owned(),
+            ));
         };
         self.is_reusable = false;
         let result = connection.query(&query, deadline).await;

@@ -89,7 +89,7 @@ pub(super) fn ethtool(
     }
     family
         .map(drop)
-        .map_err(|error| CollectError::at("link modes over netlink", &error))
+        .map_err(|error| CollectError::at("failed to query link modes over netlink", &error))
 }
 
 fn link_modes(family: &GenericFamily, device: &str) -> io::Result<Vec<u8>> {

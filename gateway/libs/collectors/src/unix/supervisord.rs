@@ -229,7 +229,7 @@ pub(super) fn supervisord(
 
 fn write_metrics(page: &mut ExpositionWriter, answer: &[u8]) -> Result<(), CollectError> {
     let response: XmlRpcResponse = quick_xml::de::from_reader(answer)
-        .map_err(|error| CollectError::at("invalid response", &error))?;
+        .map_err(|error| CollectError::at("invalid supervisord response", &error))?;
     let Some(params) = response.params else {
         let why = response
             .fault

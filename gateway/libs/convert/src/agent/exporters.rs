@@ -630,7 +630,7 @@ const STATSD: &[FieldMapping] = &[
     text("unix_socket_mode").default("755"),
     unsupported(
         "mapping_config",
-        "move it to a file and set `mapping_config_path` in the result",
+        "move it to a file and set `mapping_config_path` in the generated configuration",
     ),
     number("read_buffer"),
     number("cache_size").default("1000"),

@@ -46,7 +46,13 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
             finish(&mut root, section.take());
             let name = name.trim().to_lowercase();
             let known = SECTIONS.iter().find(|(known, ..)| *known == name);
-            let known = known.ok_or_else(|| SyntaxError::new(number, "unknown section"))?;
+            let known = known.ok_or_else(|| {
+                SyntaxError::new(
+                    number,
+                    "unknown section name in the \
+                Fluent Bit configuration",
+                )
+            })?;
             section = Some((known, YamlNode::empty(number)));
         } else {
             let Some((_, settings)) = &mut section else {

@@ -164,7 +164,7 @@ fn grep(
         } else if is_line(&field) && line_key != Some(field.as_str())
             || records::is_unavailable(pipeline, &field)
         {
-            "its key is not available in the result"
+            "its key is not available in the generated configuration"
         } else {
             continue;
         };
@@ -297,8 +297,9 @@ fn modify(
             let (field, is_copy) = (path(key), COPIES.contains(&operation));
             let target = if is_copy { path(value) } else { field.clone() };
             let is_used = pipeline.read.contains(&target);
-            let mut problem = (is_parsed || !is_used)
-                .then_some("the result sends the line as it was read, without this change");
+            let mut problem = (is_parsed || !is_used).then_some(
+                "the generated configuration sends the line as it was read, without this change",
+            );
             if is_line(&field) || is_line(&target) {
                 problem = Some("it changes the key that holds the log line");
             } else if is_copy {

@@ -167,7 +167,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
         ),
         unsupported(
             "docker_mode_parser",
-            "add a `stage.multiline` to the result",
+            "add a `stage.multiline` to the generated configuration",
         ),
         ignored(
             "multiline_flush",
@@ -188,7 +188,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
         ignored("unicode.encoding", "UTF-16 is detected automatically"),
     ];
     convert_settings(converter, FIELDS, source.settings);
-    converter.require(source.settings, "key", "log", "use the default key");
+    converter.require(source.settings, "key", "log", "use the default key name");
     let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
     let mut body = BlockBody::default();
     if in_cluster {
@@ -225,7 +225,8 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
     parsers(pipeline, converter, source, &mut stages);
     // Container logs are always in the runtime's format.
     if in_cluster && stages.is_empty() {
-        let message = "this input has no parser, but the result decodes the CRI format; set `multiline.parser` to `cri` or `docker`";
+        let message = "this input has no parser, but the generated configuration decodes the CRI \
+            format; set `multiline.parser` to `cri` or `docker`";
         converter.report.error(source.settings.line, message);
         stages.block("stage.cri", BlockBody::default());
     }
@@ -311,8 +312,8 @@ fn pods(
         rule.set("regex", quote("__meta_kubernetes_pod_label_(.+)"));
         rules.push(rule);
     }
-    let message = "the result reads all pods on this node; set the `NODE_NAME` environment variable to \
-         the node's name";
+    let message = "the generated configuration reads all pods on this node; set the `NODE_NAME` \
+        environment variable to the node's name";
     converter.report.warn(source.settings.line, message);
     if source.settings.text_of("path") != "/var/log/containers/*.log"
         || source.settings.get("exclude_path").is_some()
@@ -417,7 +418,8 @@ fn journal(
             filters.len().min(1)
         }
     {
-        let message = "`systemd_filter` is not converted: the result combines values of one field with OR, and different fields with AND";
+        let message = "`systemd_filter` is not converted: the generated configuration combines \
+            values of one field with OR, and different fields with AND";
         converter.report.error(source.settings.line, message);
     }
     if !filters.is_empty() {
@@ -546,18 +548,24 @@ fn kubernetes_events(
         ignored("kube_token_ttl", ACCOUNT),
         ignored(
             "kube_request_limit",
-            "events are watched rather than polled",
+            "Corten watches Kubernetes events instead of polling for them",
         ),
         ignored(
             "kube_retention_time",
-            "events are watched rather than polled",
+            "Corten watches Kubernetes events instead of polling for them",
         ),
         ignored(
             "kube_watch_timeout",
-            "events are watched rather than polled",
+            "Corten watches Kubernetes events instead of polling for them",
         ),
-        ignored("interval_sec", "events are watched rather than polled"),
-        ignored("interval_nsec", "events are watched rather than polled"),
+        ignored(
+            "interval_sec",
+            "Corten watches Kubernetes events instead of polling for them",
+        ),
+        ignored(
+            "interval_nsec",
+            "Corten watches Kubernetes events instead of polling for them",
+        ),
     ];
     convert_settings(converter, FIELDS, source.settings);
     let mut body = BlockBody::default();
@@ -629,7 +637,10 @@ const SERVER: &[FieldMapping] = &[
     elsewhere("listen"),
     elsewhere("port"),
     elsewhere("host"),
-    unsupported("tls", "set the server's `tls` block in the result"),
+    unsupported(
+        "tls",
+        "set the server's `tls` block in the generated configuration",
+    ),
     ignored("tag_from_uri", "Corten does not route by tag"),
     ignored("tag_key", "Corten does not route by tag"),
     elsewhere("tag_prefix"),
@@ -726,9 +737,18 @@ fn scrape(
         elsewhere("port"),
         elsewhere("metrics_path"),
         elsewhere("scrape_interval"),
-        unsupported("http_user", "set `basic_auth` in the result"),
-        unsupported("http_passwd", "set `basic_auth` in the result"),
-        unsupported("bearer_token", "set `authorization` in the result"),
+        unsupported(
+            "http_user",
+            "set `basic_auth` in the generated configuration",
+        ),
+        unsupported(
+            "http_passwd",
+            "set `basic_auth` in the generated configuration",
+        ),
+        unsupported(
+            "bearer_token",
+            "set `authorization` in the generated configuration",
+        ),
     ];
     convert_settings(converter, FIELDS, source.settings);
     let settings = source.settings;
@@ -738,7 +758,7 @@ fn scrape(
         host.trim_end_matches(':'),
         settings.text_of("metrics_path")
     );
-    let message = "the result adds `job` and `instance` labels, and the `up` and `scrape_*` series";
+    let message = "the generated configuration adds `job` and `instance` labels, and the `up` and `scrape_*` series";
     converter.report.warn(settings.line, message);
     if let Some(target) = wiring::target(converter, settings.line, &url) {
         series(pipeline, converter, source, list(&[target]));
@@ -773,11 +793,11 @@ fn exporter(
         elsewhere("path.rootfs"),
         unsupported(
             "path.textfile",
-            "set `directory` in the `textfile` block of the result",
+            "set `directory` in the `textfile` block of the generated configuration",
         ),
         unsupported(
             "metrics",
-            "select collectors with `set_collectors` in the result",
+            "select collectors with `set_collectors` in the generated configuration",
         ),
         ignored("scrape_on_start", "metrics are collected on each scrape"),
     ];

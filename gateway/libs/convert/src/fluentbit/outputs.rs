@@ -250,8 +250,8 @@ const CLIENT: &[FieldMapping] = &[
     elsewhere("http_passwd"),
     elsewhere("header"),
     elsewhere("bearer_token"),
-    unsupported("proxy", "set `proxy_url` in the result"),
-    unsupported("aws_auth", "set `sigv4` in the result"),
+    unsupported("proxy", "set `proxy_url` in the generated configuration"),
+    unsupported("aws_auth", "set `sigv4` in the generated configuration"),
     ignored("compress", "requests are always compressed"),
     ignored(
         "log_response_payload",
@@ -326,7 +326,7 @@ fn loki(
         elsewhere("drop_single_key"),
         unsupported(
             "label_map_path",
-            "list the fields in `label_keys` and convert again",
+            "label map files are not read; list the fields in `label_keys` and convert again",
         ),
         unsupported("structured_metadata", "use `stage.structured_metadata`"),
         unsupported(
@@ -373,7 +373,7 @@ fn grafana(
         elsewhere("autokuberneteslabels"),
         unsupported(
             "labelmappath",
-            "list the fields in `LabelKeys` and convert again",
+            "label map files are not read; list the fields in `LabelKeys` and convert again",
         ),
         elsewhere("removekeys"),
         ignored("lineformat", "lines are sent as they were read"),
@@ -429,7 +429,8 @@ fn write(
             LabelValue::Field(path) => {
                 if is_line(&path) || records::is_unavailable(pipeline, &path) {
                     let message = format!(
-                        "the label `{label}` is not converted: its field is not available in the result"
+                        "the label `{label}` is not converted: its field is not available in the \
+                         generated configuration"
                     );
                     converter.report.error(output.settings.line, message);
                 }
@@ -462,7 +463,9 @@ fn write(
         keys.iter().for_each(|key| events::remove(key, &mut stages));
     }
     if !(has_only_lines && is_raw) {
-        let message = "the line format is not converted: the result sends each line as it was read, not the encoded record; the two agree only with `drop_single_key raw` and records that have just the `log` key";
+        let message = "the line format is not converted: the generated configuration sends each \
+            line as it was read, not the encoded record; the two agree only with `drop_single_key \
+            raw` and records that have just the `log` key";
         converter.report.error(output.settings.line, message);
     }
     let receiver = format!("[loki.write.{}.receiver]", output.key);
@@ -516,7 +519,10 @@ fn otlp(
         elsewhere("metrics_uri"),
         elsewhere("traces_uri"),
         elsewhere("grpc"),
-        ignored("profiles_uri", "send profiles with `pyroscope.write`"),
+        ignored(
+            "profiles_uri",
+            "OTLP profiles are not supported; send profiles with `pyroscope.write`",
+        ),
         ignored("batch_size", "requests are sized automatically"),
         ignored("http2", "HTTP/2 is used if the backend supports it"),
         unsupported("logs_body_key", "the log line becomes the body"),
@@ -528,7 +534,8 @@ fn otlp(
     if !has_only_lines(pipeline, output, &[], |input| {
         input.plugin == "opentelemetry"
     }) {
-        let message = "this output is not converted exactly: its records have other keys than `log`, which the result maps to OTLP differently";
+        let message = "this output is not converted exactly: its records have other keys than \
+            `log`, which the generated configuration maps to OTLP differently";
         converter.report.error(settings.line, message);
     }
     let grpc = is_on(settings, "grpc");

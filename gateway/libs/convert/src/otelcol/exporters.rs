@@ -93,7 +93,10 @@ const OTLPHTTP: &[FieldMapping] = &[
     text("traces_endpoint"),
     text("metrics_endpoint"),
     text("logs_endpoint"),
-    unsupported("profiles_endpoint", "send profiles with `pyroscope.write`"),
+    unsupported(
+        "profiles_endpoint",
+        "OTLP profiles are not supported; send profiles with `pyroscope.write`",
+    ),
 ];
 
 const SYSLOG: &[FieldMapping] = &[

@@ -138,7 +138,10 @@ const CUMULATIVETODELTA: &[FieldMapping] = &[
     text("initial_value").default("auto"),
     block("include", METRICS),
     block("exclude", METRICS),
-    unsupported("metrics", "list them in `include` with a `match_type`"),
+    unsupported(
+        "metrics",
+        "list the metric names in `include` with a `match_type`",
+    ),
 ];
 
 const METRICS: &[FieldMapping] = &[

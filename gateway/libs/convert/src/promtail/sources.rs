@@ -110,11 +110,11 @@ const REFUSED: &[FieldMapping] = &[
     unsupported("grpc_listen_network", NO_EQUIVALENT),
     unsupported(
         "tls_cipher_suites",
-        "set `cipher_suites` in the `tls` block of the result",
+        "set `cipher_suites` in the `tls` block of the generated configuration",
     ),
     unsupported(
         "tls_min_version",
-        "set `min_version` in the `tls` block of the result",
+        "set `min_version` in the `tls` block of the generated configuration",
     ),
     unsupported(
         "http_path_prefix",

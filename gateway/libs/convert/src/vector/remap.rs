@@ -27,10 +27,10 @@ const SOURCE_FIELDS: [&str; 5] = ["file", "host", "hostname", "container_name", 
 type Inexact = &'static str;
 
 const UNSUPPORTED: Inexact = "it has no equivalent stage";
-const NOT_ENCODED: Inexact = "a sink encodes the whole event, but the result sends the line as it was \
-                              read, without this change";
-const ROLLED_BACK: Inexact =
-    "Vector undoes it if a parser in this program fails, but the result applies it to every line";
+const NOT_ENCODED: Inexact = "a sink encodes the whole event, but the generated configuration \
+    sends the line as it was read, without this change";
+const ROLLED_BACK: Inexact = "Vector undoes it if a parser in this program fails, but the generated configuration \
+     applies it to every line";
 
 /// Parses a program into statements with their line numbers in the file.
 pub(super) fn statements(program: &YamlNode) -> Vec<(usize, VrlStatement)> {
@@ -140,7 +140,8 @@ impl RemapConverter<'_> {
         }
         self.merge(value)?;
         Err(
-            "it discards the message and the source's fields, which the result keeps; `. |=` is exact",
+            "the assignment discards the message and the source's fields, which the generated \
+             configuration keeps; `. |=` converts exactly",
         )
     }
 
@@ -262,7 +263,7 @@ impl RemapConverter<'_> {
             ("timestamp", value) => self.set_timestamp(value),
             ("message", VrlExpr::Field(path) | VrlExpr::Variable(path)) if path != "message" => {
                 self.output(&name(path));
-                Err("if the field is missing, the result keeps the original line")
+                Err("if the field is missing, the generated configuration keeps the original line")
             }
             ("message", _) => Err(UNSUPPORTED),
             (_, VrlExpr::Call(call, _)) if call.starts_with("parse_") => self.parse(target, value),

@@ -49,7 +49,7 @@ const COMMON: &[FieldMapping] = &[
     ignored("buffer", QUEUED_IN_WAL),
     ignored(
         "healthcheck",
-        "an unreachable backend does not prevent startup",
+        "Corten runs no startup health checks, so an unreachable backend does not prevent startup",
     ),
     ignored("compression", "requests are always compressed"),
 ];
@@ -193,7 +193,8 @@ pub(super) fn auth(converter: &mut Converter, client: &YamlNode, body: &mut Bloc
             body.block("authorization", authorization);
         }
         _ => {
-            let message = "`auth` is not converted: set the credentials in the result";
+            let message =
+                "`auth` is not converted: set the credentials in the generated configuration";
             converter.report.error(auth.line, message);
         }
     }
@@ -283,7 +284,7 @@ fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
             "log lines have no named fields",
         ),
         ignored("remove_timestamp", "log lines have no named fields"),
-        unsupported("proxy", "set `proxy_url` in the result"),
+        unsupported("proxy", "set `proxy_url` in the generated configuration"),
     ];
     let mut endpoint = BlockBody::default();
     let path = sink.value.get("path").and_then(YamlNode::text);
@@ -344,7 +345,8 @@ fn encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut BlockBody) 
     };
     converter.part(ENCODING, encoding);
     if encodes_fields(sink) {
-        let message = "this `codec` is not converted: the result sends each line as it was read, not the encoded event; only `text` and `raw_message` are exact";
+        let message = "this `codec` is not converted: the generated configuration sends each line \
+            as it was read, not the encoded event; only `text` and `raw_message` are exact";
         converter.report.error(encoding.line, message);
     }
     let fields = encoding.get("except_fields").map(YamlNode::elements);
@@ -458,7 +460,10 @@ fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink
                 }),
             ],
         ),
-        unsupported("aws", "set `sigv4` in the `endpoint` block of the result"),
+        unsupported(
+            "aws",
+            "set `sigv4` in the `endpoint` block of the generated configuration",
+        ),
         unsupported(
             "default_namespace",
             "add the prefix with a `prometheus.relabel` rule",
@@ -485,15 +490,15 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         elsewhere("tls"),
         elsewhere("request"),
         ignored("method", "OTLP always uses POST"),
-        ignored("encoding", "OTLP is sent as protobuf"),
-        ignored("framing", "OTLP is sent as protobuf"),
-        ignored("payload_prefix", "OTLP is sent as protobuf"),
-        ignored("payload_suffix", "OTLP is sent as protobuf"),
+        ignored("encoding", "Corten always sends OTLP as protobuf"),
+        ignored("framing", "Corten always sends OTLP as protobuf"),
+        ignored("payload_prefix", "Corten always sends OTLP as protobuf"),
+        ignored("payload_suffix", "Corten always sends OTLP as protobuf"),
         ignored("batch", "requests are sized automatically"),
         ignored("compression", "requests are always compressed"),
         ignored(
             "healthcheck",
-            "an unreachable backend does not prevent startup",
+            "Corten runs no startup health checks, so an unreachable backend does not prevent startup",
         ),
         duration("timeout"),
     ];
@@ -504,7 +509,8 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
     converter.convert(PROTOCOL, protocol);
     let is_lines = |kind: &&str| super::sources::form(kind) == Some(DataModel::Lines);
     if vector.source_kinds(sink).iter().any(is_lines) {
-        let message = "this sink is not converted exactly: the result builds OTLP records from log lines and their labels, not from the event's fields";
+        let message = "this sink is not converted exactly: the generated configuration builds \
+            OTLP records from log lines and their labels, not from the event's fields";
         converter.report.error(sink.line, message);
     }
     let uri = protocol.text_of("uri");
@@ -521,7 +527,9 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
             exporter.set(&format!("{signal}_endpoint"), uri);
         }
         None => {
-            let message = "`uri` must end in `/v1/logs`, `/v1/metrics` or `/v1/traces`, because the result appends that path; set the signal's endpoint in the result";
+            let message = "`uri` must end in `/v1/logs`, `/v1/metrics` or `/v1/traces`, because \
+                the generated configuration appends that path; set the signal's endpoint in the \
+                generated configuration";
             converter.report.error(sink.line, message);
             client.set("endpoint", converter.variables.expression(uri));
         }

@@ -164,7 +164,10 @@ fn fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &M
 fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
     const SERVER: &[FieldMapping] = &[
         text("address").named("endpoint"),
-        unsupported("tls", "set the server's `tls` block in the result"),
+        unsupported(
+            "tls",
+            "set the server's `tls` block in the generated configuration",
+        ),
         ignored(
             "keepalive",
             "connections stay open until the client closes them",

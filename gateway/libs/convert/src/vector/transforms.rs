@@ -125,7 +125,10 @@ pub(super) fn convert<'a>(
     let form = vector.input_form(transform);
     if consumers(transform, form).is_none() {
         let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == kind);
-        let alternative = alternative.map_or("rewrite it manually", |(_, alternative)| alternative);
+        let alternative = alternative
+            .map_or("rewrite the transform manually", |(_, alternative)| {
+                alternative
+            });
         let message = format!(
             "the transform `{}` is not converted, and events pass through unchanged: {alternative}",
             transform.key

@@ -87,7 +87,7 @@ pub(crate) fn infer(
             .clone()
             .find(|level| hints.levels.is_empty() && fits(level));
         let message = format!(
-            "no path starts with a context of {signal}: {}",
+            "no path starts with a context that is valid for {signal}: {}",
             names.join(", ")
         );
         return found.ok_or_else(|| invalid(first, CompileError::new(0, message)));

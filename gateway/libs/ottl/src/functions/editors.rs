@@ -150,7 +150,7 @@ pub(super) fn inputs<'v>(
 pub(super) fn target(arguments: &[CompiledArgument]) -> Result<&ResolvedPath, EvalError> {
     match arguments.first() {
         Some(CompiledArgument::Path(path)) => Ok(path),
-        _ => Err(EvalError::new("the target is missing")),
+        _ => Err(EvalError::new("the function's target argument is missing")),
     }
 }
 

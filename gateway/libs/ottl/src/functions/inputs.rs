@@ -139,7 +139,7 @@ impl<'v> FunctionInputs<'v> {
                 let source = coerce::text(source.get(self.scope)?)?;
                 Ok(Cow::Owned(compile(&source)?))
             }
-            _ => Err(EvalError::new("the pattern is missing")),
+            _ => Err(EvalError::new("the function's pattern argument is missing")),
         }
     }
 
@@ -150,14 +150,14 @@ impl<'v> FunctionInputs<'v> {
                 let source = coerce::text(source.get(self.scope)?)?;
                 Glob::new(&source).map(Cow::Owned)
             }
-            _ => Err(EvalError::new("the pattern is missing")),
+            _ => Err(EvalError::new("the function's pattern argument is missing")),
         }
     }
 
     pub(crate) fn lambda(&self, index: usize) -> Result<&'v Lambda, EvalError> {
         match self.argument(index) {
             CompiledArgument::Lambda(lambda) => Ok(lambda),
-            _ => Err(EvalError::new("the lambda is missing")),
+            _ => Err(EvalError::new("the function's lambda argument is missing")),
         }
     }
 }

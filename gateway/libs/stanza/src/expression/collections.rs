@@ -96,8 +96,8 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
         sort(elements, elements, values.get(1).map(|order| &**order))
     }),
     function("take", (2, 2), |values| {
-        let count =
-            usize::try_from(int(&values[1])?).map_err(|_| "the count must not be negative")?;
+        let count = usize::try_from(int(&values[1])?)
+            .map_err(|_| "the element count must not be negative")?;
         Ok(list(&values[0])?.iter().take(count).cloned().collect())
     }),
     function("toPairs", (1, 1), |values| {

@@ -360,7 +360,7 @@ impl ExpressionParser {
         };
         if !self.accept(":") {
             self.expect("]")?;
-            let name = from.ok_or("an index is missing")?;
+            let name = from.ok_or("an index is missing between the brackets")?;
             return Ok(ExpressionNode::Member {
                 of,
                 name,
@@ -376,7 +376,10 @@ impl ExpressionParser {
     }
 
     fn primary(&mut self) -> Result<ExpressionNode, String> {
-        let token = self.peek().cloned().ok_or("a value is missing")?;
+        let token = self
+            .peek()
+            .cloned()
+            .ok_or("a value is missing at the end of the expression")?;
         self.at += 1;
         Ok(match token {
             Token::Text(text) => ExpressionNode::Literal(text.into()),

@@ -363,9 +363,9 @@ fn set_scope_name(field: &EntryField, entry: &mut LogEntry) -> Result<(), EntryE
     let value = field
         .get(entry)
         .ok_or_else(|| EntryError::MissingInput(field.clone()))?;
-    let name = value
-        .as_str()
-        .ok_or_else(|| EntryError::invalid(format!("{value} cannot be a scope name")))?;
+    let name = value.as_str().ok_or_else(|| {
+        EntryError::invalid(format!("{value} cannot be a scope name: expected a string"))
+    })?;
     entry.scope_name = name.to_owned();
     Ok(())
 }

@@ -70,7 +70,12 @@ impl SeverityParser {
         let text = match value {
             Value::String(text) => text.clone(),
             value => whole(value)
-                .ok_or_else(|| EntryError::invalid(format!("{value} cannot be a severity")))?
+                .ok_or_else(|| {
+                    EntryError::invalid(format!(
+                        "{value} cannot be a severity: \
+                    expected a string or an integer"
+                    ))
+                })?
                 .to_string(),
         };
         let severity = self.names.get(&text.to_lowercase()).copied();

@@ -96,7 +96,9 @@ pub(crate) fn retain(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
 pub(crate) fn flatten(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let field = OperatorSettings::required("field", settings.field("field", false)?)?;
     if field.keys.is_empty() {
-        return Err(SettingError::invalid("field cannot be a root"));
+        return Err(SettingError::invalid(
+            "field cannot be a root such as body; specify a nested key",
+        ));
     }
     Ok(Box::new(move |entry| match field.take(entry) {
         None => Err(EntryError::MissingField(field.clone())),

@@ -77,7 +77,7 @@ fn slice(args: Args<'_>) -> CallResult {
 fn chunk(args: Args<'_>) -> CallResult {
     let size = count(&args[0])?;
     if size == 0 {
-        return Err("the size must be greater than 0".into());
+        return Err("the chunk size must be greater than 0".into());
     }
     let parts = args[1].items()?.chunks(size);
     let parts: Result<Vec<_>, _> = parts

@@ -158,7 +158,7 @@ impl PushRequest {
             ("subscription", &self.subscription),
         ] {
             if value.is_empty() {
-                return Err(format!("the message has no {name}"));
+                return Err(format!("the Pub/Sub message has no {name}"));
             }
         }
         let data = STANDARD.decode(data);

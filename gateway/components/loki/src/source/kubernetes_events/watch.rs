@@ -174,7 +174,7 @@ impl NamespaceEventWatch {
                 Err(kube::Error::SerdeError(error)) => {
                     tracing::warn!(
                         namespace = self.namespace,
-                        "failed to decode event: {error}"
+                        "failed to decode Kubernetes event: {error}"
                     );
                     self.events.outlet.refused("malformed", 1);
                 }

@@ -114,7 +114,7 @@ impl ResolverBlock {
                 ..
             } => Err(ArgumentError::new(
                 "static",
-                "or dns or kubernetes must be set: no resolver is configured",
+                "must be set unless dns or kubernetes is set: no resolver is configured",
             )),
             _ => Ok(()),
         }

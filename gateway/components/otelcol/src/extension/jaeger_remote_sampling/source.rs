@@ -124,7 +124,9 @@ impl StrategySource {
                 Err(error) => {
                     let error = error.to_string();
                     if last.as_ref() != Some(&error) {
-                        tracing::warn!("keeping the previous sampling strategies: {error}");
+                        tracing::warn!(
+                            "failed to reload the sampling strategies; keeping the previous ones: {error}"
+                        );
                     }
                     last = Some(error);
                 }

@@ -86,7 +86,7 @@ impl ActionBlock {
         match *given {
             [argument, ..] if !takes_value => return useless(argument),
             [] if takes_value => {
-                let reason = "or from_attribute or from_context must be set";
+                let reason = "must be set unless from_attribute or from_context is set";
                 return Err(ArgumentError::new("value", reason));
             }
             [_, second, ..] => {

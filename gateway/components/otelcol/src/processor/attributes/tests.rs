@@ -569,7 +569,7 @@ fn match_properties_must_fit_the_signal() {
         (
             Signal::Metrics,
             "",
-            "it requires one of metric_names, resource",
+            "the block requires one of metric_names, resource",
         ),
         (
             Signal::Traces,

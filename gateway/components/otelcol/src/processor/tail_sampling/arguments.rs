@@ -436,7 +436,7 @@ impl StringAttribute {
 impl OttlCondition {
     fn check(&self) -> Result<(), Invalid> {
         if self.span.is_empty() && self.spanevent.is_empty() {
-            return Err(("span", "or spanevent must have a condition").into());
+            return Err(("span", "must have a condition if spanevent has none").into());
         }
         let lists: [(_, &[String]); 2] = [("span", &self.span), ("spanevent", &self.spanevent)];
         let filter = self.filter().map(drop);
@@ -622,7 +622,11 @@ impl SubPolicyBlock {
                 meets(self.block(&self.ottl_condition)?.condition(name)?, false)
             }
             PolicyKind::And | PolicyKind::Not | PolicyKind::Drop | PolicyKind::Composite => {
-                return Err(format!("policy {name:?} cannot be of type {kind:?} here").into());
+                return Err(format!(
+                    "policy {name:?} cannot be of type {kind:?} here: its parent \
+                    policy does not allow that type"
+                )
+                .into());
             }
         })
     }

@@ -52,11 +52,11 @@ impl SamplingMetrics {
         let metrics = ctx.services().metrics();
         let decided: Family<DecisionLabels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_global_count_traces_sampled",
-            "Traces decided, by decision",
+            "Number of traces with a final sampling decision, by decision",
         );
         let answered: Family<PolicyLabels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_count_traces_sampled",
-            "Traces evaluated, by policy and decision",
+            "Number of traces evaluated by sampling policies, by policy and decision",
         );
         let component_id = || ctx.id().to_string();
         let of_decision = |answer: PolicyResult| {
@@ -84,12 +84,12 @@ impl SamplingMetrics {
             open: gauge(
                 ctx,
                 "otelcol_processor_tail_sampling_sampling_traces_on_memory",
-                "Number of undecided traces",
+                "Number of traces waiting for a sampling decision",
             ),
             early: counter(
                 ctx,
                 "corten_tail_sampling_early_decisions",
-                "Traces decided early because num_traces was exceeded",
+                "Number of traces whose sampling decision was made early because num_traces was exceeded",
             ),
             decided: PolicyResult::ALL.map(of_decision),
             answered: policies.map(of_policy).collect(),

@@ -71,7 +71,7 @@ impl IntakeBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         match (self.behavior, &self.proxy) {
             (IntakeBehavior::Proxy, None) => {
-                let reason = "a proxy block with an api block is required to forward requests";
+                let reason = "is \"proxy\", so a proxy block with an api block is required to forward requests";
                 Err(ArgumentError::new("behavior", reason))
             }
             (IntakeBehavior::Proxy, Some(proxy)) => {

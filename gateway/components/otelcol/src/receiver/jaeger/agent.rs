@@ -40,7 +40,7 @@ pub(super) struct AgentSettings {
     )]
     queue_size: u32,
     /// The size of the socket's receive buffer.
-    #[attr(unused = "it is always 1 MiB, or the kernel's maximum")]
+    #[attr(unused = "the receive buffer is always 1 MiB, or the kernel's maximum")]
     socket_buffer_size: Option<ByteSize>,
     /// The number of concurrent readers.
     #[attr(
@@ -110,7 +110,7 @@ impl UdpAgentServer {
 
     fn read(&self, datagram: &[u8]) -> Result<Vec<u8>, Refusal> {
         if datagram.len() > self.datagram_max {
-            let message = format!("larger than {} bytes", self.datagram_max);
+            let message = format!("the packet is larger than {} bytes", self.datagram_max);
             return Err(Refusal::invalid("too_large", message));
         }
         let budget = Budget {

@@ -87,7 +87,7 @@ impl LocationBlock {
         match self.folder("") {
             Some(_) => Ok(()),
             None => {
-                let why = "can only have {{ .Release }} between braces";
+                let why = "supports only the template placeholder {{ .Release }}";
                 Err(ArgumentError::new("path", why))
             }
         }
@@ -266,7 +266,9 @@ impl SourceMapStore {
             return Ok(None);
         };
         if let Some(data) = place.strip_prefix("data:") {
-            let (kind, data) = data.split_once(',').ok_or("its data URL has no data")?;
+            let (kind, data) = data
+                .split_once(',')
+                .ok_or("the source map's data URL has no data")?;
             let data = if kind.ends_with(";base64") {
                 STANDARD.decode(data).map_err(|error| error.to_string())?
             } else {

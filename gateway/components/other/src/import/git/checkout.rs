@@ -82,7 +82,10 @@ impl Checkout<'_> {
                 continue;
             };
             if matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
-                return Err(format!("the repository has a file named {name:?}").into());
+                return Err(format!(
+                    "the repository has a file named {name:?}, which is not a safe file name"
+                )
+                .into());
             }
             let (path, id) = (folder.join(name), entry.object_id());
             match entry.mode().kind() {

@@ -214,7 +214,9 @@ impl GitRepository {
                 let received = wanted.receive(&url, transport);
                 received.map_err(|error| failed(session.explain(error)))
             }
-            RepositoryUrl::Here(_) => Err(failed("the repository is local".to_owned())),
+            RepositoryUrl::Here(_) => Err(failed(
+                "cannot fetch a local repository over the network".to_owned(),
+            )),
         }
     }
 

@@ -188,7 +188,7 @@ impl BlockingSender {
         }
         self.runtime.block_on(async {
             tokio::select! {
-                () = self.stop.cancelled() => Err("the pull was cancelled".to_owned()),
+                () = self.stop.cancelled() => Err("the Git pull was cancelled before the server responded".to_owned()),
                 answer = send_request(&self.client, request) => answer,
             }
         })

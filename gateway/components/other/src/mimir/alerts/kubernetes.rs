@@ -114,7 +114,7 @@ impl MatcherBlock {
                 match self.alertmanager_namespace.as_str() {
                     "" => Err(ArgumentError::new(
                         "alertmanager_namespace",
-                        "must be set with this strategy",
+                        "must be set when strategy is OnNamespaceExceptForAlertmanagerNamespace",
                     )),
                     namespace => Ok(MatcherStrategy::OnNamespaceExcept(namespace.to_owned())),
                 }

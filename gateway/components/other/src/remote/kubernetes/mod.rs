@@ -123,7 +123,8 @@ impl PolledObject {
             let object = objects.get(name).await;
             object.map_err(|error| ComponentError::from(explain(&error)))
         };
-        let late = |_| Err(format!("no response within {limit:?}").into());
+        let late =
+            |_| Err(format!("no response from the Kubernetes API server within {limit:?}").into());
         let object = tokio::time::timeout(limit, asked)
             .await
             .unwrap_or_else(late);

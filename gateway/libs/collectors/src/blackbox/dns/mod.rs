@@ -101,7 +101,7 @@ pub(crate) enum DnsError {
 pub(crate) enum RecordsError {
     #[error(transparent)]
     Pattern(#[from] PatternError),
-    #[error("the section is empty, but {0} is set")]
+    #[error("the section is empty in the DNS response, but {0} is set")]
     Empty(&'static str),
     #[error("a record matches fail_if_matches_regexp: {0:?}")]
     Matches(Vec<String>),

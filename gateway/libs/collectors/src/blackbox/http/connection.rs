@@ -44,7 +44,7 @@ use crate::BoxError;
 pub(crate) enum ConnectionError {
     #[error(transparent)]
     Lookup(#[from] address::LookupError),
-    #[error("no address to connect to")]
+    #[error("the probe target has no address to connect to")]
     NoAddress,
     #[error(transparent)]
     Socket(#[from] tcp::SocketError),

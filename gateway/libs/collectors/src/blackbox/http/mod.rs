@@ -121,9 +121,9 @@ pub(crate) enum HttpError {
     HeaderMatches(String),
     #[error("the header {0} does not match fail_if_header_not_matches")]
     HeaderNotMatches(String),
-    #[error("the body matches {0:?}")]
+    #[error("the body matches the forbidden pattern {0:?}")]
     BodyMatches(RegexPattern),
-    #[error("the body does not match {0:?}")]
+    #[error("the body does not match the required pattern {0:?}")]
     BodyNotMatches(RegexPattern),
 }
 

@@ -170,8 +170,9 @@ fn tail(
             "start_pattern"
         };
         if !begins || multiline.text_of("start_pattern") != multiline.text_of("condition_pattern") {
-            let message = "`multiline` is converted exactly only with `mode: halt_before` and equal \
-                 `start_pattern` and `condition_pattern`; check `firstline` in the result";
+            let message = "`multiline` is converted exactly only with `mode: halt_before` and \
+                equal `start_pattern` and `condition_pattern`; check `firstline` in the generated \
+                configuration";
             converter.report.error(multiline.line, message);
         }
         let mut stage = BlockBody::default();
@@ -242,7 +243,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
         unsupported("node_annotation_fields", "use the default field names"),
         ignored(
             "glob_minimum_cooldown_ms",
-            "pods are watched rather than polled",
+            "Corten watches pods instead of polling for them",
         ),
         ignored("delay_deletion_ms", "a rotated file is read to its end"),
         ignored(
@@ -254,9 +255,12 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
         elsewhere("read_from"),
         unsupported(
             "ignore_older_secs",
-            "set `ignore_older_than` in the `file_match` block of the result",
+            "set `ignore_older_than` in the `file_match` block of the generated configuration",
         ),
-        ignored("use_apiserver_cache", "pods are watched rather than polled"),
+        ignored(
+            "use_apiserver_cache",
+            "Corten watches pods instead of polling for them",
+        ),
         ignored(
             "insert_namespace_fields",
             "only the fields that are used become labels",
@@ -268,7 +272,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
         &source.value,
         "read_from",
         "beginning",
-        "set `tail_from_end` in the result",
+        "set `tail_from_end` in the generated configuration",
     );
     let message = "the `vector.dev/exclude` namespace label and the `vector.dev/exclude-containers` annotation are not honoured; if you use them, add relabel rules";
     converter.report.warn(source.line, message);
@@ -375,7 +379,9 @@ pub(super) fn journal(
     }
     let field_of = |one: &String| one.split('=').next().map(ToOwned::to_owned);
     if matches.iter().map(field_of).collect::<BTreeSet<_>>().len() > 1 {
-        let message = "matches on several fields are not converted: Vector accepts an entry that has any of them, and the result requires all; use one source per field";
+        let message = "matches on several fields are not converted: Vector accepts an entry that \
+            has any of them, and the generated configuration requires all; use one source per \
+            field";
         converter.report.error(source.line, message);
     }
     let message = "on the first start, the last 7 hours of the journal are read rather than the current boot; see `max_age`";
@@ -423,7 +429,10 @@ pub(super) fn docker(
         elsewhere("exclude_containers"),
         elsewhere("include_labels"),
         unsupported("include_images", "select containers by name or label"),
-        unsupported("tls", "set `http_client_config` in the result"),
+        unsupported(
+            "tls",
+            "set `http_client_config` in the generated configuration",
+        ),
         elsewhere("auto_partial_merge"),
         ignored(
             "partial_event_marker_field",
@@ -520,7 +529,7 @@ pub(super) fn syslog(
         unsupported("path", "Unix sockets are not supported"),
         unsupported(
             "tls",
-            "set `tls_config` in the `listener` block of the result",
+            "set `tls_config` in the `listener` block of the generated configuration",
         ),
         elsewhere("host_key"),
         ignored("connection_limit", "the connection limit is global"),
@@ -556,8 +565,11 @@ pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         texts("topics"),
         elsewhere("auto_offset_reset"),
         elsewhere("decoding"),
-        unsupported("sasl", "set `authentication` in the result"),
-        unsupported("tls", "set `authentication` in the result"),
+        unsupported(
+            "sasl",
+            "set `authentication` in the generated configuration",
+        ),
+        unsupported("tls", "set `authentication` in the generated configuration"),
         unsupported("librdkafka_options", "Corten does not use librdkafka"),
         ignored(
             "commit_interval_ms",

@@ -64,7 +64,7 @@ pub(super) fn scrape(
         "instance",
         "rename the label with a relabel rule",
     );
-    let message = "the result adds `job` and `instance` labels, and the `up` and `scrape_*` series";
+    let message = "the generated configuration adds `job` and `instance` labels, and the `up` and `scrape_*` series";
     converter.report.warn(source.line, message);
     let mut targets = Vec::new();
     for url in source
@@ -109,7 +109,7 @@ fn own(
         ignored("tags", NAMES),
         ignored(
             "collectors",
-            "select collectors with `set_collectors` in the result",
+            "select collectors with `set_collectors` in the generated configuration",
         ),
         ignored("cgroups", NAMES),
         ignored("disk", NAMES),
@@ -150,7 +150,10 @@ pub(super) fn written(
         elsewhere("address"),
         elsewhere("path"),
         unsupported("auth", "authenticate clients in a proxy"),
-        unsupported("tls", "set `tls` in the `http` block of the result"),
+        unsupported(
+            "tls",
+            "set `tls` in the `http` block of the generated configuration",
+        ),
         ignored(
             "keepalive",
             "connections stay open until the client closes them",
@@ -164,8 +167,8 @@ pub(super) fn written(
             http.set("listen_port", port);
         }
         None => {
-            let message = "`address` must be a host and port; set `listen_address` and `listen_port` in \
-                 the result";
+            let message = "`address` must be a host and port; set `listen_address` and \
+                `listen_port` in the generated configuration";
             converter.report.error(source.value.line, message);
         }
     }

@@ -15,11 +15,11 @@ pub(super) const CHECK: Check = |arguments, _| match written(arguments, 1) {
 fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), String> {
     for (level, criteria) in mapping {
         let Value::List(criteria) = criteria else {
-            return Err(format!("the criteria of {level} must be a list"));
+            return Err(format!("the criteria of severity {level} must be a list"));
         };
         for criterion in criteria {
             let Value::Map(criterion) = criterion else {
-                return Err(format!("the criteria of {level} must be maps"));
+                return Err(format!("the criteria of severity {level} must be maps"));
             };
             let has_texts = match criterion.get("equals") {
                 None => true,
@@ -27,13 +27,15 @@ fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), String> {
                 Some(_) => false,
             };
             if !has_texts {
-                return Err("equals must be a list of strings".to_owned());
+                return Err("the severity criterion equals must be a list of strings".to_owned());
             }
             if let Some(given) = criterion.get("range")
                 && range(given).is_none()
             {
                 return Err(
-                    "range must have an int64 min and max, or be 2xx, 3xx, 4xx or 5xx".to_owned(),
+                    "the severity criterion range must have an int64 min and max, or be 2xx, 3xx, \
+                     4xx or 5xx"
+                        .to_owned(),
                 );
             }
         }
