@@ -23,7 +23,7 @@ pub(super) fn dead_letters(command: &DeadLettersCommand) -> ExitCode {
     }
 }
 
-async fn run(command: &DeadLettersCommand) -> Result<(), String> {
+async fn run(command: &DeadLettersCommand) -> Result<(), super::CommandError> {
     let (DeadLettersCommand::List(options)
     | DeadLettersCommand::Export(options)
     | DeadLettersCommand::Replay(options)
@@ -41,7 +41,7 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
     if changes && selection == DeadLetterSelection::default() && !options.all {
         return Err(
             "select dead letters with --component, --signal, --tenant or --id, or pass --all"
-                .to_owned(),
+                .into(),
         );
     }
     let log = open(options)?;

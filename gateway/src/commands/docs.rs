@@ -21,14 +21,14 @@ pub fn docs(options: &DocsOptions) -> ExitCode {
     let done = match options {
         DocsOptions {
             man: Some(folder), ..
-        } => write_manual(folder),
+        } => write_manual(folder).map_err(Into::into),
         DocsOptions {
             output: Some(folder),
             ..
-        } => write_all(folder),
+        } => write_all(folder).map_err(Into::into),
         DocsOptions {
             name: Some(name), ..
-        } => page(name).and_then(|page| {
+        } => page(name).map_err(Into::into).and_then(|page| {
             if io::stdout().is_terminal() {
                 write_out(&reference::terminal::plain_text(&page))
             } else {

@@ -18,14 +18,14 @@ pub fn live_dead_letters(options: &LiveDeadLettersOptions) -> ExitCode {
     wait(run(&options.command)).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-async fn run(command: &LiveDeadLettersCommand) -> Result<(), String> {
+async fn run(command: &LiveDeadLettersCommand) -> Result<(), super::CommandError> {
     use LiveDeadLettersCommand::{List, Remove, Replay, Show};
     let (List(filter) | Show(filter) | Replay(filter) | Remove { filter, .. }) = command;
     let admin = AdminClient::at(&filter.filter.node.server).without_timeout();
     let selection = selection(filter);
     if matches!(command, Replay(_) | Remove { .. }) && selection.is_empty() {
         return Err(
-            "select dead letters with --component, --signal, --tenant, --id or --all".to_owned(),
+            "select dead letters with --component, --signal, --tenant, --id or --all".into(),
         );
     }
     let path = format!("/api/v0/dead-letters?{selection}");
@@ -43,8 +43,7 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), String> {
         Remove { yes: false, .. } => {
             write_out(&letter_table(&admin.get(&path).await?))?;
             Err(
-                "the listed dead letters would be deleted; nothing has changed, add --yes to proceed"
-                    .to_owned(),
+                "the listed dead letters would be deleted; nothing has changed, add --yes to proceed".into(),
             )
         }
     }

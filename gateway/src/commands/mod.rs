@@ -69,7 +69,7 @@ fn write_streaming(text: &str) -> Result<bool, CommandError> {
     match io::stdout().write_all(text.as_bytes()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(format!("cannot write to standard output: {error}")),
+        Err(error) => Err(format!("cannot write to standard output: {error}").into()),
     }
 }
 

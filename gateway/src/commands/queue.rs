@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use super::{
+    CommandError,
     admin::{AdminClient, plain, wait},
     fail,
     offline::table,

@@ -31,7 +31,7 @@ pub fn top(options: &TopOptions) -> ExitCode {
         match keyboard {
             Some(keyboard) => tokio::select! {
                 ended = refresh(options) => ended,
-                ended = keyboard.wait_for_quit() => ended,
+                ended = keyboard.wait_for_quit() => Ok(ended?),
             },
             None => refresh(options).await,
         }
@@ -39,7 +39,7 @@ pub fn top(options: &TopOptions) -> ExitCode {
     ended.map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-async fn refresh(options: &TopOptions) -> Result<(), String> {
+async fn refresh(options: &TopOptions) -> Result<(), super::CommandError> {
     let is_terminal = io::stdout().is_terminal();
     let admin = AdminClient::at(&options.node.server);
     loop {
@@ -47,7 +47,10 @@ async fn refresh(options: &TopOptions) -> Result<(), String> {
         let text = if is_terminal {
             let (rows, columns) = screen_size();
             // Keep polling after an error, because the node may be restarting.
-            let text = status.map_or_else(|error| error, |status| describe(&status, columns));
+            let text = status.map_or_else(
+                |error| error.to_string(),
+                |status| describe(&status, columns),
+            );
             format!("{CLEAR}{}", crop(&text, rows, columns))
         } else {
             format!("{}\n", describe(&status?, usize::MAX))

@@ -321,7 +321,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.custom.keep(&self.metrics);
         let work = |key, queue| TenantWorker::new(self.clone(), key, queue).run(stop.clone());
-        Ok(self.backlog.run(stop.clone(), work).await?)
+        self.backlog.run(stop.clone(), work).await
     }
 }
 

@@ -40,21 +40,14 @@ pub fn run_trial() -> ExitCode {
         current: Some(MEMORY_BYTES),
         maximum: Some(MEMORY_BYTES),
     };
-    let mut text = String::new();
-    let answered = setrlimit(Resource::Data, limit)
-        .map_err(|error| error.to_string())
-        .and_then(|()| {
-            io::stdin()
-                .read_to_string(&mut text)
-                .map_err(|error| error.to_string())
-        })
-        .and_then(|_| {
-            serde_json::from_str::<TrialRequest>(&text).map_err(|error| error.to_string())
-        })
-        .map(|task| run_task(&task))
-        .and_then(|answer| serde_json::to_string(&answer).map_err(|error| error.to_string()))
-        .and_then(|text| write_out(&text));
-    answered.map_or_else(fail, |()| ExitCode::SUCCESS)
+    let respond = || {
+        setrlimit(Resource::Data, limit)?;
+        let mut text = String::new();
+        io::stdin().read_to_string(&mut text)?;
+        let task: TrialRequest = serde_json::from_str(&text)?;
+        write_out(&serde_json::to_string(&run_task(&task))?)
+    };
+    respond().map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
 fn run_task(task: &TrialRequest) -> TrialResult {

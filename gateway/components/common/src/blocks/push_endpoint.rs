@@ -382,7 +382,9 @@ mod tests {
     fn duplicate_endpoints_are_rejected() {
         let of = |texts: &[&str]| {
             let all: Vec<_> = texts.iter().map(|text| endpoint(text).unwrap()).collect();
-            endpoints(&"a.b.c".into(), all.iter().map(|one| (one, ""))).map(drop)
+            endpoints(&"a.b.c".into(), all.iter().map(|one| (one, "")))
+                .map(drop)
+                .map_err(|error| error.to_string())
         };
         let (one, named) = (r#"url = "http://a""#, "url = \"http://a\"\nname = \"b/d\"");
         assert_eq!(of(&[one, named, r#"url = "http://c""#]), Ok(()));

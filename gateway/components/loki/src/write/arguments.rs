@@ -124,7 +124,7 @@ impl Arguments {
     pub(super) fn queues(&self, component: &Arc<str>) -> Result<Arc<EndpointSet>, ComponentError> {
         let endpoints = self.endpoints.iter();
         let endpoints = endpoints.map(|endpoint| (&endpoint.push, endpoint.tenant_id.as_str()));
-        Ok(push_endpoint::endpoints(component, endpoints)?)
+        push_endpoint::endpoints(component, endpoints)
     }
 }
 

@@ -127,7 +127,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), ComponentError> {
         let work =
             |key, queue| AggregationWorker::run(self.shared.clone(), key, queue, stop.clone());
-        Ok(self.backlog.run(stop.clone(), work).await?)
+        self.backlog.run(stop.clone(), work).await
     }
 }
 

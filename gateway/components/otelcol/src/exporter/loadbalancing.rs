@@ -431,7 +431,7 @@ impl Component {
             Ok(())
         };
         let removed = tokio::task::spawn_blocking(remove).await;
-        removed.map_err(|error| error.to_string())?.map_err(failed)
+        Ok(removed?.map_err(failed)?)
     }
 
     /// Reroutes one record of a removed backend.

@@ -169,7 +169,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = |key, queue| IntervalWorker::run(self.shared.clone(), key, queue, stop.clone());
-        Ok(self.backlog.run(stop.clone(), work).await?)
+        self.backlog.run(stop.clone(), work).await
     }
 }
 

@@ -251,7 +251,7 @@ impl graph::Component for Component {
                     .await
             }
         };
-        Ok(self.backlog.run(stop.clone(), work).await?)
+        self.backlog.run(stop.clone(), work).await
     }
 }
 

@@ -67,7 +67,9 @@ impl TenantJournals {
             Ok(journal)
         });
         let journal = journal.await.cloned();
-        journal.map_err(|error: String| Refusal::unavailable("log_unavailable", error))
+        journal.map_err(|error: ComponentError| {
+            Refusal::unavailable("log_unavailable", error.to_string())
+        })
     }
 
     /// Compacts all journals periodically until cancelled.

@@ -409,7 +409,7 @@ impl SamplingWorker {
             let (numbers, wanted) = (records.clone(), wanted.clone());
             let gather = move || gather(&queue, &key, &numbers, &wanted);
             let gathered = tokio::task::spawn_blocking(gather).await;
-            match gathered.unwrap_or_else(|error| Err(error.to_string())) {
+            match gathered.unwrap_or_else(|error| Err(error.into())) {
                 Ok((span_batches, damaged)) => {
                     failures.extend(damaged);
                     return Ok(span_batches);
