@@ -167,6 +167,8 @@ struct TestCluster {
     /// When the measurement of scrape gaps began.
     watched: Instant,
     sink: Arc<CountingSink>,
+    /// Whether the backends have an out-of-order window.
+    accepts_late_samples: bool,
     /// The scrape section of the nodes' configuration.
     scraping: String,
     flooder: GossipFlooder,
@@ -223,6 +225,7 @@ impl TestCluster {
             targets,
             watched: Instant::now(),
             sink,
+            accepts_late_samples,
             scraping,
             flooder,
             disk,
@@ -536,7 +539,8 @@ impl TestCluster {
             format!("live series were marked stale {ends} times")
         });
         let rejected = self.sink.rejected();
-        outcome.require(rejected == 0, || {
+        // Two nodes that are cut off from each other can scrape a target at the same timestamp.
+        outcome.require(rejected == 0 || self.accepts_late_samples, || {
             format!("{rejected} scraped samples were rejected as out of order")
         });
         outcome.absorb(&report);

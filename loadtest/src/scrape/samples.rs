@@ -86,7 +86,7 @@ impl SeriesStorage {
                         (*time, *bits) = (sample.timestamp, sample.value.to_bits())
                     }
                     Ordering::Equal if sample.value.to_bits() == *bits => continue,
-                    _ if self.accepts_late_samples => {}
+                    Ordering::Less if self.accepts_late_samples => {}
                     _ => {
                         counts.rejected += 1;
                         continue;
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn late_samples_need_an_out_of_order_window() {
-        for (has_window, expected) in [(false, (2, 0, 2)), (true, (4, 0, 0))] {
+        for (has_window, expected) in [(false, (2, 0, 2)), (true, (3, 0, 1))] {
             let storage = SeriesStorage::new(has_window);
             let samples = [(5, 1.0), (5, 1.0), (5, 2.0), (4, 1.0), (6, 1.0)];
             assert_eq!(append(&storage, &[("load_a", &samples)]), expected);

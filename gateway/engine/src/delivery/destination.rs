@@ -192,6 +192,8 @@ pub struct Rejection {
     pub fault: RejectionCause,
     /// The number of stored items, if the backend reported it.
     pub stored: Option<u64>,
+    /// Whether the exporter left some items out of the request, for example because of their age.
+    pub has_omitted_items: bool,
 }
 
 impl Rejection {
@@ -274,7 +276,7 @@ impl DeliveryVerdict {
     }
 
     /// The delay that the backend requested.
-    pub fn retry_after(&self) -> Option<Duration> {
+    pub(super) fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Retry { after, .. }
             | Self::Throttled { after, .. }
@@ -285,7 +287,7 @@ impl DeliveryVerdict {
     }
 
     /// The error message; empty for a success.
-    pub fn message(&self) -> &str {
+    pub(super) fn message(&self) -> &str {
         match self {
             Self::Delivered => "",
             Self::Partial { message, .. }

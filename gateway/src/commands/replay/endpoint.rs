@@ -226,7 +226,11 @@ impl RemoteWriteEndpoint {
                             DeliveryVerdict::TooLarge { message } => {
                                 return Ok(SendOutcome::TooLarge(message));
                             }
-                            DeliveryVerdict::Refused(refused) => {
+                            DeliveryVerdict::Refused(mut refused) => {
+                                if !has_exemplars {
+                                    // The first request has stored the valid samples.
+                                    refused.rest = ValidItemsOutcome::Stored;
+                                }
                                 return Ok(SendOutcome::Refused(refused));
                             }
                             DeliveryVerdict::Pause { message }

@@ -134,7 +134,7 @@ impl RemoteWriteBackend {
                 (ResponseClass::Known(verdict), _) => verdict,
                 (ResponseClass::ExemplarRejected { message }, _) => {
                     tracing::debug!(url = %self.url, "the endpoint rejected an exemplar: {message}");
-                    self.confirm_samples(version, &request).await
+                    self.confirm_samples(&made, &request).await
                 }
                 (ResponseClass::UnknownMessage { message }, Version::V1) => {
                     DeliveryVerdict::Pause { message }
@@ -155,47 +155,40 @@ impl RemoteWriteBackend {
         }
     }
 
-    /// Finds out whether an error about an exemplar hid rejected samples of the same request.
+    /// Finds out whether an error about an exemplar hid rejected samples of a 1.0 request.
     #[boxed]
-    async fn confirm_samples(&self, version: Version, request: &ExportRequest) -> DeliveryVerdict {
-        let rules = self.rules.missing(&request.metadata);
-        let (frame, since) = (request.frame.clone(), self.age_max.map(earliest));
-        let bytes = usize::try_from(frame.plain_length).unwrap_or(usize::MAX);
+    async fn confirm_samples(
+        &self,
+        sent: &EncodedRequest,
+        request: &ExportRequest,
+    ) -> DeliveryVerdict {
+        let body = sent.body.clone();
         let encode = move || {
-            let plain = frame.codec.decompress(&frame.bytes, frame.plain_length)?;
-            let bytes = Bytes::from(newest_samples(&plain).0);
-            let newest = OtlpFrame {
-                codec: Codec::Identity,
-                plain_length: bytes.len() as u64,
-                bytes,
-            };
-            make(version, &newest, since, rules.as_ref())
+            let (plain, written) = newest_samples(&Codec::Snappy.decompress(&body, u64::MAX)?);
+            Ok::<_, CodecError>((Codec::Snappy.compress(&plain), written))
         };
-        let Ok(Ok(newest)) = offload(bytes, encode).await else {
+        let Ok(Ok((body, written))) = offload(sent.body.len(), encode).await else {
             return DeliveryVerdict::unanswered("failed to encode the request without exemplars");
         };
+        let newest = EncodedRequest {
+            body,
+            written,
+            ..*sent
+        };
         match self.exchange(&newest, request).await {
-            // Counts refer to the newest samples only, not to the whole request.
+            // The first request has stored the valid samples.
             ResponseClass::Known(DeliveryVerdict::Refused(rejection)) => {
                 DeliveryVerdict::Refused(Rejection {
-                    stored: None,
                     rest: ValidItemsOutcome::Stored,
                     ..rejection
                 })
             }
-            ResponseClass::Known(
-                verdict @ (DeliveryVerdict::Delivered | DeliveryVerdict::Partial { .. }),
-            ) => verdict,
+            ResponseClass::Known(verdict) => verdict,
             // The request has no exemplars, so the message only mentions the word.
             ResponseClass::ExemplarRejected { message } => {
                 DeliveryVerdict::refused("invalid", message)
             }
-            // The first request may have stored everything, so this is not a plain retry.
-            ResponseClass::Known(verdict) => DeliveryVerdict::Unanswered {
-                after: verdict.retry_after(),
-                message: verdict.message().to_owned(),
-            },
-            ResponseClass::UnknownMessage { message } => DeliveryVerdict::unanswered(message),
+            ResponseClass::UnknownMessage { message } => DeliveryVerdict::Pause { message },
         }
     }
 
@@ -349,6 +342,12 @@ impl RemoteWriteBackend {
                 reason,
                 message,
             },
+            DeliveryVerdict::Refused(rejection) => {
+                return DeliveryVerdict::Refused(Rejection {
+                    has_omitted_items: true,
+                    ..rejection
+                });
+            }
             other => return other,
         };
         self.meters.too_old.inc_by(made.too_old);

@@ -50,7 +50,7 @@ pub struct WriteResponse {
 pub enum ResponseClass {
     /// An outcome for the data.
     Known(DeliveryVerdict),
-    /// The endpoint rejected an exemplar, and possibly samples too. See [`super::exemplars`].
+    /// A 1.0 endpoint rejected an exemplar, and possibly samples too. See [`super::exemplars`].
     ExemplarRejected {
         /// The error message.
         message: String,
@@ -78,8 +78,15 @@ impl WriteResponse {
         }
         match self.failure(message, &said) {
             DeliveryVerdict::Refused(rejection) if is_about_exemplars(&said) => {
-                let message = rejection.message;
-                ResponseClass::ExemplarRejected { message }
+                match rejection.stored {
+                    Some(stored) if stored >= self.items => {
+                        ResponseClass::Known(DeliveryVerdict::Delivered)
+                    }
+                    None if self.sent == Version::V1 => ResponseClass::ExemplarRejected {
+                        message: rejection.message,
+                    },
+                    _ => ResponseClass::Known(DeliveryVerdict::Refused(rejection)),
+                }
             }
             verdict => ResponseClass::Known(verdict),
         }
@@ -221,6 +228,16 @@ mod tests {
             ResponseClass::Known(DeliveryVerdict::Refused(Rejection { reason, .. })) => reason,
             ResponseClass::Known(DeliveryVerdict::Pause { .. }) => "pause",
             ResponseClass::Known(DeliveryVerdict::Unready { .. }) => "unready",
+        }
+    }
+
+    #[test]
+    fn written_count_decides_after_an_exemplar_error() {
+        for (written, expected) in [(5, "delivered"), (2, "invalid")] {
+            let mut response = answer(400, "(err-mimir-exemplar-labels-missing)");
+            response.sent = Version::V2;
+            response.headers.insert(WRITTEN[0], written.into());
+            assert_eq!(word(&response.judge()), expected);
         }
     }
 

@@ -112,7 +112,7 @@ pub(super) fn decide(
     match verdict {
         DeliveryVerdict::Delivered if sent_newest_only => (SubRequestAction::ConfirmNewest, state),
         DeliveryVerdict::Delivered => (SubRequestAction::Deliver, state),
-        DeliveryVerdict::Partial { .. } if sent_newest_only => {
+        DeliveryVerdict::Partial { .. } | DeliveryVerdict::Dropped { .. } if sent_newest_only => {
             (SubRequestAction::DeadLetter(UNCONFIRMED), state)
         }
         DeliveryVerdict::Partial { rejected, .. } => {
@@ -295,6 +295,7 @@ mod tests {
             (&partial, NEW, Drop(3, "partial_success"), Unsent),
             (&partial, verifying, DeadLetter("unconfirmed"), Verifying),
             (&dropped, NEW, Drop(2, "too_old"), Unsent),
+            (&dropped, verifying, DeadLetter("unconfirmed"), Verifying),
             (&too_large, NEW, Shrink, Unsent),
             (&too_large, SINGLE, DeadLetter("too_large"), Unsent),
         ]);

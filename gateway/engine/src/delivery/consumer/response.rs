@@ -120,6 +120,9 @@ impl RequestSender {
                 if let DeliveryVerdict::Refused(rejection) = response.verdict {
                     let (rejection, is_first) =
                         (Arc::new(rejection), !situation.state.is_verifying());
+                    if rejection.has_omitted_items {
+                        progress.report_omitted();
+                    }
                     if action == SubRequestAction::Bisect {
                         progress.bisect(sub, &rejection);
                     } else {

@@ -23,7 +23,7 @@ use super::{outage::until, *};
 use crate::{
     batch::QueueKey,
     delivery::{
-        PayloadFamily,
+        PayloadFamily, Rejection,
         classify::{
             self,
             remote_write::{ResponseClass, WriteResponse},
@@ -462,14 +462,22 @@ impl GatewayRun {
         backend: &Arc<RuleBackend>,
         settings: DeliverySettings,
     ) -> Self {
-        let kind = backend.0.kind;
+        Self::with(folder, backend.0.kind, backend.clone(), settings)
+    }
+
+    fn with(
+        folder: &std::path::Path,
+        kind: BackendKind,
+        backend: Arc<dyn Destination>,
+        settings: DeliverySettings,
+    ) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::unstarted());
         let wal = wal::Wal::open(wal::Options::new(folder)).unwrap();
         clock::wait_for(&wal);
         services.open(wal);
         let ctx = ComponentContext::alone("a.b.c", services.clone());
         let name = ctx.id().clone();
-        let sender = QueueSender::of(kind.family(), name, ctx, settings, backend.clone());
+        let sender = QueueSender::of(kind.family(), name, ctx, settings, backend);
         let sender = Arc::new(sender);
         let running = {
             let (sender, stop) = (sender.clone(), CancellationToken::new());
@@ -626,6 +634,64 @@ fn valid_items_survive_lost_responses_and_crashes() {
                 );
             }
         }
+    });
+}
+
+/// Leaves the first sample out of every request that has it, as `sample_age_limit` does.
+struct OmittingBackend(Arc<RuleBackend>);
+
+impl Destination for OmittingBackend {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
+        Box::pin(async move {
+            let plain = request
+                .frame
+                .codec
+                .decompress(&request.frame.bytes, 1 << 20);
+            let has_omitted_items = BackendKind::Mimir.numbers(&plain.unwrap()).contains(&1);
+            match self.0.send(request).await {
+                DeliveryVerdict::Refused(rejection) => DeliveryVerdict::Refused(Rejection {
+                    has_omitted_items,
+                    ..rejection
+                }),
+                verdict => verdict,
+            }
+        })
+    }
+}
+
+#[test]
+fn series_limit_hides_neither_late_nor_omitted_samples() {
+    let item = |number, series, time, fault| TestItem {
+        number,
+        series,
+        time,
+        fault,
+    };
+    let (valid, limited) = (ItemFault::None, ItemFault::Series);
+    let requests = [
+        vec![
+            item(1, 1, 1000, valid),
+            item(2, 1, 2000, valid),
+            item(3, 2, 2000, limited),
+        ],
+        vec![item(4, 3, 3000, limited), item(5, 1, 1500, ItemFault::Late)],
+    ];
+    clock::run(async {
+        let rules = RuleBackend::new(BackendKind::Mimir, &requests, 0, Duration::ZERO);
+        let (folder, backend) = (
+            tempfile::tempdir().unwrap(),
+            Arc::new(OmittingBackend(rules)),
+        );
+        let life = GatewayRun::with(folder.path(), BackendKind::Mimir, backend, settings());
+        for items in &requests {
+            life.ingest(items).await;
+            until("the queue is empty", || life.stats().items == 0).await;
+        }
+        let stats = life.stats();
+        life.end().await;
+        let dead = |reason| stats.dropped[&*format!("dead_lettered:{reason}")];
+        let dead = ["series_limit", "unconfirmed", "out_of_order"].map(dead);
+        assert_eq!((stats.delivered, dead), (1, [2, 1, 1]), "{stats:?}");
     });
 }
 

@@ -26,12 +26,19 @@ pub(super) struct VerificationState {
     verified: Vec<SubRequest>,
     /// The number of rejected items, if the backend reports it.
     reported: Option<u64>,
+    /// Whether the exporter left items out, so that an older sample may never have been sent.
+    has_omitted_items: bool,
 }
 
 impl RequestProgress {
     /// Records that the backend reported this many rejected items.
     pub(crate) fn report_rejected(&mut self, items: u64) {
         *self.verification.reported.get_or_insert(0) += items;
+    }
+
+    /// Records that the exporter left some items out of a rejected request.
+    pub(crate) fn report_omitted(&mut self) {
+        self.verification.has_omitted_items = true;
     }
 
     /// Starts the search for the series that exceed a limit. Series that the backend accepted
@@ -89,7 +96,10 @@ impl RequestProgress {
                 if sub.is_late || known.is_refused(series) {
                     let message = Some(rejection.message.clone());
                     self.lose_range(index..index + 1, rejection.reason, message);
-                } else if rejection.fault != RejectionCause::Origin || !known.was_accepted(series) {
+                } else if rejection.fault != RejectionCause::Origin
+                    || self.verification.has_omitted_items
+                    || !known.was_accepted(series)
+                {
                     self.lose_unconfirmed(&sub, index..index + 1);
                 }
             }
@@ -133,6 +143,9 @@ impl RequestProgress {
         samples: &[Sample],
         was_delayed: bool,
     ) -> bool {
+        if self.verification.has_omitted_items {
+            return true;
+        }
         if let Some(reported) = self.verification.reported {
             return reported > self.lost_items();
         }
