@@ -29,7 +29,7 @@ use crate::{
     alloy,
     batch::{Batch, QueueKey},
     cluster::Load,
-    commands::CommandError,
+    error::CommandError,
     graph::{ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library},
     ledger::FillForecast,
     registry,

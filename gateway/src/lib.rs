@@ -15,6 +15,7 @@ pub mod alloy;
 pub mod app;
 pub mod cli;
 pub mod commands;
+mod error;
 pub mod lsp;
 pub mod reference;
 pub mod registry;

@@ -8,6 +8,7 @@ pub mod batch;
 pub mod cluster;
 pub mod delivery;
 pub mod discovery;
+mod error;
 pub mod graph;
 pub mod ledger;
 pub mod net;

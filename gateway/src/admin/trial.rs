@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, process::Stdio, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::{io::AsyncWriteExt, process::Command, sync::Semaphore, time::timeout};
 
-use crate::commands::CommandError;
+use crate::error::CommandError;
 
 /// Timeout of a trial.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -56,8 +56,7 @@ use std::{
     process::ExitCode,
 };
 
-/// The error of a command. It is only printed, so `?` converts any error or message into it.
-pub(crate) type CommandError = Box<dyn std::error::Error + Send + Sync>;
+use crate::error::CommandError;
 
 /// Writes to standard output. A closed pipe is not an error.
 fn write_out(text: &str) -> Result<(), CommandError> {

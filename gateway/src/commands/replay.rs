@@ -24,7 +24,7 @@ use super::{
     admin::{plain, wait},
     fail, write_out,
 };
-use crate::{cli::ReplayOptions, commands::CommandError};
+use crate::{cli::ReplayOptions, error::CommandError};
 
 /// Samples per request.
 const REQUEST_SAMPLES: usize = 2000;

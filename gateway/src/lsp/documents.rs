@@ -11,7 +11,7 @@ use lsp_types::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use syntax::{FILE_BYTES_MAX, SourceFile};
 
-use crate::commands::CommandError;
+use crate::error::CommandError;
 
 /// Characters to percent-encode in a file URI.
 const URI_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC

@@ -28,7 +28,7 @@ use lsp_types::{
 };
 use serde_json::{Value, json};
 
-use crate::commands::CommandError;
+use crate::error::CommandError;
 use crate::graph::Stability;
 pub use candidates::{CompletionCandidate, CompletionCandidates, candidates};
 use documents::DocumentStore;

@@ -24,7 +24,7 @@ use crate::batch::{
     LabeledProfile, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload, Payload,
     ProfileContent, PrometheusPayload, PyroscopePayload,
 };
-use crate::commands::CommandError;
+use crate::error::CommandError;
 
 /// Maps the top-level field of an OTLP request to its signal.
 const SIGNALS: [(&str, protos::Signal); 6] = [

@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 const LAYERS: &[(&str, &[&str])] = &[
     ("batch", &[]),
     ("discovery", &[]),
+    ("error", &[]),
     ("relabel", &[]),
     ("telemetry", &[]),
     ("trace_tracker", &["batch"]),
@@ -120,9 +121,9 @@ fn modules_depend_only_on_lower_layers() {
         }
         assert!(!text.is_empty(), "{module} does not exist");
         for used in named(&text) {
-            // `boxed` is an attribute macro, not a module.
-            let is_module = used != "boxed";
-            if is_module && used != *module && !allowed.contains(&used.as_str()) {
+            // `boxed` is an attribute macro, and every layer returns errors.
+            let is_shared = used == "boxed" || used == "error";
+            if !is_shared && used != *module && !allowed.contains(&used.as_str()) {
                 wrong.push(format!("{module} uses {used}"));
             }
         }

@@ -39,7 +39,7 @@ use super::{
 use crate::{
     batch::MemoryBudget,
     boxed,
-    graph::{ComponentError, ErrorContext},
+    error::{ComponentError, ErrorContext},
     net::{ListenAddress, ListenerRegistry, pinned::NodeIdentity},
     telemetry::MetricsRegistry,
 };

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     batch::{Codec, MemoryBudget, MemoryReservation, Refusal},
-    graph::ComponentError,
+    error::ComponentError,
     net::{
         Listener, ServerConfig,
         body::PacedBodyReader,

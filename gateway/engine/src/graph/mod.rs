@@ -13,7 +13,6 @@ mod component;
 mod deferred;
 mod definition;
 mod engine;
-mod error;
 mod export;
 mod fanout;
 mod health;
@@ -29,6 +28,7 @@ mod scope;
 mod supervise;
 mod test_mode;
 
+pub use crate::error::{ComponentError, ErrorContext};
 pub use builder::structural;
 pub use component::{Component, ComponentContext, FetchExports, TargetsDown};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
@@ -36,7 +36,6 @@ pub use engine::{
     BlockSource, ComponentValues, Engine, NodeDetail, NodeKind, NodeView, ReloadSummary,
     checking_library, standard_library,
 };
-pub use error::{ComponentError, ErrorContext};
 pub use fanout::Fanout;
 pub use health::{Health, HealthReport, HealthState};
 pub use import::{ModuleContent, ModuleSource};

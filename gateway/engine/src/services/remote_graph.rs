@@ -12,7 +12,7 @@ use std::{
 };
 
 use crate::boxed;
-use crate::graph::{ComponentError, ErrorContext};
+use crate::error::{ComponentError, ErrorContext};
 
 /// Replaces the remote configuration; an empty string stops all its components. On error nothing
 /// changes, and the message lists every problem.

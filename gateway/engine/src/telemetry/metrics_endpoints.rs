@@ -18,7 +18,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Uri};
 use percent_encoding::percent_decode_str;
 
-use crate::graph::ComponentError;
+use crate::error::ComponentError;
 
 /// The address of in-process targets. It is Alloy's, so that existing relabeling rules keep
 /// working. Nothing listens on it.

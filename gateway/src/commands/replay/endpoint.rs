@@ -15,7 +15,6 @@ use super::print_notice;
 use crate::{
     batch::Codec,
     cli::ReplayOptions,
-    commands::CommandError,
     delivery::{
         DeliveryVerdict, Rejection,
         classify::{
@@ -24,6 +23,7 @@ use crate::{
             remote_write::{ResponseClass, WriteResponse},
         },
     },
+    error::CommandError,
 };
 
 /// Request timeout.

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::commands::CommandError;
+use crate::error::CommandError;
 
 const PAGE_BYTES: usize = 32 << 10;
 

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
-    commands::CommandError,
+    error::CommandError,
     test_mode::text::{self, DisplayedFields, OutputComparison},
 };
 

@@ -8,7 +8,7 @@ use syntax::{
 };
 
 use super::super::sources::read_file;
-use crate::commands::CommandError;
+use crate::error::CommandError;
 use crate::graph::standard_library;
 
 /// A test.

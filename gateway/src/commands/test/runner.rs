@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     cli::ConfigOptions,
-    commands::CommandError,
+    error::CommandError,
     graph::{ModuleContent, Stability, TestMode},
     test_mode,
 };
