@@ -20,6 +20,9 @@ use crate::{
 /// Consecutive reloads. A leak in each reload shows up as an increase of at least this much.
 const RELOADS: usize = 6;
 
+/// The rounds of reloads that must all show such an increase.
+const LEAK_ROUNDS: usize = 3;
+
 /// The pages that list current and deprecated metric names.
 const PAGES: [&str; 2] = [
     include_str!("../../../docs/operate/monitoring.md"),
@@ -147,20 +150,23 @@ async fn reload(node: &TestNode, example: &ReferenceExample) -> Result<(), Strin
             ("metric series", rows.count()),
         ]
     };
-    // Some resources are created only once, such as the counter for a first failure.
+    // Some resources are created only once and at any time, such as the counter for a first
+    // failure. A leak shows in every round.
     node.load(example).await?;
-    let before = held();
-    for next in [&other, example].into_iter().cycle().take(RELOADS) {
-        node.load(next).await?;
+    for round in 1..=LEAK_ROUNDS {
+        let before = held();
+        for next in [&other, example].into_iter().cycle().take(RELOADS) {
+            node.load(next).await?;
+        }
+        let is_kept = |(before, now): (&(_, usize), (_, usize))| now.1 < before.1 + RELOADS;
+        if wait_until(async || before.iter().zip(held()).all(is_kept)).await {
+            break;
+        }
+        require(round < LEAK_ROUNDS, || {
+            let held = held();
+            format!("after {RELOADS} more reloads it holds {held:?}, up from {before:?}")
+        })?;
     }
-    let is_kept = |(before, now): (&(_, usize), (_, usize))| now.1 < before.1 + RELOADS;
-    let stays = wait_until(async || before.iter().zip(held()).all(is_kept)).await;
-    require(stays, || {
-        format!(
-            "after {RELOADS} reloads it holds {:?}, up from {before:?}",
-            held()
-        )
-    })?;
     check_metrics(&node.metrics(), &node.metrics(), &mut BTreeMap::new())?;
 
     // Its ledger counts remain, and its queued data is delivered before it is removed.
