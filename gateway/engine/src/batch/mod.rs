@@ -12,6 +12,7 @@ mod labels;
 mod loki;
 mod offload;
 mod otlp;
+pub(crate) mod otlp_series;
 mod prometheus;
 mod pyroscope;
 mod queue_key;

@@ -16,7 +16,6 @@ mod destination;
 mod endpoints;
 mod intake;
 mod operations;
-mod otlp_series;
 mod pair;
 mod pauses;
 mod payload_format;

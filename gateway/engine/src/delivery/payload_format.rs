@@ -14,8 +14,8 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     bisect::item_order::{ItemRun, SplitBoundary},
-    otlp_series,
 };
+use crate::batch::otlp_series;
 use crate::batch;
 
 /// A family of payload formats.

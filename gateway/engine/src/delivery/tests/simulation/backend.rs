@@ -23,8 +23,8 @@ use crate::delivery::{
         self,
         remote_write::{ResponseClass, WriteResponse},
     },
-    otlp_series,
 };
+use crate::batch::otlp_series;
 
 /// A sample, line or span. Its ID is unique and is the only thing that a backend decodes.
 #[derive(Clone, Copy, Debug)]

@@ -17,12 +17,12 @@ const HAS_TARGET_INFO: u64 = 1 << 63;
 const SERIES_BITS: u64 = (1 << 36) - 1;
 
 /// The data points of a request in item order, each with the identity of its series.
-pub(super) fn points(body: &[u8]) -> impl Iterator<Item = (u64, DataPoint<'_>)> {
+pub(crate) fn points(body: &[u8]) -> impl Iterator<Item = (u64, DataPoint<'_>)> {
     protos::resources(body).flat_map(|resource| points_of(resource, identify(resource)))
 }
 
 /// The order keys of a request. Resources with a `target_info` need no look at their points.
-pub(super) fn order_keys(body: &[u8]) -> Vec<u64> {
+pub(crate) fn order_keys(body: &[u8]) -> Vec<u64> {
     let mut keys = Vec::new();
     for resource in protos::resources(body) {
         let identity = identify(resource);
@@ -36,7 +36,7 @@ pub(super) fn order_keys(body: &[u8]) -> Vec<u64> {
 }
 
 /// The key that two series share if their samples must not overtake each other.
-pub(super) fn order_key(series: u64) -> u64 {
+pub(crate) fn order_key(series: u64) -> u64 {
     if series & HAS_TARGET_INFO == 0 {
         series
     } else {
@@ -89,7 +89,7 @@ fn hash_attributes<'a>(attributes: impl Iterator<Item = Attribute<'a>>, seed: u6
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use protos::otlp::{
         ExportMetricsServiceRequest, Message,
         common::v1::{AnyValue, KeyValue, any_value},
