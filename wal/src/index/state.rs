@@ -29,6 +29,8 @@ pub(crate) struct QueueState {
     pub(crate) limits: QueueLimits,
     /// The pool whose share of the WAL it uses.
     pub(crate) pool: Option<Pool>,
+    /// Its share of its pool, relative to the other queues. At least 1.
+    pub(crate) weight: u32,
     /// Whether its records are evicted first when space runs out.
     pub(crate) is_orphaned: bool,
     /// The queue with which it shares its budget.
@@ -73,6 +75,7 @@ impl QueueState {
             name: name.into(),
             limits: QueueLimits::default(),
             pool: None,
+            weight: 1,
             is_orphaned: false,
             beside: None,
             opened: false,

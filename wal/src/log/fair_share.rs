@@ -91,6 +91,11 @@ fn headroom(competitors: u64) -> f64 {
     competitors.saturating_sub(1) as f64 / (2 * competitors.max(1)) as f64
 }
 
+/// The headroom that lets a queue hold `weight` times as much at the same free space.
+fn weighted(headroom: f64, weight: u32) -> f64 {
+    headroom / (headroom + f64::from(weight) * (1.0 - headroom))
+}
+
 /// The bytes that a holder of `held` bytes may add while `free` bytes are free.
 fn allowance(free: u64, held: u64, headroom: f64) -> u64 {
     let reserved = (free as f64 + held as f64) * headroom;
@@ -143,7 +148,8 @@ impl WalIndex {
             Pool::Staging => STAGING_HEADROOM,
         };
         let pool_free = allowance(free, of_pool.held_bytes, pool_headroom);
-        let queue_headroom = headroom(of_pool.queues).max(QUEUE_HEADROOM_MIN);
+        let queue_headroom =
+            weighted(headroom(of_pool.queues), queue.weight).max(QUEUE_HEADROOM_MIN);
         bytes <= allowance(pool_free, held, queue_headroom)
     }
 

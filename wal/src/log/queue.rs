@@ -97,6 +97,14 @@ impl Queue {
         Ok(())
     }
 
+    /// Lets the queue hold `weight` times as much as other queues of its pool when they compete for
+    /// space, until the WAL is closed.
+    pub fn set_weight(&self, weight: u32) {
+        if let Some(queue) = self.shared.index().queues.get_mut(&self.id) {
+            queue.weight = weight.max(1);
+        }
+    }
+
     /// Marks the queue as having no consumer, or removes the mark. When space runs out, the oldest
     /// records of orphaned queues are dropped, with the reason `orphaned`, before a commit is
     /// refused. Opening the queue removes the mark.
@@ -237,6 +245,13 @@ impl Queue {
         let index = self.shared.index();
         let queue = index.queues.get(&self.id);
         queue.map_or(0, |queue| index.pending(queue).records)
+    }
+
+    /// The stored size of the pending records. Cheaper than [`Queue::stats`].
+    pub fn pending_bytes(&self) -> u64 {
+        let index = self.shared.index();
+        let queue = index.queues.get(&self.id);
+        queue.map_or(0, |queue| index.pending(queue).bytes)
     }
 
     /// Records before this position have been dispatched, possibly before a restart, so the

@@ -56,6 +56,19 @@ async fn only_queue_uses_nearly_the_whole_budget() {
 }
 
 #[tokio::test]
+async fn competing_queues_hold_space_in_proportion_to_their_weights() {
+    let (_folder, log) = open();
+    let [heavy, light] = ["heavy", "light"].map(|name| tenant(&log, "tempo", name));
+    heavy.set_weight(3);
+    for _ in 0..100 {
+        let _ = offer(&log, &heavy, 3 * RECORD).await;
+        let _ = offer(&log, &light, RECORD).await;
+    }
+    let ratio = heavy.pending_bytes() as f64 / light.pending_bytes() as f64;
+    assert!((2.7..3.3).contains(&ratio), "{ratio}");
+}
+
+#[tokio::test]
 async fn dead_destination_with_many_tenants_leaves_space_for_another() {
     let (_folder, log) = open();
     let healthy = tenant(&log, "mimir", "a");
