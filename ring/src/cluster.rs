@@ -19,8 +19,8 @@ use crate::{
     inbound::InboundFilter,
     liveness::LivenessTracker,
     member::{
-        self, CERTIFICATE, CLAIM, CONFIGURATION, HANDOVER, LOAD, PEER, PINS, STATE, VERSION, WORK,
-        hex,
+        self, CERTIFICATE, CLAIM, CONFIGURATION, DEMAND, HANDOVER, LOAD, PEER, PINS, STATE,
+        VERSION, WORK, hex,
     },
     supervisor::{GossipSupervisor, highest_generation},
     view::MissingMembers,
@@ -188,6 +188,26 @@ impl Cluster {
     /// Publishes this member's progress in handing over keys. The format is the caller's.
     pub async fn set_handover(&self, report: &str) {
         self.set(HANDOVER, report).await;
+    }
+
+    /// Publishes this member's use of cluster-wide limits. The format is the caller's.
+    pub async fn set_demand(&self, report: &str) {
+        self.set(DEMAND, report).await;
+    }
+
+    /// The demand of each other live member. It is not part of the [`View`], because it changes
+    /// every second.
+    pub async fn peer_demands(&self) -> Vec<String> {
+        let read = |chitchat: &mut Chitchat| {
+            let me = &chitchat.self_chitchat_id().node_id;
+            let peers = chitchat.live_nodes().filter(|id| id.node_id != *me);
+            let states = peers.filter_map(|id| chitchat.node_state(id));
+            let staying = states.filter(|state| member::state(state) != State::Leaving);
+            staying
+                .map(|state| state.get(DEMAND).unwrap_or_default().to_owned())
+                .collect()
+        };
+        self.gossip.with(read).await
     }
 
     /// Publishes pins, unless this member has already published newer ones.
