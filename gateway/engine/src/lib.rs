@@ -1,7 +1,7 @@
 //! The runtime that components are built on.
 //!
 //! ```text
-//! batch, discovery, relabel, telemetry <- net, trail <- cluster, ledger, storage <- services <- graph <- delivery
+//! batch, discovery, relabel, telemetry <- net, trail <- cluster, ledger, storage <- tenancy <- services <- graph <- delivery
 //! ```
 
 pub mod batch;
@@ -16,6 +16,7 @@ pub mod relabel;
 pub mod services;
 mod storage;
 pub mod telemetry;
+pub mod tenancy;
 pub mod trace_tracker;
 
 /// Makes an async function return a boxed future. Use it on functions that other crates call:

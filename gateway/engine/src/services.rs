@@ -21,6 +21,7 @@ use crate::{
     net::{AdminAuth, ListenerRegistry},
     storage,
     telemetry::{LiveDebugging, LogHandle, MetricsEndpoints, MetricsRegistry},
+    tenancy::TenantRegistry,
     trace_tracker::TraceTracker,
 };
 
@@ -41,6 +42,7 @@ struct ServicesInner {
     gate: AdminAuth,
     beside: RemoteGraph,
     ledger: Ledger,
+    tenants: TenantRegistry,
     queues: QueueLockRegistry,
     shutdown: ShutdownState,
     live_debugging: LiveDebugging,
@@ -57,7 +59,10 @@ impl Services {
         let metrics = MetricsRegistry::default();
         metrics.collect(logs.lines().collector());
         metrics.collect(logs.spans().collector());
+        let tenants = TenantRegistry::new(memory.limit());
+        metrics.collect(Box::new(tenants.clone()));
         let shared = ServicesInner {
+            tenants,
             log: OnceLock::new(),
             tier: OnceLock::new(),
             storage: OnceLock::new(),
@@ -143,6 +148,7 @@ impl Services {
     /// Sets the storage directory.
     pub fn keep_in(&self, folder: PathBuf) {
         self.shared.ledger.keep_halts_in(&folder);
+        self.shared.tenants.restore_usage(&folder);
         let already = self.shared.storage.set(folder).is_err();
         debug_assert!(!already, "the storage directory is set once");
     }
@@ -175,6 +181,11 @@ impl Services {
     /// The counts of accepted, refused, delivered and dropped items.
     pub fn ledger(&self) -> &Ledger {
         &self.shared.ledger
+    }
+
+    /// The limits and usage of tenants.
+    pub fn tenants(&self) -> &TenantRegistry {
+        &self.shared.tenants
     }
 
     /// The running destinations and the locks of their queues.

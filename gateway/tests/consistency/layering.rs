@@ -14,6 +14,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cluster", &["batch", "net", "telemetry"]),
     ("ledger", &["batch", "telemetry"]),
     ("storage", &["telemetry"]),
+    ("tenancy", &["batch", "cluster", "telemetry"]),
     (
         "services",
         &[
@@ -23,6 +24,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "net",
             "storage",
             "telemetry",
+            "tenancy",
             "trace_tracker",
         ],
     ),
@@ -40,6 +42,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "net",
             "services",
             "telemetry",
+            "tenancy",
             "trace_tracker",
         ],
     ),
@@ -77,6 +80,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "reference",
             "relabel",
             "telemetry",
+            "tenancy",
             "trace_tracker",
             "usage",
         ],

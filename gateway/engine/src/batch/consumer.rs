@@ -88,6 +88,13 @@ impl StagedWrites {
         self.under_way.extend(other.under_way);
     }
 
+    /// Adds the writes for other items of the same batch, so rejections add up.
+    pub fn add_part(&mut self, other: Self) {
+        let rejected = self.rejected + other.rejected;
+        self.merge(other);
+        self.rejected = rejected;
+    }
+
     /// Assigns `role` to all queues.
     #[must_use]
     pub fn with_role(mut self, role: &QueueRole) -> Self {

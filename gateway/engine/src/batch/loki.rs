@@ -3,7 +3,10 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use super::Labels;
+use super::{Labels, Tenant};
+
+/// The label that selects the tenant of a stream in `loki.write`.
+pub const TENANT_LABEL: &str = "__tenant_id__";
 
 /// The entries of one or more streams. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +33,15 @@ pub struct LokiEntry {
     pub line: String,
     /// Structured metadata: name-value pairs that are not part of the stream's identity.
     pub metadata: Vec<(String, String)>,
+}
+
+impl LokiEntry {
+    /// The bytes in the line and its structured metadata.
+    pub(super) fn size(&self) -> u64 {
+        let metadata = self.metadata.iter();
+        let metadata: usize = metadata.map(|(name, value)| name.len() + value.len()).sum();
+        (self.line.len() + metadata) as u64
+    }
 }
 
 impl LokiPayload {
@@ -63,6 +75,19 @@ impl LokiPayload {
             streams[*place].entries.push(entry);
         }
         Self::new(streams)
+    }
+
+    /// Overwrites each [`TENANT_LABEL`] that names another tenant. Does nothing without a tenant.
+    pub fn restrict_to(&mut self, tenant: &Tenant) {
+        let names_other = |stream: &LokiStream| {
+            let label = stream.labels.get(TENANT_LABEL);
+            label.is_some_and(|name| name != tenant.as_str())
+        };
+        if !tenant.is_none() && self.streams.iter().any(names_other) {
+            for stream in Arc::make_mut(&mut self.streams) {
+                stream.labels.set(TENANT_LABEL, tenant.as_str());
+            }
+        }
     }
 
     /// The streams.

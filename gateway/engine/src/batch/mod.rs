@@ -13,6 +13,7 @@ mod loki;
 mod offload;
 mod otlp;
 pub(crate) mod otlp_series;
+mod partition;
 mod prometheus;
 mod pyroscope;
 mod queue_key;
@@ -24,14 +25,14 @@ pub use codec::{Codec, CodecError};
 pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, StagedWrites};
 pub use effects::{CommitEffects, CommitEffectsConsumer, DroppedItems};
 pub use labels::{Labels, SERVICE_NAME};
-pub use loki::{LokiEntry, LokiPayload, LokiStream};
+pub use loki::{LokiEntry, LokiPayload, LokiStream, TENANT_LABEL};
 pub use offload::offload;
 pub use otlp::{OtlpFrame, OtlpPayload};
 pub use prometheus::PrometheusPayload;
 pub use pyroscope::{LabeledProfile, ProfileContent, PyroscopePayload};
 pub use queue_key::{QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of};
 pub use signal::{Signal, UnknownSignal};
-pub use tenant::{InvalidTenant, RequestMetadata, Tenant};
+pub use tenant::{InvalidTenant, RequestMetadata, Tenant, USERNAME_KEY};
 
 pub use protos::prometheus::to_otlp::Origin;
 
@@ -140,6 +141,25 @@ impl Payload {
             Self::Prometheus(series) => series.items(),
             Self::Loki(loki) => loki.entries(),
             Self::Pyroscope(pyroscope) => pyroscope.profiles().len() as u64,
+        }
+    }
+
+    /// The size that limits and usage count. As in Loki, that of a stream excludes its labels.
+    /// Profiles count as they were received, which is usually compressed.
+    pub fn uncompressed_bytes(&self) -> u64 {
+        match self {
+            Self::Otlp(otlp) => otlp.frame().plain_length,
+            Self::Prometheus(series) => series.body().len() as u64,
+            Self::Loki(loki) => {
+                let entries = loki.streams().iter().flat_map(|stream| &stream.entries);
+                entries.map(LokiEntry::size).sum()
+            }
+            Self::Pyroscope(pyroscope) => {
+                let profiles = pyroscope.profiles().iter();
+                profiles
+                    .map(|profile| profile.content.bytes().len() as u64)
+                    .sum()
+            }
         }
     }
 

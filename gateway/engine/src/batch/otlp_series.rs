@@ -61,7 +61,7 @@ fn points_of(resource: Resource<'_>, identity: u64) -> impl Iterator<Item = (u64
 
 /// Hashes a resource. If it has an instance ID, its other attributes may change without changing
 /// its series.
-fn identify(resource: Resource<'_>) -> u64 {
+pub(crate) fn identify(resource: Resource<'_>) -> u64 {
     let is_identifying = |attribute: &Attribute<'_>| IDENTIFYING.contains(&attribute.key);
     let all = resource.attributes();
     let identifying = all.clone().filter(is_identifying);
@@ -79,7 +79,10 @@ fn identify(resource: Resource<'_>) -> u64 {
 }
 
 /// Hashes attributes regardless of their order, which clients need not keep.
-fn hash_attributes<'a>(attributes: impl Iterator<Item = Attribute<'a>>, seed: u64) -> u64 {
+pub(crate) fn hash_attributes<'a>(
+    attributes: impl Iterator<Item = Attribute<'a>>,
+    seed: u64,
+) -> u64 {
     let hash = |attribute: Attribute<'_>| {
         let key = xxh64(attribute.key.as_bytes(), 0);
         xxh64(attribute.value.to_text().as_bytes(), key)

@@ -5,6 +5,9 @@ use std::{fmt, sync::Arc};
 /// Maximum length of a tenant name in bytes, as in Mimir, Loki and Tempo.
 const TENANT_LENGTH_MAX: usize = 150;
 
+/// The metadata key of the authenticated user's name.
+pub const USERNAME_KEY: &str = ":auth.username";
+
 /// The name of a tenant, or none for single-tenant use.
 ///
 /// The rules are those of Grafana's backends: up to 150 letters, digits and characters from
@@ -44,6 +47,11 @@ impl Tenant {
             let valid: String = valid.map(char::from).collect();
             Self(Some((valid + &hash).into()))
         })
+    }
+
+    /// Whether there is no tenant.
+    pub fn is_none(&self) -> bool {
+        self.0.is_none()
     }
 
     /// The name, or an empty string if there is no tenant.
@@ -137,6 +145,16 @@ impl RequestMetadata {
             .iter()
             .filter(|pair| others.iter().any(|it| it == *pair));
         Self::new(both.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    }
+
+    /// Sets both keys from which `otelcol.auth.headers` commonly reads the tenant.
+    #[must_use]
+    pub fn with_tenant(&self, tenant: &Tenant) -> Self {
+        const KEYS: [&str; 2] = ["x-scope-orgid", USERNAME_KEY];
+        let others = self.iter().filter(|(name, _)| !KEYS.contains(name));
+        let own = KEYS.into_iter().filter(|_| !tenant.is_none());
+        let pairs = others.chain(own.map(|key| (key, tenant.as_str())));
+        Self::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
     }
 
     /// Returns only the named headers.

@@ -386,6 +386,21 @@ impl ClusterNode {
         }
     }
 
+    /// Publishes how much of the tenants' limits this node uses.
+    pub(crate) async fn set_demand(&self, report: &str) {
+        if let Some(node) = &self.node {
+            node.shared.cluster.set_demand(report).await;
+        }
+    }
+
+    /// The reports that the other live members have published with `set_demand`.
+    pub(crate) async fn peer_demands(&self) -> Vec<String> {
+        match &self.node {
+            Some(node) => node.shared.cluster.peer_demands().await,
+            None => Vec::new(),
+        }
+    }
+
     /// Publishes that this node works on `owned`, out of `all` keys of a component.
     #[boxed]
     pub async fn claim(&self, component: &str, owned: KeyChecksum, all: KeyChecksum) {

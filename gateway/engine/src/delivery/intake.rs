@@ -18,6 +18,7 @@ use crate::{
     graph::ComponentContext,
     ledger::ItemOutcome,
     services::Services,
+    tenancy::{SignalUsage, TenantRegistry},
 };
 
 /// How often a request that is blocked on a full queue retries.
@@ -124,6 +125,11 @@ impl Intake {
         &self.component
     }
 
+    /// The limits and usage of tenants.
+    pub fn tenants(&self) -> &TenantRegistry {
+        self.services.tenants()
+    }
+
     /// Passes a batch through the pipeline, and returns when it is fsynced to the queue of every
     /// destination.
     ///
@@ -171,6 +177,7 @@ impl Intake {
     ) -> Result<AcceptedBatch, Refusal> {
         let (signal, items) = (batch.signal(), batch.items());
         let tenant = batch.context.tenant.clone();
+        let bytes = batch.payload.uncompressed_bytes();
         // Held until the response, so that data in flight stays within the memory budget.
         let _reservation = batch.context.reservation.clone();
         // A batch that moves a read position is new, even if its bytes repeat.
@@ -206,6 +213,15 @@ impl Intake {
                     }
                     Ok((taken, wal::Committed::Appended)) => {
                         effects.happen();
+                        if self.counts_usage() && accepted > 0 {
+                            // Rejected items are assumed to be of average size.
+                            let bytes = bytes.saturating_mul(accepted) / items;
+                            let usage = SignalUsage {
+                                bytes,
+                                items: accepted,
+                            };
+                            self.tenants().count_accepted(&tenant, signal, usage);
+                        }
                         Ok(taken)
                     }
                     Err(refusal) => Err(refusal),
@@ -250,6 +266,14 @@ impl Intake {
         items: u64,
     ) {
         self.count(signal.into(), tenant, ItemOutcome::Refused(reason), items);
+        if self.counts_usage() && items > 0 {
+            self.tenants().count_refused(tenant, reason, items);
+        }
+    }
+
+    /// Data that is derived from queued data was counted when it arrived.
+    fn counts_usage(&self) -> bool {
+        self.backpressure != Backpressure::Transfer
     }
 
     fn count(&self, signal: Signal, tenant: &Tenant, outcome: ItemOutcome, items: u64) {

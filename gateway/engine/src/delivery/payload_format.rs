@@ -12,11 +12,9 @@ use bytes::Bytes;
 use protos::{Signal, SplitGranularity, loki, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
-use super::{
-    bisect::item_order::{ItemRun, SplitBoundary},
-};
-use crate::batch::otlp_series;
+use super::bisect::item_order::{ItemRun, SplitBoundary};
 use crate::batch;
+use crate::batch::otlp_series;
 
 /// A family of payload formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

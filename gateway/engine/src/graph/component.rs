@@ -48,6 +48,9 @@ pub trait Component: Sized + Send + Sync + 'static {
         None
     }
 
+    /// Applies process-wide settings. A successful load calls this before it starts any component.
+    fn install(&self) {}
+
     /// Runs until `stop` is cancelled, then releases its resources. Side effects start here.
     ///
     /// # Errors

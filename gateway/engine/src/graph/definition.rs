@@ -264,6 +264,8 @@ pub(super) trait ComponentInstance: Send + Sync {
         None
     }
 
+    fn install(&self) {}
+
     /// Whether this is a placeholder for a component that cannot be built yet.
     fn is_late(&self) -> bool {
         false
@@ -287,6 +289,10 @@ impl<C: Component> ComponentInstance for BuiltComponent<C> {
 
     fn consumer(&self) -> Option<Arc<dyn Consumer>> {
         self.0.consumer()
+    }
+
+    fn install(&self) {
+        self.0.install();
     }
 
     fn run(

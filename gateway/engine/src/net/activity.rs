@@ -6,7 +6,7 @@ use std::{
     net::IpAddr,
     pin::Pin,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
@@ -23,12 +23,17 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::{body::Incoming, service::Service};
 use tokio::time::Instant;
 
-use super::service::{AnyBody, AnyError, AnyService};
+use super::{
+    service::{AnyBody, AnyError, AnyService},
+    verified_client::VerifiedClient,
+};
 
 /// The request counts and activity times of one connection.
 #[derive(Debug)]
 pub struct ConnectionActivity {
     pub(super) opened: Instant,
+    /// Set by the TLS handshake, and added to each request.
+    pub(super) certificate: OnceLock<Arc<VerifiedClient>>,
     /// Milliseconds after `opened` when the last request began or ended.
     last: AtomicU64,
     /// Milliseconds after `opened` when bytes last arrived from a gRPC client.
@@ -48,6 +53,7 @@ impl ConnectionActivity {
     pub(super) fn new() -> Self {
         Self {
             opened: Instant::now(),
+            certificate: OnceLock::new(),
             last: AtomicU64::new(0),
             last_received: AtomicU64::new(0),
             received: AtomicU64::new(0),
@@ -191,6 +197,9 @@ impl Service<Request<Incoming>> for CountedService {
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         if let Some(client) = self.client {
             request.extensions_mut().insert(client);
+        }
+        if let Some(certificate) = self.activity.certificate.get() {
+            request.extensions_mut().insert(certificate.clone());
         }
         let is_http1 = request.version() <= Version::HTTP_11;
         self.activity.is_http1.store(is_http1, Ordering::Relaxed);

@@ -213,12 +213,15 @@ impl Future for GrpcConnection<'_> {
                 return Poll::Ready(Ok(()));
             };
             let (head, body) = request.into_parts();
-            let call = IncomingCall {
+            let mut call = IncomingCall {
                 head,
                 body: CallBody(body),
                 client: this.client,
                 connection: this.activity.clone(),
             };
+            if let Some(certificate) = this.activity.certificate.get() {
+                call.head.extensions.insert(certificate.clone());
+            }
             let (service, in_flight) = (this.service.clone(), this.activity.begin());
             this.executor
                 .execute(service.handle(call, respond, in_flight));

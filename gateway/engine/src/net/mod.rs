@@ -44,6 +44,7 @@ pub mod tls;
 mod tls_error;
 mod trust;
 pub mod url;
+pub mod verified_client;
 mod x509;
 
 pub use admin_auth::AdminAuth;

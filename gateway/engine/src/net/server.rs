@@ -43,6 +43,7 @@ use super::{
     service::{AnyError, AnyService, TowerAdapter},
     subtasks::{RequestExecutor, Subtasks},
     tls::ServerTlsHandle,
+    verified_client::VerifiedClient,
 };
 use crate::boxed;
 
@@ -288,12 +289,21 @@ impl ServerConfig {
             Some(capacity) => Box::new(ReadAhead::new(capacity).over(stream)),
             None => Box::new(stream),
         };
-        let mut wire = match self.tls.config() {
+        let mut wire = match self.tls.current() {
             None => stream,
             Some(tls) => {
-                let handshake = TlsAcceptor::from(tls).accept(stream);
+                let handshake = TlsAcceptor::from(tls.config()).accept(stream);
                 match timeout(self.limits.header_timeout, handshake).await {
-                    Ok(Ok(stream)) => Box::new(stream),
+                    Ok(Ok(stream)) => {
+                        if tls.identifies_clients
+                            && let Some([leaf, ..]) = stream.get_ref().1.peer_certificates()
+                        {
+                            activity
+                                .certificate
+                                .get_or_init(|| VerifiedClient::new(leaf));
+                        }
+                        Box::new(stream)
+                    }
                     Ok(Err(error)) => {
                         tracing::debug!(%error, "TLS handshake failed");
                         return None;

@@ -66,7 +66,12 @@ impl TlsSettings {
 
 /// The TLS configuration of a server.
 #[derive(Debug)]
-pub struct ServerTls(ReloadingConfig<ServerConfig>);
+pub struct ServerTls {
+    config: ReloadingConfig<ServerConfig>,
+    /// Whether client certificates are verified against a configured CA. Anyone can get a
+    /// certificate from the system's CAs, so those do not identify a client.
+    pub(super) identifies_clients: bool,
+}
 
 impl ServerTls {
     /// Loads the configured certificates and keys.
@@ -80,18 +85,31 @@ impl ServerTls {
     ) -> Result<Self, TlsError> {
         let files = settings.files().chain(clients.ca_certificates().cloned());
         let (interval, files) = (settings.reload_interval, files.collect());
+        let identifies_clients = matches!(
+            clients,
+            ClientCertificates::Checked {
+                authorities: Some(_),
+                ..
+            }
+        );
         let make = move || server_config(&settings, &clients, protocols);
-        ReloadingConfig::new(interval, files, make).map(Self)
+        Ok(Self {
+            config: ReloadingConfig::new(interval, files, make)?,
+            identifies_clients,
+        })
     }
 
     /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ServerConfig) -> Self {
-        Self(ReloadingConfig::fixed(config))
+        Self {
+            config: ReloadingConfig::fixed(config),
+            identifies_clients: false,
+        }
     }
 
     /// The configuration for a new connection.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.0.get()
+        self.config.get()
     }
 }
 
@@ -104,6 +122,10 @@ impl ServerTlsHandle {
     /// Replaces the configuration. `None` disables TLS.
     pub fn set(&self, tls: Option<Arc<ServerTls>>) {
         self.0.store(tls);
+    }
+
+    pub(super) fn current(&self) -> Option<Arc<ServerTls>> {
+        self.0.load_full()
     }
 
     /// The configuration for a new connection, or `None` without TLS.

@@ -187,6 +187,7 @@ impl Engine {
         if let Some(work) = &mut node.work {
             (work.arguments, work.instance) = (arguments, instance);
             work.number = number;
+            work.instance.install();
         }
         node.start(predecessor, self.stop_deadline);
         let id = &node.planned.id;

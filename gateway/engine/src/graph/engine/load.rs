@@ -121,6 +121,13 @@ impl Engine {
         let mut old = std::mem::take(&mut state.nodes);
         let mut reloaded = ReloadSummary::default();
         state.nodes.reserve(prepared.len());
+        for prepared in &prepared {
+            if let PreparedNode::New(node) = prepared
+                && let Some(work) = &node.work
+            {
+                work.instance.install();
+            }
+        }
         for prepared in prepared {
             let node = match prepared {
                 PreparedNode::Kept(planned, content) => {

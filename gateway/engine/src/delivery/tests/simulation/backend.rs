@@ -17,6 +17,7 @@ use protos::{
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::Instant;
 
+use crate::batch::otlp_series;
 use crate::delivery::{
     DeliveryVerdict, Destination, ExportRequest, PayloadFamily, SendFuture,
     classify::{
@@ -24,7 +25,6 @@ use crate::delivery::{
         remote_write::{ResponseClass, WriteResponse},
     },
 };
-use crate::batch::otlp_series;
 
 /// A sample, line or span. Its ID is unique and is the only thing that a backend decodes.
 #[derive(Clone, Copy, Debug)]

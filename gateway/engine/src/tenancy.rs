@@ -1,0 +1,27 @@
+//! Per-tenant limits and usage. This state outlives reloads; the `tenancy` block only replaces the
+//! [`TenantPolicy`].
+//!
+//! Rates are charged on the node that receives a request, before it is sharded, so that a request
+//! is accepted or refused as a whole. Series and queue sizes are checked by [`TenantGuard`] on the
+//! node that stores the data, because only that node knows them.
+
+mod demand;
+mod guard;
+mod limiter;
+mod limits;
+mod maintenance;
+mod metrics;
+mod policy;
+mod rate;
+mod registry;
+mod series;
+mod series_keys;
+#[cfg(test)]
+mod tests;
+mod usage;
+
+pub use guard::TenantGuard;
+pub use limits::{LimitTable, NamePatterns, RateKey, RateLimit, RateUnit, TenantLimits};
+pub use policy::{CredentialVerifier, TenantPolicy};
+pub use registry::{RateCharge, TenantRegistry};
+pub use usage::{SignalUsage, TenantUsage};

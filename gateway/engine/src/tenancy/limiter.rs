@@ -1,0 +1,176 @@
+//! The state behind the limits of one tenant.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use super::{
+    TenantPolicy,
+    demand::DemandReport,
+    rate::{RateBucket, RequestCost},
+    series::{ActiveSeries, SeriesCapacity},
+};
+use crate::batch::{Refusal, RefusalKind, Signal, Tenant};
+
+#[derive(Debug)]
+pub(super) struct TenantLimiter {
+    /// The policy from which the limits were read.
+    policy: Weak<TenantPolicy>,
+    buckets: Vec<RateBucket>,
+    queue_bytes: Option<u64>,
+    weight: u32,
+    /// The queues that the tenant's requests have been staged to.
+    queues: Vec<wal::Queue>,
+    pub(super) series: ActiveSeries,
+    pub(super) streams: ActiveSeries,
+}
+
+/// The inputs and the result of one round of dividing limits between nodes.
+pub(super) struct RebalanceRound<'a> {
+    pub(super) elapsed: Duration,
+    pub(super) peers: &'a DemandReport,
+    /// The peers' series at a recent change of the ring. They may have moved to this node, so they
+    /// do not count against it.
+    pub(super) moving: &'a DemandReport,
+    pub(super) own: DemandReport,
+}
+
+impl TenantLimiter {
+    pub(super) fn new(capacity: &Arc<SeriesCapacity>) -> Self {
+        Self {
+            policy: Weak::new(),
+            buckets: Vec::new(),
+            queue_bytes: None,
+            weight: 1,
+            queues: Vec::new(),
+            series: ActiveSeries::new(capacity.clone()),
+            streams: ActiveSeries::new(capacity.clone()),
+        }
+    }
+
+    /// Reads the limits again if the policy has changed. An unchanged limit keeps its debt.
+    pub(super) fn configure(&mut self, tenant: &Tenant, policy: &Arc<TenantPolicy>) {
+        if self.policy.as_ptr() == Arc::as_ptr(policy) {
+            return;
+        }
+        self.policy = Arc::downgrade(policy);
+        let (limits, mut old) = (policy.limits.of(tenant), std::mem::take(&mut self.buckets));
+        for (key, rate) in limits.rates {
+            if let Some(new) = RateBucket::new(key, rate) {
+                let unchanged = old.iter().position(|old| old.has_settings_of(&new));
+                let bucket = unchanged.map_or(new, |index| old.swap_remove(index));
+                self.buckets.push(bucket);
+            }
+        }
+        let positive = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
+        self.queue_bytes = positive(limits.queue_bytes);
+        self.series.limit = positive(limits.active_series);
+        self.streams.limit = positive(limits.active_streams);
+        self.set_weight(limits.weight.unwrap_or(1));
+    }
+
+    /// Checks the rate limits, and charges the request if they allow it. `cost` is `None` before
+    /// the body has been read.
+    pub(super) fn admit(
+        &mut self,
+        tenant: &Tenant,
+        signal: Signal,
+        cost: Option<RequestCost>,
+    ) -> Result<(), Refusal> {
+        let refusal = self
+            .buckets_of(signal)
+            .find_map(|bucket| bucket.is_empty().then(|| bucket.refusal(tenant)));
+        for bucket in self.buckets_of(signal) {
+            match (&refusal, cost) {
+                (Some(_), _) => bucket.offer(cost),
+                (None, Some(cost)) => {
+                    bucket.offer(Some(cost));
+                    bucket.charge(cost);
+                }
+                (None, None) => {}
+            }
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+
+    pub(super) fn refund(&mut self, cost: RequestCost) {
+        for bucket in self.buckets_of(cost.signal) {
+            bucket.refund(cost);
+        }
+    }
+
+    /// Gives the queues of a request the tenant's weight, and checks `queue_bytes`.
+    pub(super) fn check_queues<'a>(
+        &mut self,
+        tenant: &Tenant,
+        staged: impl Iterator<Item = &'a wal::Queue>,
+    ) -> Result<(), Refusal> {
+        if self.queue_bytes.is_none() && self.weight == 1 {
+            return Ok(());
+        }
+        self.queues.retain(|queue| !queue.is_removed());
+        for queue in staged {
+            if self.queues.iter().all(|own| own.name() != queue.name()) {
+                queue.set_weight(self.weight);
+                self.queues.push(queue.clone());
+            }
+        }
+        let queued: u64 = self.queues.iter().map(wal::Queue::pending_bytes).sum();
+        let Some(limit) = self.queue_bytes.filter(|limit| queued >= *limit) else {
+            return Ok(());
+        };
+        let message = format!(
+            "tenant \"{tenant}\" is over its limit queue_bytes = {limit}, with {queued} bytes \
+             waiting for its backends; retry later"
+        );
+        Err(Refusal {
+            kind: RefusalKind::Throttled {
+                retry_after: Refusal::RETRY_AFTER,
+            },
+            reason: "queue_bytes",
+            message: message.into(),
+        })
+    }
+
+    pub(super) fn rebalance(&mut self, tenant: &Tenant, round: &mut RebalanceRound<'_>) {
+        for bucket in &mut self.buckets {
+            let key = DemandReport::key(tenant, bucket.key);
+            let demand = bucket.rebalance(round.elapsed, round.peers.get(key));
+            round.own.add(key, demand);
+        }
+        for (name, active) in [("series", &mut self.series), ("streams", &mut self.streams)] {
+            if let Some(limit) = active.limit.filter(|_| active.is_sharded) {
+                let (key, limit) = (DemandReport::key(tenant, name), limit as f64);
+                let fraction = round.peers.get(key) - round.moving.get(key);
+                active.on_peers = (fraction.max(0.0) * limit).round() as u64;
+                round.own.add(key, active.count() as f64 / limit);
+            }
+        }
+    }
+
+    /// Whether dropping this state would change no decision.
+    pub(super) fn is_disposable(&mut self) -> bool {
+        self.series.count() + self.streams.count() == 0
+            && !self.buckets.iter_mut().any(RateBucket::is_empty)
+            && self.queues.iter().all(|queue| queue.pending_bytes() == 0)
+    }
+
+    fn buckets_of(&mut self, signal: Signal) -> impl Iterator<Item = &mut RateBucket> {
+        let buckets = self.buckets.iter_mut();
+        buckets.filter(move |bucket| bucket.covers(signal))
+    }
+
+    fn set_weight(&mut self, weight: u32) {
+        self.weight = weight;
+        for queue in &self.queues {
+            queue.set_weight(weight);
+        }
+    }
+}
+
+impl Drop for TenantLimiter {
+    fn drop(&mut self) {
+        self.set_weight(1);
+    }
+}

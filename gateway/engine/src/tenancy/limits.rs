@@ -1,0 +1,130 @@
+//! The configured limits, and which of them apply to a tenant.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt,
+};
+
+use crate::batch::{Signal, Tenant};
+
+/// A list of names. An entry that ends in `*` matches every name with that prefix.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NamePatterns(pub Vec<String>);
+
+impl NamePatterns {
+    /// Whether any entry matches.
+    pub fn matches(&self, name: &str) -> bool {
+        Self::any_match(&self.0, name)
+    }
+
+    /// Like [`NamePatterns::matches`], for borrowed entries.
+    pub fn any_match(entries: &[String], name: &str) -> bool {
+        entries.iter().any(|entry| match entry.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => name == entry,
+        })
+    }
+}
+
+/// The quantity that a rate limit counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RateUnit {
+    /// Uncompressed bytes.
+    Bytes,
+    /// Log records, samples, spans or profiles.
+    Items,
+}
+
+impl RateUnit {
+    /// The name of the limit's argument.
+    pub(super) fn limit_name(self) -> &'static str {
+        match self {
+            Self::Bytes => "bytes_per_second",
+            Self::Items => "items_per_second",
+        }
+    }
+}
+
+/// Identifies one rate limit of a tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RateKey {
+    /// The limited signal, or `None` for the sum of all signals.
+    pub signal: Option<Signal>,
+    /// The limited quantity.
+    pub unit: RateUnit,
+}
+
+impl fmt::Display for RateKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(signal) = self.signal {
+            write!(formatter, "{signal}.")?;
+        }
+        formatter.write_str(self.unit.limit_name())
+    }
+}
+
+/// A rate limit. Unset values are inherited.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct RateLimit {
+    /// The sustained rate. Infinity removes an inherited limit.
+    pub per_second: Option<f64>,
+    /// The amount that can be sent at once after a pause.
+    pub burst: Option<f64>,
+}
+
+/// The limits of a tenant. Unset values are inherited, and a size or count of 0 means no limit.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TenantLimits {
+    /// The rate limits.
+    pub rates: BTreeMap<RateKey, RateLimit>,
+    /// The most bytes in the tenant's queues on one node.
+    pub queue_bytes: Option<u64>,
+    /// The tenant's share of the WAL, relative to other tenants.
+    pub weight: Option<u32>,
+    /// The most active metric series.
+    pub active_series: Option<u64>,
+    /// The most active log streams.
+    pub active_streams: Option<u64>,
+}
+
+impl TenantLimits {
+    fn apply(&mut self, other: &Self) {
+        for (key, rate) in &other.rates {
+            let own = self.rates.entry(*key).or_default();
+            if rate.per_second.is_some() {
+                // A burst that was chosen for another rate is not inherited.
+                *own = *rate;
+            } else {
+                own.burst = rate.burst.or(own.burst);
+            }
+        }
+        self.queue_bytes = other.queue_bytes.or(self.queue_bytes);
+        self.weight = other.weight.or(self.weight);
+        self.active_series = other.active_series.or(self.active_series);
+        self.active_streams = other.active_streams.or(self.active_streams);
+    }
+}
+
+/// The default limits and their overrides.
+#[derive(Clone, Debug, Default)]
+pub struct LimitTable {
+    /// The limits of every tenant.
+    pub defaults: TenantLimits,
+    /// Overrides from the configuration. They apply in order, after the defaults.
+    pub overrides: Vec<(NamePatterns, TenantLimits)>,
+    /// Overrides from files, by tenant name. They apply in order, and last.
+    pub files: Vec<HashMap<String, TenantLimits>>,
+}
+
+impl LimitTable {
+    /// The effective limits of a tenant.
+    pub fn of(&self, tenant: &Tenant) -> TenantLimits {
+        let (name, mut limits) = (tenant.as_str(), self.defaults.clone());
+        let matching = self.overrides.iter().filter(|(of, _)| of.matches(name));
+        let from_files = self.files.iter().filter_map(|file| file.get(name));
+        for other in matching.map(|(_, other)| other).chain(from_files) {
+            limits.apply(other);
+        }
+        limits
+    }
+}

@@ -1,0 +1,197 @@
+//! The periodic work on all tenants: dividing limits between nodes, eviction, and saving usage.
+//!
+//! Usage has its own file, because every commit of the WAL visits all of the WAL's counters.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    fs,
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+    sync::{PoisonError, atomic::Ordering},
+    time::Duration,
+};
+
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+use super::{
+    TenantRegistry, TenantUsage,
+    demand::DemandReport,
+    limiter::RebalanceRound,
+    registry::{OTHER, TENANTS_KEPT, lock},
+};
+use crate::{batch::Tenant, boxed, cluster::ClusterNode};
+
+/// The file in the storage directory with the usage of all tenants.
+const USAGE_FILE: &str = "tenant-usage.json";
+
+/// How often usage is saved and idle state is evicted. A crash loses the usage of this period.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often a node publishes its demand.
+const REBALANCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long after a change of the ring a series may first appear on its new owner: two scrapes at
+/// the default interval.
+const SERIES_MOVE_TIME: Duration = Duration::from_secs(120);
+
+/// Seconds without a request after which a tenant keeps only its usage.
+const IDLE_SECONDS: u64 = 600;
+
+impl TenantRegistry {
+    /// Divides the limits between the nodes of a cluster, for the lifetime of the process.
+    #[boxed]
+    pub async fn share_limits(&self, cluster: &ClusterNode) {
+        let mut owners = cluster.owners();
+        let (mut last_round, mut ring_changed) = (Instant::now(), Instant::now());
+        let mut moving = DemandReport::default();
+        let mut previous = DemandReport::sum(&cluster.peer_demands().await);
+        loop {
+            sleep(REBALANCE_INTERVAL).await;
+            let reports = cluster.peer_demands().await;
+            let peers = DemandReport::sum(&reports);
+            if owners.borrow_and_update().has_changed() {
+                (moving, ring_changed) = (previous, Instant::now());
+            } else if ring_changed.elapsed() > SERIES_MOVE_TIME {
+                moving = DemandReport::default();
+            }
+            let elapsed = std::mem::replace(&mut last_round, Instant::now()).elapsed();
+            let own = self.rebalance(elapsed, &peers, &moving);
+            cluster.set_demand(&own.encode(reports.len() + 1)).await;
+            previous = peers;
+        }
+    }
+
+    /// Evicts idle state and saves usage, for the lifetime of the process.
+    #[boxed]
+    pub async fn maintain(&self, storage: &Path) {
+        loop {
+            sleep(SAVE_INTERVAL).await;
+            self.save_usage(storage).await;
+            let registry = self.clone();
+            // It is cancelled only when the runtime shuts down.
+            let _ = spawn_blocking(move || registry.evict()).await;
+        }
+    }
+
+    /// Saves usage if it has changed. A failure is logged, and the next call tries again.
+    #[boxed]
+    pub async fn save_usage(&self, storage: &Path) {
+        let (registry, path) = (self.clone(), storage.join(USAGE_FILE));
+        let save = move || {
+            let _saving = lock(&registry.0.saving);
+            if registry.0.is_dirty.swap(false, Ordering::Relaxed)
+                && let Err(error) = write_usage(&path, &registry.usage())
+            {
+                registry.0.is_dirty.store(true, Ordering::Relaxed);
+                tracing::warn!(path = %path.display(), "failed to save tenant usage: {error}");
+            }
+        };
+        let _ = spawn_blocking(save).await;
+    }
+
+    /// Reads the usage of earlier runs. An unreadable file is renamed, so that it is not
+    /// overwritten.
+    pub(crate) fn restore_usage(&self, storage: &Path) {
+        let path = storage.join(USAGE_FILE);
+        let mut saved: Vec<_> = match read_usage(&path) {
+            Ok(saved) => saved.into_iter().collect(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+            Err(error) => {
+                let backup = path.with_extension("json.corrupt");
+                let kept_at = fs::rename(&path, &backup).map_or(&path, |()| &backup);
+                tracing::error!(
+                    path = %kept_at.display(),
+                    "failed to read tenant usage; counting restarts at zero: {error}"
+                );
+                return;
+            }
+        };
+        // The first tenants get their own label in metrics.
+        saved.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
+        for (name, usage) in saved {
+            let counters = TenantUsage {
+                active_series: 0,
+                active_streams: 0,
+                growing_label: None,
+                ..usage
+            };
+            self.count(&Tenant::sanitize(&name), |usage| usage.merge(&counters));
+        }
+    }
+
+    /// Updates this node's share of each limit, and returns its demand.
+    pub(super) fn rebalance(
+        &self,
+        elapsed: Duration,
+        peers: &DemandReport,
+        moving: &DemandReport,
+    ) -> DemandReport {
+        let mut round = RebalanceRound {
+            elapsed,
+            peers,
+            moving,
+            own: DemandReport::default(),
+        };
+        if let Some(policy) = self.0.policy.load_full() {
+            for (tenant, state) in self.states() {
+                if let Some(limiter) = &mut lock(&state).limiter {
+                    limiter.configure(&tenant, &policy);
+                    limiter.rebalance(&tenant, &mut round);
+                }
+            }
+        }
+        round.own
+    }
+
+    /// Expires series, drops the limiters of idle tenants, and bounds the number of tenants.
+    pub(super) fn evict(&self) {
+        let (policy, now, mut states) = (self.0.policy.load_full(), self.now(), self.states());
+        for (_, state) in &states {
+            let mut state = lock(state);
+            let is_idle = now >= state.last_seen + IDLE_SECONDS;
+            state.limiter.take_if(|limiter| {
+                let Some(policy) = &policy else { return true };
+                let cutoff = now.saturating_sub(policy.series_idle_timeout.as_secs());
+                limiter.series.expire(cutoff);
+                limiter.streams.expire(cutoff);
+                is_idle && limiter.is_disposable()
+            });
+        }
+        if states.len() <= TENANTS_KEPT {
+            return;
+        }
+        // The smallest go first, so that a flood of invented names does not displace real tenants.
+        states.sort_by_cached_key(|(tenant, state)| {
+            let state = lock(state);
+            let is_pinned = state.has_metric_label || tenant.as_str() == OTHER;
+            Reverse((is_pinned, state.usage.bytes()))
+        });
+        for (tenant, state) in states.drain(TENANTS_KEPT - 1..) {
+            let tenants = self.0.tenants.write();
+            tenants
+                .unwrap_or_else(PoisonError::into_inner)
+                .remove(&tenant);
+            let evicted = std::mem::take(&mut lock(&state).usage);
+            self.count(&Tenant::sanitize(OTHER), |usage| usage.merge(&evicted));
+        }
+    }
+}
+
+fn read_usage(path: &Path) -> io::Result<BTreeMap<String, TenantUsage>> {
+    Ok(serde_json::from_slice(&fs::read(path)?)?)
+}
+
+fn write_usage(path: &Path, usage: &BTreeMap<String, TenantUsage>) -> io::Result<()> {
+    let temporary = path.with_extension("json.tmp");
+    let mut options = fs::File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    let mut file = options.open(&temporary)?;
+    file.write_all(&serde_json::to_vec(usage)?)?;
+    file.sync_data()?;
+    fs::rename(temporary, path)
+}

@@ -1,0 +1,116 @@
+//! Exposes the usage of tenants as metrics, with a bounded number of label values.
+
+use std::{collections::BTreeMap, fmt};
+
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
+};
+
+use super::{
+    TenantRegistry, TenantUsage,
+    registry::{OTHER, lock},
+};
+
+struct UsageMetric {
+    name: &'static str,
+    help: &'static str,
+    kind: MetricType,
+    /// The label beside `tenant`.
+    label: &'static str,
+    /// The samples of a tenant, each with its value of `label`.
+    samples: fn(&TenantUsage) -> Vec<(&str, u64)>,
+}
+
+const METRICS: [UsageMetric; 5] = [
+    UsageMetric {
+        name: "corten_tenant_accepted_bytes",
+        help: "Uncompressed size of the data accepted for a tenant",
+        kind: MetricType::Counter,
+        label: "signal",
+        samples: |usage| {
+            Vec::from(
+                usage
+                    .by_signal()
+                    .map(|(signal, of)| (signal.as_str(), of.bytes)),
+            )
+        },
+    },
+    UsageMetric {
+        name: "corten_tenant_accepted_items",
+        help: "Number of items accepted for a tenant",
+        kind: MetricType::Counter,
+        label: "signal",
+        samples: |usage| {
+            Vec::from(
+                usage
+                    .by_signal()
+                    .map(|(signal, of)| (signal.as_str(), of.items)),
+            )
+        },
+    },
+    UsageMetric {
+        name: "corten_tenant_refused_items",
+        help: "Number of a tenant's items that were refused; an unread request counts as one",
+        kind: MetricType::Counter,
+        label: "reason",
+        samples: |usage| named(&usage.refused),
+    },
+    UsageMetric {
+        name: "corten_tenant_over_limit_items",
+        help: "Number of items over a tenant's limit, whether or not the limit is enforced",
+        kind: MetricType::Counter,
+        label: "limit",
+        samples: |usage| named(&usage.over_limit),
+    },
+    UsageMetric {
+        name: "corten_tenant_active_series",
+        help: "Number of a tenant's active metric series or log streams on this node",
+        kind: MetricType::Gauge,
+        label: "signal",
+        samples: |usage| {
+            vec![
+                ("logs", usage.active_streams),
+                ("metrics", usage.active_series),
+            ]
+        },
+    },
+];
+
+fn named(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
+    let counts = counts.iter();
+    counts.map(|(name, count)| (&**name, *count)).collect()
+}
+
+impl Collector for TenantRegistry {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let states = self.states();
+        let mut tenants: BTreeMap<&str, TenantUsage> = BTreeMap::new();
+        for (tenant, state) in &states {
+            let mut state = lock(state);
+            let name = if state.has_metric_label {
+                tenant.as_str()
+            } else {
+                OTHER
+            };
+            tenants.entry(name).or_default().merge(&state.snapshot());
+        }
+        for metric in METRICS {
+            let mut family =
+                encoder.encode_descriptor(metric.name, metric.help, None, metric.kind)?;
+            for (tenant, usage) in &tenants {
+                let samples = (metric.samples)(usage).into_iter();
+                for (value, count) in samples.filter(|(_, count)| *count > 0) {
+                    let labels = [("tenant", *tenant), (metric.label, value)];
+                    let sample = family.encode_family(&labels)?;
+                    match metric.kind {
+                        MetricType::Counter => ConstCounter::new(count).encode(sample)?,
+                        _ => ConstGauge::new(count as f64).encode(sample)?,
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,261 @@
+//! The current policy and the state of every tenant.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use arc_swap::ArcSwapOption;
+use tokio::time::Instant;
+
+use super::{
+    SignalUsage, TenantPolicy, TenantUsage, limiter::TenantLimiter, rate::RequestCost,
+    series::SeriesCapacity, usage::increase,
+};
+use crate::batch::{Batch, Refusal, Signal, Tenant};
+
+/// The tenants whose usage is kept by name. Clients can choose tenant names, so the smallest ones
+/// beyond this number are added to [`OTHER`].
+pub(super) const TENANTS_KEPT: usize = 20_000;
+
+/// If more tenants than this arrive between two evictions, the rest share the state of [`OTHER`].
+const TENANTS_MAX: usize = 2 * TENANTS_KEPT;
+
+/// The tenants that get their own label value in metrics.
+const TENANTS_LABELLED: usize = 250;
+
+/// The name under which all further tenants are counted.
+pub(super) const OTHER: &str = "(other)";
+
+/// The limits and usage of all tenants. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct TenantRegistry(pub(super) Arc<RegistryState>);
+
+#[derive(Debug)]
+pub(super) struct RegistryState {
+    pub(super) policy: ArcSwapOption<TenantPolicy>,
+    is_sealed: AtomicBool,
+    pub(super) tenants: RwLock<HashMap<Tenant, Arc<Mutex<TenantState>>>>,
+    series_capacity: Arc<SeriesCapacity>,
+    started: Instant,
+    /// Whether usage has changed since it was saved.
+    pub(super) is_dirty: AtomicBool,
+    /// Held while the usage file is written.
+    pub(super) saving: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TenantState {
+    pub(super) usage: TenantUsage,
+    /// Absent without a policy, and while the tenant is idle.
+    pub(super) limiter: Option<Box<TenantLimiter>>,
+    /// The time of the last request under a policy, in seconds since the process started.
+    pub(super) last_seen: u64,
+    pub(super) has_metric_label: bool,
+}
+
+/// A batch's charge against the rate limits of its tenant.
+#[derive(Debug)]
+pub struct RateCharge(Option<(Arc<Mutex<TenantState>>, RequestCost)>);
+
+impl RateCharge {
+    /// Takes the charge back, because the batch was refused for another reason.
+    pub fn refund(self) {
+        if let Some((state, cost)) = &self.0
+            && let Some(limiter) = &mut lock(state).limiter
+        {
+            limiter.refund(*cost);
+        }
+    }
+}
+
+impl TenantRegistry {
+    /// Creates a registry without a policy. The memory budget bounds the series that it tracks.
+    pub fn new(memory_budget: u64) -> Self {
+        Self(Arc::new(RegistryState {
+            policy: ArcSwapOption::empty(),
+            is_sealed: AtomicBool::new(false),
+            tenants: RwLock::default(),
+            series_capacity: SeriesCapacity::new(memory_budget),
+            started: Instant::now(),
+            is_dirty: AtomicBool::new(false),
+            saving: Mutex::default(),
+        }))
+    }
+
+    /// Replaces the policy.
+    pub fn install(&self, policy: &Arc<TenantPolicy>) {
+        self.0.policy.store(Some(policy.clone()));
+    }
+
+    /// Removes a policy, unless it has been replaced or the registry is sealed.
+    pub fn uninstall(&self, policy: &Arc<TenantPolicy>) {
+        if !self.0.is_sealed.load(Ordering::Relaxed) {
+            self.0.policy.compare_and_swap(&Some(policy.clone()), None);
+        }
+    }
+
+    /// Keeps the policy until the process exits, because receivers can stop after its block.
+    pub fn seal(&self) {
+        self.0.is_sealed.store(true, Ordering::Relaxed);
+    }
+
+    /// The policy that applies to a component.
+    pub fn policy(&self, component: &str) -> Option<Arc<TenantPolicy>> {
+        let policy = self.0.policy.load_full();
+        policy.filter(|policy| !policy.excluded_receivers.matches(component))
+    }
+
+    /// Checks the rate limits before a request's body is read.
+    ///
+    /// # Errors
+    /// If the tenant is over a limit.
+    pub fn check_rates(
+        &self,
+        policy: &Arc<TenantPolicy>,
+        tenant: &Tenant,
+        signal: Signal,
+    ) -> Result<(), Refusal> {
+        if policy.only_observes {
+            return Ok(());
+        }
+        self.with_limiter(policy, tenant, |limiter| {
+            limiter.admit(tenant, signal, None)
+        })
+        .or_else(|refusal| self.over_limit(policy, tenant, refusal, 1))
+    }
+
+    /// Charges a batch against the rate limits.
+    ///
+    /// # Errors
+    /// If the tenant is over a limit.
+    pub fn charge(&self, policy: &Arc<TenantPolicy>, batch: &Batch) -> Result<RateCharge, Refusal> {
+        let (tenant, signal, items) = (&batch.context.tenant, batch.signal(), batch.items());
+        let cost = RequestCost {
+            signal,
+            bytes: batch.payload.uncompressed_bytes(),
+            items,
+        };
+        let admit = |limiter: &mut TenantLimiter| limiter.admit(tenant, signal, Some(cost));
+        if let Err(refusal) = self.with_limiter(policy, tenant, admit) {
+            self.over_limit(policy, tenant, refusal, items)?;
+            return Ok(RateCharge(None));
+        }
+        Ok(RateCharge(Some((self.state(tenant), cost))))
+    }
+
+    /// Counts data that is durable.
+    pub fn count_accepted(&self, tenant: &Tenant, signal: Signal, accepted: SignalUsage) {
+        self.count(tenant, |usage| usage.accept(signal, accepted));
+    }
+
+    /// Counts refused items.
+    pub fn count_refused(&self, tenant: &Tenant, reason: &str, items: u64) {
+        self.count(tenant, |usage| increase(&mut usage.refused, reason, items));
+    }
+
+    /// This node's usage by tenant name.
+    pub fn usage(&self) -> BTreeMap<String, TenantUsage> {
+        let states = self.states().into_iter();
+        let usage = states.map(|(tenant, state)| (tenant.to_string(), lock(&state).snapshot()));
+        usage.collect()
+    }
+
+    /// Counts items over a limit, and returns the refusal if limits are enforced.
+    pub(super) fn over_limit(
+        &self,
+        policy: &TenantPolicy,
+        tenant: &Tenant,
+        refusal: Refusal,
+        items: u64,
+    ) -> Result<(), Refusal> {
+        self.count(tenant, |usage| {
+            increase(&mut usage.over_limit, refusal.reason, items);
+        });
+        if policy.only_observes {
+            Ok(())
+        } else {
+            Err(refusal)
+        }
+    }
+
+    pub(super) fn with_limiter<T>(
+        &self,
+        policy: &Arc<TenantPolicy>,
+        tenant: &Tenant,
+        action: impl FnOnce(&mut TenantLimiter) -> T,
+    ) -> T {
+        let state = self.state(tenant);
+        let mut state = lock(&state);
+        state.last_seen = self.now();
+        let new = || Box::new(TenantLimiter::new(&self.0.series_capacity));
+        let limiter = state.limiter.get_or_insert_with(new);
+        limiter.configure(tenant, policy);
+        action(limiter)
+    }
+
+    pub(super) fn count(&self, tenant: &Tenant, change: impl FnOnce(&mut TenantUsage)) {
+        change(&mut lock(&self.state(tenant)).usage);
+        self.0.is_dirty.store(true, Ordering::Relaxed);
+    }
+
+    /// Seconds since the process started.
+    pub(super) fn now(&self) -> u64 {
+        self.0.started.elapsed().as_secs()
+    }
+
+    /// A copy of the table, so that visiting all tenants does not block new ones.
+    pub(super) fn states(&self) -> Vec<(Tenant, Arc<Mutex<TenantState>>)> {
+        let tenants = self.0.tenants.read();
+        let tenants = tenants.unwrap_or_else(PoisonError::into_inner);
+        tenants.clone().into_iter().collect()
+    }
+
+    fn state(&self, tenant: &Tenant) -> Arc<Mutex<TenantState>> {
+        let tenants = &self.0.tenants;
+        if let Some(state) = tenants
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(tenant)
+        {
+            return state.clone();
+        }
+        let mut tenants = tenants.write().unwrap_or_else(PoisonError::into_inner);
+        let new = TenantState {
+            has_metric_label: tenants.len() < TENANTS_LABELLED,
+            ..TenantState::default()
+        };
+        let name = if tenants.len() < TENANTS_MAX {
+            tenant.clone()
+        } else {
+            Tenant::sanitize(OTHER)
+        };
+        let entry = tenants.entry(name);
+        entry.or_insert_with(|| Arc::new(Mutex::new(new))).clone()
+    }
+}
+
+impl TenantState {
+    /// The counters, with the current numbers of series and streams.
+    pub(super) fn snapshot(&mut self) -> TenantUsage {
+        let Some(limiter) = &self.limiter else {
+            return self.usage.clone();
+        };
+        let (series, streams) = (&limiter.series, &limiter.streams);
+        self.usage.peak_series = self.usage.peak_series.max(series.count());
+        let growing_label = series.growing_label().or(streams.growing_label());
+        TenantUsage {
+            active_series: series.count(),
+            active_streams: streams.count(),
+            growing_label: growing_label.map(str::to_owned),
+            ..self.usage.clone()
+        }
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,79 @@
+//! Enumerates and filters the metric series or log streams in a payload.
+
+use protos::{Attribute, Metric, SplitGranularity, prometheus};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::batch::{LokiPayload, Payload, Refusal, otlp_series};
+
+/// The labels of a series, each with a hash of its value. They are computed only when read.
+pub(super) type HashedLabels<'i, 'a> = &'i mut dyn Iterator<Item = (&'a str, u64)>;
+
+/// Calls `keep` with the hash and labels of each Prometheus series, OTLP data point or Loki stream,
+/// and returns the results in order.
+pub(super) fn classify(
+    payload: &Payload,
+    mut keep: impl FnMut(u64, HashedLabels<'_, '_>) -> bool,
+) -> Result<Vec<bool>, Refusal> {
+    let mut kept = Vec::new();
+    match payload {
+        Payload::Prometheus(request) => {
+            for labels in prometheus::series(request.body()).map(|series| series.labels()) {
+                let hash = xxh3_64(labels.encoded());
+                kept.push(keep(hash, &mut labels.iter().map(hash_label)));
+            }
+        }
+        Payload::Loki(loki) => {
+            for labels in loki.streams().iter().map(|stream| &stream.labels) {
+                let parts = labels.iter().flat_map(<[&str; 2]>::from);
+                let hash = parts.fold(0, |seed, part| xxh3_64_with_seed(part.as_bytes(), seed));
+                kept.push(keep(hash, &mut labels.iter().map(hash_label)));
+            }
+        }
+        Payload::Otlp(otlp) => {
+            let body = otlp.bytes();
+            let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+            for resource in protos::resources(&body) {
+                let identity = otlp_series::identify(resource);
+                let shared: Vec<_> = resource.attributes().map(hash_attribute).collect();
+                let metrics = resource.scopes().flat_map(|scope| scope.entries());
+                for metric in metrics.map(Metric::new) {
+                    let name = hash_label((prometheus::NAME, metric.name()));
+                    for point in metric.points() {
+                        let hash =
+                            otlp_series::hash_attributes(point.attributes(), identity ^ name.1);
+                        let own = point.attributes().map(hash_attribute).chain([name]);
+                        kept.push(keep(hash, &mut own.chain(shared.iter().copied())));
+                    }
+                }
+            }
+        }
+        Payload::Pyroscope(_) => {}
+    }
+    Ok(kept)
+}
+
+/// Returns the part of a payload that [`classify`] kept, if there is any.
+pub(super) fn retain(payload: &Payload, kept: Vec<bool>) -> Result<Option<Payload>, Refusal> {
+    const KEPT: usize = 1;
+    let mut kept = kept.into_iter();
+    let mut next_part = || kept.next().map_or(KEPT, usize::from);
+    let parts = match payload {
+        Payload::Prometheus(request) => request.partition(|_| next_part(), |_| KEPT),
+        Payload::Otlp(otlp) => otlp.partition(SplitGranularity::Item, |_| next_part())?,
+        Payload::Loki(loki) => {
+            let streams = loki.streams().iter().filter(|_| next_part() == KEPT);
+            vec![(KEPT, LokiPayload::new(streams.cloned().collect()).into())]
+        }
+        Payload::Pyroscope(_) => vec![(KEPT, payload.clone())],
+    };
+    let mut parts = parts.into_iter();
+    Ok(parts.find_map(|(part, payload)| (part == KEPT && !payload.is_empty()).then_some(payload)))
+}
+
+fn hash_label<'a>((name, value): (&'a str, &str)) -> (&'a str, u64) {
+    (name, xxh3_64(value.as_bytes()))
+}
+
+fn hash_attribute(attribute: Attribute<'_>) -> (&str, u64) {
+    hash_label((attribute.key, &attribute.value.to_text()))
+}

@@ -1,0 +1,233 @@
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::advance;
+
+use super::{demand::DemandReport, registry::TENANTS_KEPT, *};
+use crate::{
+    batch::{
+        Batch, BatchContext, Consumer, LokiEntry, LokiPayload, LokiStream, RefusalKind, Signal,
+        StagedWrites, Tenant,
+    },
+    telemetry::MetricsRegistry,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// One line in each of the streams `{job="api", pod=N}`.
+fn lines(tenant: &str, pods: std::ops::Range<u32>) -> Batch {
+    let stream = |pod: u32| LokiStream {
+        labels: [("job", "api"), ("pod", &*pod.to_string())]
+            .into_iter()
+            .collect(),
+        entries: vec![LokiEntry::default()],
+    };
+    Batch {
+        context: BatchContext {
+            tenant: Tenant::new(tenant).unwrap(),
+            ..BatchContext::default()
+        },
+        payload: LokiPayload::new(pods.map(stream).collect()).into(),
+    }
+}
+
+fn items_per_second(limit: f64) -> TenantLimits {
+    let key = RateKey {
+        signal: Some(Signal::Logs),
+        unit: RateUnit::Items,
+    };
+    let rate = RateLimit {
+        per_second: Some(limit),
+        burst: None,
+    };
+    TenantLimits {
+        rates: [(key, rate)].into(),
+        ..TenantLimits::default()
+    }
+}
+
+fn streams(limit: u64) -> TenantLimits {
+    TenantLimits {
+        active_streams: Some(limit),
+        ..TenantLimits::default()
+    }
+}
+
+fn policy(defaults: TenantLimits) -> Arc<TenantPolicy> {
+    Arc::new(TenantPolicy {
+        limits: LimitTable {
+            defaults,
+            ..LimitTable::default()
+        },
+        series_idle_timeout: 60 * SECOND,
+        ..TenantPolicy::default()
+    })
+}
+
+fn node(policy: &Arc<TenantPolicy>) -> TenantRegistry {
+    let registry = TenantRegistry::new(1 << 20);
+    registry.install(policy);
+    registry
+}
+
+async fn guard(node: &TenantRegistry, batch: Batch) -> StagedWrites {
+    struct NullConsumer;
+    impl Consumer for NullConsumer {
+        fn consume(&self, _: Batch) -> crate::batch::ConsumeFuture<'_> {
+            Box::pin(async { Ok(StagedWrites::nothing()) })
+        }
+    }
+    let guard = TenantGuard::new(node, &"receiver".into(), Arc::new(NullConsumer)).sharded();
+    guard.consume(batch).await.unwrap()
+}
+
+/// One round of gossip, in which each node sees the reports of the previous round.
+fn gossip(nodes: &[TenantRegistry], reports: &mut [String]) {
+    let previous = reports.to_vec();
+    for (index, node) in nodes.iter().enumerate() {
+        let mut others = previous.clone();
+        others.remove(index);
+        let own = node.rebalance(
+            SECOND,
+            &DemandReport::sum(&others),
+            &DemandReport::default(),
+        );
+        reports[index] = own.encode(nodes.len());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cluster_limit_holds_however_traffic_is_spread() {
+    // Requests of 10 items in each 10 ms, so 1 is the limit.
+    for requests in [[5, 0, 0], [3, 3, 3], [20, 1, 0], [1, 0, 0]] {
+        let (policy, batch) = (policy(items_per_second(1000.0)), lines("a", 0..10));
+        let nodes = [(); 3].map(|()| node(&policy));
+        let (mut reports, mut accepted) = (vec![String::new(); 3], 0);
+        for tick in 1..=1500 {
+            advance(SECOND / 100).await;
+            for (node, requests) in nodes.iter().zip(requests) {
+                for _ in 0..requests {
+                    let early = node.check_rates(&policy, &batch.context.tenant, Signal::Logs);
+                    let is_accepted = early.is_ok() && node.charge(&policy, &batch).is_ok();
+                    accepted += u32::from(is_accepted && tick > 500);
+                }
+            }
+            if tick % 100 == 0 {
+                gossip(&nodes, &mut reports);
+            }
+        }
+        assert!((950..=1050).contains(&accepted), "{requests:?}: {accepted}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_larger_than_the_burst_passes_and_is_paid_for_later() {
+    let policy = policy(items_per_second(10.0));
+    let node = node(&policy);
+    node.charge(&policy, &lines("a", 0..69)).unwrap();
+    let refusal = node.charge(&policy, &lines("a", 0..1)).unwrap_err();
+    assert_eq!(
+        refusal.kind,
+        RefusalKind::Throttled {
+            retry_after: 5 * SECOND
+        }
+    );
+    assert!(refusal.message.contains("logs.items_per_second = 10"));
+    node.charge(&policy, &lines("b", 0..1)).unwrap();
+    node.check_rates(&policy, &Tenant::sanitize("a"), Signal::Traces)
+        .unwrap();
+    advance(5 * SECOND).await;
+    node.charge(&policy, &lines("a", 0..1)).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn debt_ends_with_a_refund_or_a_new_limit_but_not_with_a_reload() {
+    let (first, batch) = (policy(items_per_second(10.0)), lines("a", 0..100));
+    let node = node(&first);
+    node.charge(&first, &batch).unwrap().refund();
+    node.charge(&first, &batch).unwrap();
+    assert!(
+        node.charge(&policy(items_per_second(10.0)), &batch)
+            .is_err()
+    );
+    assert!(node.charge(&policy(items_per_second(11.0)), &batch).is_ok());
+    assert!(node.charge(&policy(items_per_second(0.0)), &batch).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn existing_streams_keep_flowing_and_idle_ones_make_space() {
+    let node = node(&policy(streams(10)));
+    let staged = guard(&node, lines("a", 0..200)).await;
+    assert_eq!(staged.rejected, 190);
+    assert!(staged.rejection.unwrap().ends_with("\"pod\""));
+    advance(40 * SECOND).await;
+    assert_eq!(guard(&node, lines("a", 0..4)).await.rejected, 0);
+    advance(40 * SECOND).await;
+    node.evict();
+    assert_eq!(guard(&node, lines("a", 50..60)).await.rejected, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_on_other_nodes_count_unless_they_may_be_moving() {
+    let nodes = [(); 2].map(|()| node(&policy(streams(10))));
+    guard(&nodes[0], lines("a", 0..6)).await;
+    guard(&nodes[1], lines("a", 6..8)).await;
+    let mut reports = vec![String::new(); 2];
+    gossip(&nodes, &mut reports);
+    gossip(&nodes, &mut reports);
+    assert_eq!(guard(&nodes[1], lines("a", 6..20)).await.rejected, 10);
+    let peers = DemandReport::sum(&reports[..1]);
+    nodes[1].rebalance(SECOND, &peers, &peers);
+    assert_eq!(guard(&nodes[1], lines("a", 0..6)).await.rejected, 0);
+}
+
+#[test]
+fn flood_of_names_keeps_large_tenants_totals_and_bounded_metrics() {
+    let node = TenantRegistry::new(0);
+    for number in 0..30_000 {
+        let bytes = if number == 29_000 { 1000 } else { 1 };
+        let tenant = Tenant::sanitize(&number.to_string());
+        node.count_accepted(&tenant, Signal::Logs, SignalUsage { bytes, items: 1 });
+    }
+    node.evict();
+    let usage = node.usage();
+    assert_eq!((usage.len(), usage["29000"].bytes()), (TENANTS_KEPT, 1000));
+    assert_eq!(usage.values().map(|of| of.logs.items).sum::<u64>(), 30_000);
+    let metrics = MetricsRegistry::default();
+    metrics.collect(Box::new(node));
+    assert_eq!(
+        metrics.encode().unwrap().matches("{tenant=").count(),
+        2 * 251
+    );
+}
+
+#[test]
+fn corrupt_usage_file_is_kept() {
+    let storage = tempfile::tempdir().unwrap();
+    std::fs::write(storage.path().join("tenant-usage.json"), "{\"a\":").unwrap();
+    TenantRegistry::new(0).restore_usage(storage.path());
+    let kept = std::fs::read(storage.path().join("tenant-usage.json.corrupt"));
+    assert_eq!(kept.unwrap(), b"{\"a\":");
+}
+
+#[test]
+fn policy_outlives_its_predecessor_and_shutdown() {
+    let (old, new) = (policy(streams(1)), policy(streams(2)));
+    let node = node(&old);
+    node.uninstall(&old);
+    assert!(node.policy("receiver").is_none());
+    node.install(&new);
+    node.uninstall(&old);
+    node.seal();
+    node.uninstall(&new);
+    assert!(Arc::ptr_eq(&node.policy("receiver").unwrap(), &new));
+}
+
+#[test]
+fn batch_may_name_a_thousand_tenants() {
+    assert_eq!(
+        lines("", 0..1000).split_by_tenant("pod").unwrap().len(),
+        1000
+    );
+    let refusal = lines("", 0..1001).split_by_tenant("pod").unwrap_err();
+    assert_eq!(refusal.kind, RefusalKind::TooLarge);
+}
