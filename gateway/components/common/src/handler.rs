@@ -62,6 +62,11 @@ pub trait ServerAuth: Send + Sync + 'static {
         false
     }
 
+    /// Whether the configuration lists `user` as allowed to write as any tenant.
+    fn is_delegate(&self, _user: &str) -> bool {
+        false
+    }
+
     /// Whether `user` may write as `tenant`, which is not its own.
     fn may_delegate(&self, _user: &str, _tenant: &Tenant) -> bool {
         false

@@ -4,17 +4,20 @@
 //! The tenant comes from the first of these sources that applies:
 //!
 //! 1. The tenant header, if the receiver trusts it and the login is allowed to delegate.
-//! 2. The login, if the receiver's `auth` identifies users.
-//! 3. The tenant header, if the receiver trusts it.
+//! 2. A client certificate, JWT or API token, if the `tenancy` block configures them.
+//! 3. The user, if the receiver's `auth` identifies users.
+//! 4. The tenant header, if the receiver trusts it. With a `tenancy` block, all receivers do.
 //!
 //! A header that names a tenant for which the login may not write is refused, not ignored, so that
 //! data never ends up under a tenant that the client did not intend.
 
-use std::{fmt, net::IpAddr, sync::Arc};
+use std::{borrow::Cow, fmt, net::IpAddr, sync::Arc};
 
 use engine::{
-    batch::{Refusal, RefusalKind, RequestMetadata, Tenant},
+    batch::{Refusal, RefusalKind, RequestMetadata, Signal, Tenant, USERNAME_KEY},
+    delivery::Intake,
     net::{activity::ClientAddress, tenant},
+    tenancy::TenantPolicy,
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header::WWW_AUTHENTICATE,
@@ -22,9 +25,6 @@ use http::{
 };
 
 use crate::handler::{AuthHandler, HandlerError, Identity, ServerAuth};
-
-/// The key under which an [`Identity`] has the user name.
-const USERNAME: &str = ":auth.username";
 
 /// How one server identifies its clients.
 pub struct ClientIdentifier {
@@ -43,6 +43,14 @@ pub struct ClientIdentity {
     pub metadata: RequestMetadata,
     /// The client's IP address.
     pub client: Option<IpAddr>,
+    /// Whether an attribute or label in the data may name other tenants.
+    pub data_names_tenants: bool,
+}
+
+/// The rights of a client under the `tenancy` block.
+struct ClientRights {
+    own: Tenant,
+    may_delegate: bool,
 }
 
 impl ClientIdentifier {
@@ -64,29 +72,122 @@ impl ClientIdentifier {
         })
     }
 
-    /// Identifies the sender of an HTTP request, including its address.
+    /// Identifies the sender of data for `intake`, before the body is read. A refusal is counted.
     ///
     /// # Errors
-    /// As [`ClientIdentifier::identify_headers`].
-    pub async fn identify(&self, head: &Parts) -> Result<ClientIdentity, Refusal> {
-        let client = head.extensions.get();
+    /// As [`ClientIdentifier::identify_headers`], or if the tenant is over a rate limit.
+    pub async fn identify(
+        &self,
+        head: &Parts,
+        intake: &Intake,
+        signal: Signal,
+    ) -> Result<ClientIdentity, Refusal> {
+        let policy = intake.tenants().policy(intake.component());
+        let sender = match &policy {
+            Some(policy) => Box::pin(self.identify_by_policy(policy, head)).await,
+            None => self.identify_headers(&head.headers).await,
+        };
+        // The tenant that an unidentified client names is not trusted.
+        let mut sender = sender
+            .inspect_err(|refusal| intake.refused(signal, &Tenant::default(), refusal.reason, 1))?;
+        if let Some(policy) = policy.filter(|_| !sender.data_names_tenants) {
+            let checked = intake
+                .tenants()
+                .check_rates(&policy, &sender.tenant, signal);
+            checked
+                .inspect_err(|refusal| intake.refused(signal, &sender.tenant, refusal.reason, 1))?;
+        }
+        sender.client = head.extensions.get().map(|ClientAddress(address)| *address);
+        Ok(sender)
+    }
+
+    async fn identify_by_policy(
+        &self,
+        policy: &TenantPolicy,
+        head: &Parts,
+    ) -> Result<ClientIdentity, Refusal> {
+        let ClientRights { own, may_delegate } = self.login(policy, head).await?;
+        let header = self.tenant_header.clone().unwrap_or(tenant::TENANT_HEADER);
+        let claimed = tenant::read(&head.headers, &header)?.filter(|tenant| !tenant.is_none());
+        let data_names_tenants = may_delegate && claimed.is_none() && policy.has_tenant_key();
+        let tenant = match claimed {
+            Some(claimed) if claimed != own && !may_delegate => {
+                return Err(denied(own.as_str(), &claimed, "tenancy block"));
+            }
+            None if data_names_tenants => own,
+            claimed => policy.resolve(&claimed.unwrap_or(own))?,
+        };
         Ok(ClientIdentity {
-            client: client.map(|ClientAddress(address)| *address),
-            ..self.identify_headers(&head.headers).await?
+            metadata: self
+                .metadata(Identity::new(), &tenant, &head.headers)
+                .with_tenant(&tenant),
+            tenant,
+            client: None,
+            data_names_tenants,
         })
     }
 
-    /// Identifies the sender of a request with these headers.
+    /// Tries the policy's credentials, and then the receiver's own `auth`.
+    async fn login(&self, policy: &TenantPolicy, head: &Parts) -> Result<ClientRights, Refusal> {
+        let named = |name: &str, is_delegate: bool| ClientRights {
+            own: Tenant::sanitize(name),
+            may_delegate: is_delegate || policy.delegates.matches(name),
+        };
+        let verified = match &policy.credentials {
+            Some(credentials) => credentials.verify(head).await,
+            None => Ok(None),
+        };
+        match (verified, &self.auth) {
+            (Ok(Some(name)), _) => return Ok(named(&name, false)),
+            (Err(refusal), None) => return Err(refusal),
+            (Ok(None), None) => {}
+            (verified, Some(auth)) => {
+                let identity = auth.authenticate(&head.headers).await;
+                let identity = identity.map_err(|refusal| verified.err().unwrap_or(refusal))?;
+                // Beside real logins, a shared one must not be able to name any tenant.
+                if let Some((_, user)) = identity.iter().find(|(key, _)| key == USERNAME_KEY)
+                    && (auth.users_are_tenants() || policy.credentials.is_some())
+                {
+                    return Ok(named(user, auth.is_delegate(user)));
+                }
+            }
+        }
+        if policy.credentials.is_some() && policy.default_tenant.is_none() {
+            return Err(unauthenticated(
+                "the request has no credentials that name a tenant: send a token in the \
+                 Authorization header, or a client certificate from the receiver's client CA",
+            ));
+        }
+        Ok(ClientRights {
+            own: policy.default_tenant.clone(),
+            may_delegate: policy.credentials.is_none(),
+        })
+    }
+
+    /// Identifies the sender of a request without the `tenancy` block.
     ///
     /// # Errors
     /// If the credentials or the tenant name are invalid, or if the login may not write as that
     /// tenant.
     pub async fn identify_headers(&self, headers: &HeaderMap) -> Result<ClientIdentity, Refusal> {
-        let mut pairs = match &self.auth {
+        let pairs = match &self.auth {
             Some(auth) => auth.authenticate(headers).await?,
             None => Identity::new(),
         };
         let tenant = self.tenant(&pairs, headers)?;
+        Ok(ClientIdentity {
+            metadata: self.metadata(pairs, &tenant, headers),
+            tenant,
+            ..ClientIdentity::default()
+        })
+    }
+
+    fn metadata(
+        &self,
+        mut pairs: Identity,
+        tenant: &Tenant,
+        headers: &HeaderMap,
+    ) -> RequestMetadata {
         let has_tenant = !tenant.as_str().is_empty();
         let tenant_header = self.tenant_header.as_ref().filter(|_| has_tenant);
         if self.include_metadata {
@@ -101,11 +202,7 @@ impl ClientIdentifier {
         if let Some(name) = tenant_header {
             pairs.push((name.as_str().to_owned(), tenant.as_str().to_owned()));
         }
-        Ok(ClientIdentity {
-            tenant,
-            metadata: RequestMetadata::new(pairs),
-            client: None,
-        })
+        RequestMetadata::new(pairs)
     }
 
     /// Adds `WWW-Authenticate` to a 401 response.
@@ -124,7 +221,7 @@ impl ClientIdentifier {
             None => Tenant::default(),
         };
         let auth = self.auth.as_ref().filter(|auth| auth.users_are_tenants());
-        let user = identity.iter().find(|(key, _)| key == USERNAME);
+        let user = identity.iter().find(|(key, _)| key == USERNAME_KEY);
         let Some((auth, (_, user))) = auth.zip(user) else {
             return Ok(claimed);
         };
@@ -135,16 +232,28 @@ impl ClientIdentifier {
         if auth.may_delegate(user, &claimed) {
             return Ok(claimed);
         }
-        let message = format!(
-            "user {user:?} may not write as tenant {:?}: omit the tenant header, or add the user \
-             to delegates in the gateway's auth component",
-            claimed.as_str()
-        );
-        Err(Refusal {
-            kind: RefusalKind::Denied,
-            reason: "tenant",
-            message: message.into(),
-        })
+        Err(denied(user, &claimed, "auth component"))
+    }
+}
+
+/// The refusal for missing or invalid credentials.
+pub fn unauthenticated(message: impl Into<Cow<'static, str>>) -> Refusal {
+    Refusal {
+        kind: RefusalKind::Unauthenticated,
+        reason: "unauthenticated",
+        message: message.into(),
+    }
+}
+
+fn denied(user: &str, claimed: &Tenant, delegates_in: &str) -> Refusal {
+    let message = format!(
+        "user {user:?} may not write as tenant \"{claimed}\": omit the tenant header, or add the \
+         user to delegates in the gateway's {delegates_in}"
+    );
+    Refusal {
+        kind: RefusalKind::Denied,
+        reason: "tenant",
+        message: message.into(),
     }
 }
 

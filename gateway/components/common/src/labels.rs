@@ -51,7 +51,7 @@ pub enum LabelSyntaxError {
 pub const INTERNAL: &str = "__";
 
 /// The label that holds a stream's tenant, as in Alloy.
-pub const TENANT: &str = "__tenant_id__";
+pub const TENANT: &str = engine::batch::TENANT_LABEL;
 
 /// Formats the labels that are sent to Loki. Invalid characters in names are replaced with `_`,
 /// because Loki would reject the whole request.

@@ -34,6 +34,7 @@ pub mod socket_listener;
 pub mod source_output;
 pub mod template;
 pub mod tenant;
+pub mod tenant_admission;
 pub mod testing;
 pub mod time;
 pub mod tls;

@@ -10,11 +10,17 @@ use engine::{
     delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, ComponentError, Fanout},
     net::{body::PacedBodyReader, reservation::RequestReservation, response},
+    tenancy::TenantGuard,
 };
-use http::{HeaderMap, HeaderValue, header::CONTENT_ENCODING};
+use http::{HeaderMap, HeaderValue, header::CONTENT_ENCODING, request::Parts};
 use hyper::body::Incoming;
 
-use crate::{blocks::http_server::HttpServer, identity::ClientIdentifier};
+use crate::{
+    blocks::http_server::HttpServer,
+    identity::{ClientIdentifier, ClientIdentity},
+    sharding::ShardRouter,
+    tenant_admission,
+};
 
 /// Ingests pushed data of one signal.
 #[derive(Debug)]
@@ -22,7 +28,8 @@ pub struct PushIngest {
     signal: Signal,
     identification: ClientIdentifier,
     intake: Intake,
-    outputs: Fanout,
+    outputs: TenantGuard,
+    router: Option<ShardRouter>,
     memory: MemoryBudget,
     read_timeout: Option<Duration>,
     write_timeout: Option<Duration>,
@@ -44,22 +51,28 @@ impl PushIngest {
             signal,
             identification: http.identification(tenant.map(TenantBlock::name).transpose()?)?,
             intake: Intake::new(ctx),
-            outputs,
+            outputs: tenant_admission::guard(ctx, outputs),
+            router: None,
             memory: ctx.services().memory().clone(),
             read_timeout: http.read_timeout(),
             write_timeout: http.write_timeout(),
         })
     }
 
-    /// Authenticates a request and returns its tenant.
+    /// Routes batches to the cluster nodes that own them.
+    #[must_use]
+    pub fn routed_by(self, router: Option<ShardRouter>) -> Self {
+        Self { router, ..self }
+    }
+
+    /// Authenticates a request and derives its tenant.
     ///
     /// # Errors
-    /// As [`ClientIdentifier::identify_headers`].
-    pub async fn tenant(&self, headers: &HeaderMap) -> Result<Tenant, Refusal> {
-        match self.identification.identify_headers(headers).await {
-            Ok(sender) => Ok(sender.tenant),
-            Err(refusal) => Err(self.refused(&Tenant::default(), refusal)),
-        }
+    /// As [`ClientIdentifier::identify`].
+    pub async fn identify(&self, head: &Parts) -> Result<ClientIdentity, Refusal> {
+        self.identification
+            .identify(head, &self.intake, self.signal)
+            .await
     }
 
     /// Returns the body with its read timeout, and an empty memory reservation for the tenant.
@@ -119,8 +132,20 @@ impl PushIngest {
     ///
     /// # Errors
     /// If the batch is refused, or is not durable within the write timeout.
-    pub async fn submit(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
-        let submitted = self.intake.submit(&self.outputs, batch);
+    #[engine::boxed]
+    pub async fn submit(
+        &self,
+        sender: &ClientIdentity,
+        batch: Batch,
+    ) -> Result<AcceptedBatch, Refusal> {
+        let store = |batch| async move {
+            match &self.router {
+                Some(router) => router.submit(batch).await,
+                None => self.intake.submit(&self.outputs, batch).await,
+            }
+        };
+        let submitted =
+            tenant_admission::admit(&self.intake, batch, sender.data_names_tenants, store);
         response::within(self.write_timeout, submitted).await
     }
 

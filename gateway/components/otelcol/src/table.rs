@@ -80,6 +80,7 @@ pub static TABLE: &[Definition] = &[
     component::<processor::span::Component>("otelcol.processor.span").runs_in_tests(),
     component::<processor::tail_sampling::Component>("otelcol.processor.tail_sampling")
         .runs_in_tests(),
+    component::<processor::tenant::Component>("otelcol.processor.tenant").runs_in_tests(),
     component::<processor::transform::Component>("otelcol.processor.transform").runs_in_tests(),
     Definition::component::<receiver::datadog::Component>(
         "otelcol.receiver.datadog",

@@ -12,4 +12,5 @@ pub mod remote;
 pub mod remotecfg;
 mod self_telemetry;
 pub mod table;
+pub mod tenancy;
 pub mod tracing;

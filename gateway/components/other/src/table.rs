@@ -2,7 +2,9 @@
 
 use engine::graph::{self, Definition, Stability, block, component};
 
-use crate::{faro, http, import, livedebugging, logging, mimir, remote, remotecfg, tracing};
+use crate::{
+    faro, http, import, livedebugging, logging, mimir, remote, remotecfg, tenancy, tracing,
+};
 
 /// The definition of each component and configuration block.
 pub static TABLE: &[Definition] = &[
@@ -31,6 +33,7 @@ pub static TABLE: &[Definition] = &[
     fetching::<remote::s3::Component>("remote.s3"),
     fetching::<remote::vault::Component>("remote.vault"),
     block::<remotecfg::Component>("remotecfg"),
+    block::<tenancy::Component>("tenancy"),
     block::<tracing::Component>("tracing"),
 ];
 

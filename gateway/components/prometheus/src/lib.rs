@@ -9,6 +9,7 @@ pub mod relabel;
 pub mod remote_write;
 pub mod scrape;
 pub mod table;
+pub mod tenant;
 
 pub use common::receivers::prometheus::{MetricsReceiver, ReceiverExports, fanout};
 

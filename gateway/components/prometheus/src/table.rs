@@ -5,7 +5,7 @@ use engine::graph::{Definition, Stability, component};
 use crate::{
     echo, enrich,
     exporter::{self, ExporterComponent, MetricsSource},
-    operator, receive_http, relabel, remote_write, scrape,
+    operator, receive_http, relabel, remote_write, scrape, tenant,
 };
 
 /// The definition of each component.
@@ -53,6 +53,7 @@ pub static TABLE: &[Definition] = &[
     component::<relabel::Component>("prometheus.relabel").runs_in_tests(),
     component::<remote_write::Component>("prometheus.remote_write").serves_in_tests(),
     component::<scrape::Component>("prometheus.scrape").patient(),
+    component::<tenant::Component>("prometheus.tenant").runs_in_tests(),
 ];
 
 /// Defines an exporter component.

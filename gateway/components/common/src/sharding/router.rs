@@ -14,13 +14,14 @@ use engine::{
     },
     delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, ComponentError},
+    tenancy::TenantGuard,
 };
 use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
 use protos::Signal;
 use tokio::{sync::watch, time::timeout};
 
-use crate::component_metrics::counter;
+use crate::{component_metrics::counter, tenant_admission::combine};
 
 /// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
 const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
@@ -69,7 +70,7 @@ pub struct ShardRouter {
     component: Arc<str>,
     intake: Intake,
     /// Receives the data that stays on this node.
-    consumer: Arc<dyn Consumer>,
+    consumer: TenantGuard,
     signals: Arc<[Signal]>,
     forwarded: Counter,
     failovers: Counter,
@@ -91,7 +92,7 @@ impl ShardRouter {
             format: Arc::new(format),
             component: ctx.id().clone(),
             intake,
-            consumer,
+            consumer: TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer).sharded(),
             signals: signals.into_iter().collect(),
             forwarded: counter(
                 ctx,
@@ -191,7 +192,7 @@ impl ShardRouter {
         self.cluster
             .workload()
             .add(self.format.size(&batch.payload));
-        self.intake.submit(&*self.consumer, batch).await
+        self.intake.submit(&self.consumer, batch).await
     }
 
     /// Forwards a shard to its owner or, if that is unreachable, to its owners in the next ring.
@@ -339,24 +340,6 @@ impl fmt::Debug for ShardRouter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "ShardRouter({})", self.component)
     }
-}
-
-/// Merges the results of a request's shards. A retryable refusal takes precedence over a permanent
-/// one, because the client would otherwise drop a shard that can still be stored.
-fn combine(results: Vec<Result<AcceptedBatch, Refusal>>) -> Result<AcceptedBatch, Refusal> {
-    let mut total = AcceptedBatch::default();
-    let mut permanent = None;
-    for result in results {
-        match result {
-            Ok(shard) => {
-                total.rejected += shard.rejected;
-                total.message = total.message.or(shard.message);
-            }
-            Err(refusal) if refusal.is_retryable() => return Err(refusal),
-            Err(refusal) => permanent = permanent.or(Some(refusal)),
-        }
-    }
-    permanent.map_or(Ok(total), Err)
 }
 
 #[cfg(test)]

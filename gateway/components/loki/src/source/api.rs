@@ -32,6 +32,7 @@ use common::{
     component_metrics::counter,
     sharding::{ClusteringBlock, ShardRouter},
     tenant::TenantBlock,
+    tenant_admission,
 };
 use engine::{
     delivery::Intake,
@@ -147,7 +148,10 @@ impl graph::Component for Component {
             identification: http.identification(Some(tenant_header))?,
             router,
             intake: Intake::new(&self.ctx),
-            outputs: fanout(&self.arguments.forward_to).of(&self.ctx),
+            outputs: tenant_admission::guard(
+                &self.ctx,
+                fanout(&self.arguments.forward_to).of(&self.ctx),
+            ),
             memory: self.ctx.services().memory().clone(),
             labels: self.arguments.labels.clone().into_iter().collect(),
             rules: self.arguments.relabel_rules.clone(),

@@ -200,7 +200,7 @@ impl HttpRequestHandler for FirehoseService {
         }
         // Firehose retries the request unless the response echoes its ID.
         let id = header(&head.headers, "x-amz-firehose-request-id");
-        match self.ingest(&head.headers, body).await {
+        match self.ingest(head, body).await {
             Ok(in_body) => respond(if in_body.is_empty() { id } else { &in_body }, None),
             Err(refusal) => respond(id, Some(&refusal)),
         }
@@ -227,8 +227,9 @@ fn respond(id: &str, refusal: Option<&Refusal>) -> Answer {
 
 impl FirehoseService {
     /// Ingests a request and returns its ID.
-    async fn ingest(&self, headers: &HeaderMap, body: Incoming) -> Result<String, Refusal> {
-        let tenant = self.entrance.tenant(headers).await?;
+    async fn ingest(&self, head: &Parts, body: Incoming) -> Result<String, Refusal> {
+        let sender = self.entrance.identify(head).await?;
+        let (tenant, headers) = (sender.tenant.clone(), &head.headers);
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self
             .entrance
@@ -247,7 +248,9 @@ impl FirehoseService {
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(lines);
-            self.entrance.submit(Batch { context, payload }).await?;
+            self.entrance
+                .submit(&sender, Batch { context, payload })
+                .await?;
         }
         Ok(request.request_id)
     }

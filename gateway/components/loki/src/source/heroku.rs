@@ -172,7 +172,8 @@ impl HttpRequestHandler for DrainService {
 
 impl DrainService {
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
-        let tenant = self.entrance.tenant(&head.headers).await?;
+        let sender = self.entrance.identify(head).await?;
+        let tenant = sender.tenant.clone();
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
         let (body, mut share) = read.map_err(refused)?;
@@ -193,7 +194,9 @@ impl DrainService {
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(lines);
-            self.entrance.submit(Batch { context, payload }).await?;
+            self.entrance
+                .submit(&sender, Batch { context, payload })
+                .await?;
         }
         self.entries.inc_by(count);
         Ok(())

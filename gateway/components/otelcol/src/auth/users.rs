@@ -10,7 +10,10 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use engine::batch::{Refusal, Tenant};
+use engine::{
+    batch::{Refusal, Tenant},
+    tenancy::NamePatterns,
+};
 use futures::future::BoxFuture;
 use http::{HeaderMap, header::AUTHORIZATION};
 
@@ -124,14 +127,14 @@ impl ServerAuth for UserRegistry {
         self.rules.users_are_tenants
     }
 
+    fn is_delegate(&self, user: &str) -> bool {
+        let delegates = self.rules.delegates.as_ref();
+        delegates.is_some_and(|delegates| NamePatterns::any_match(delegates, user))
+    }
+
     fn may_delegate(&self, user: &str, tenant: &Tenant) -> bool {
-        if let Some(delegates) = &self.rules.delegates {
-            return delegates
-                .iter()
-                .any(|pattern| match pattern.strip_suffix('*') {
-                    Some(prefix) => user.starts_with(prefix),
-                    None => user == pattern,
-                });
+        if self.rules.delegates.is_some() {
+            return self.is_delegate(user);
         }
         // Many tenants behind one shared login is a common setup, and refusing it would drop all of
         // their data.

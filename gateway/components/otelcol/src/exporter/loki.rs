@@ -129,7 +129,17 @@ impl Consumer for Component {
             let held = batch.context.reservation.as_ref();
             let held = held.map_or(0, |reservation| reservation.bytes());
             let mut memory = LineMemoryBudget::new(self.ctx.services().memory(), held)?;
-            let (loki, failed) = translate(&request, now(), &mut memory)?;
+            let (mut loki, failed) = translate(&request, now(), &mut memory)?;
+            if self
+                .ctx
+                .services()
+                .tenants()
+                .policy(self.ctx.id())
+                .is_some()
+            {
+                // Clients write the hints that create labels, and must not pick a tenant that way.
+                loki.restrict_to(&batch.context.tenant);
+            }
             // Keep the request's own reservation until the entries have been forwarded.
             let reservation = Arc::new(memory.reservation);
             let _request_memory = batch.context.reservation.replace(reservation);

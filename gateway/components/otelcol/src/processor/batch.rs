@@ -31,7 +31,10 @@ use std::{
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, MergeSettings, Refusal, RefusalKind, RequestMetadata},
+    batch::{
+        Batch, ConsumeFuture, Consumer, MergeSettings, Refusal, RefusalKind, RequestMetadata,
+        USERNAME_KEY,
+    },
     graph::{self, ComponentContext, ComponentError},
 };
 
@@ -157,7 +160,14 @@ impl Consumer for Component {
         if let Err(refusal) = self.combinations.admit(&kept) {
             return Box::pin(async { Err(refusal) });
         }
-        batch.context.metadata = kept;
+        // Tenants are never merged, so a user name that is the tenant can stay.
+        let (metadata, tenant) = (&batch.context.metadata, &batch.context.tenant);
+        let user_is_tenant = metadata.values(USERNAME_KEY).eq([tenant.as_str()]);
+        batch.context.metadata = if user_is_tenant {
+            kept.with_tenant(tenant)
+        } else {
+            kept
+        };
         batch.context.merging = Some(self.merging);
         self.outputs.consume(batch)
     }

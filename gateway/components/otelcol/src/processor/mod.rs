@@ -21,4 +21,5 @@ pub mod resourcedetection;
 mod series;
 pub mod span;
 pub mod tail_sampling;
+pub mod tenant;
 pub mod transform;

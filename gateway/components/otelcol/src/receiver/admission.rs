@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use common::tenant_admission;
 use engine::{
     batch::{
         Batch, BatchContext, Codec, CodecError, Consumer, MemoryBudget, OtlpFrame, OtlpPayload,
@@ -12,7 +13,9 @@ use engine::{
     delivery::{AcceptedBatch, Intake, in_own_buffer},
     graph::ComponentContext,
     net::reservation::RequestReservation,
+    tenancy::TenantGuard,
 };
+use futures::future::Either;
 use protos::{Budget, FormatError, Signal, Translated, json};
 
 use super::identity::ClientIdentity;
@@ -31,6 +34,8 @@ pub(super) struct RequestAdmission {
     /// Routes data to other cluster nodes, if clustering is enabled.
     pub(super) sharing: Option<Sharing>,
     pub(super) outputs: SignalRouter,
+    /// The outputs, behind the tenants' limits.
+    pub(super) guarded: TenantGuard,
     pub(super) memory: MemoryBudget,
 }
 
@@ -89,6 +94,7 @@ impl RequestAdmission {
             intake: Intake::new(ctx),
             sharing: None,
             outputs: output.outputs(ctx),
+            guarded: tenant_admission::guard(ctx, output.outputs(ctx)),
             memory: ctx.services().memory().clone(),
         }
     }
@@ -113,7 +119,7 @@ impl RequestAdmission {
         &self,
         arrival: IncomingRequest,
     ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
-        self.admit_to(self.outputs.of(arrival.signal), arrival)
+        self.admit_to(&self.guarded, arrival)
     }
 
     /// Like [`RequestAdmission::admit`], but data that stays on this node goes to `consumer` instead of
@@ -124,15 +130,21 @@ impl RequestAdmission {
         arrival: IncomingRequest,
     ) -> Result<AcceptedBatch, Refusal> {
         let (signal, tenant) = (arrival.signal, arrival.sender.tenant.clone());
+        let data_names_tenants = arrival.sender.data_names_tenants;
         let (batch, rejected) = arrival
             .into_batch()
             .map_err(|refusal| self.refuse(signal, &tenant, refusal))?;
-        let mut accepted = match (batch, &self.sharing) {
+        let store = |batch| match &self.sharing {
             // Boxed, because this future is several times larger than the other and would be moved
             // for every request.
-            (Some(batch), Some(sharing)) => Box::pin(sharing.submit(batch)).await?,
-            (Some(batch), None) => self.intake.submit(consumer, batch).await?,
-            (None, _) => AcceptedBatch::default(),
+            Some(sharing) => Either::Left(Box::pin(sharing.submit(batch))),
+            None => Either::Right(self.intake.submit(consumer, batch)),
+        };
+        let mut accepted = match batch {
+            Some(batch) => {
+                tenant_admission::admit(&self.intake, batch, data_names_tenants, store).await?
+            }
+            None => AcceptedBatch::default(),
         };
         // Counted only after the rest is accepted, because a retried request would count them
         // again.

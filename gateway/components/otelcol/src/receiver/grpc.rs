@@ -64,15 +64,14 @@ impl GrpcService {
         let refuse = |tenant: &Tenant, refusal| {
             grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
         };
-        // A refusal is counted without a tenant, because an unauthenticated client's header is not
-        // trusted.
+        let (intake, signal) = (&self.admission.intake, method.signal.into());
         let sender = self
             .identification
-            .identify_headers(&call.head.headers)
+            .identify(&call.head, intake, signal)
             .await;
         let sender = ClientIdentity {
             client: call.client,
-            ..sender.map_err(|refusal| refuse(&Tenant::default(), refusal))?
+            ..sender.map_err(|refusal| grpc::status(&refusal))?
         };
         let (encoding, mut share) = (
             encoding(&call.head.headers)?,

@@ -184,10 +184,11 @@ impl HttpIngest {
         body: B,
     ) -> Result<ReceivedRequest, Refusal> {
         let refuse = |tenant: &Tenant, refusal| self.admission.refuse(signal, tenant, refusal);
-        // A refusal is counted without a tenant, because an unauthenticated client's header is not
-        // trusted.
-        let sender = self.identification.identify(head).await;
-        let sender = sender.map_err(|refusal| refuse(&Tenant::default(), refusal))?;
+        let intake = &self.admission.intake;
+        let sender = self
+            .identification
+            .identify(head, intake, signal.into())
+            .await?;
         let mut share = self.admission.share(&sender.tenant);
         let mut pace = PacedBodyReader::new(body, self.read_timeout);
         let body = share.read_body(&mut pace, self.body_max).await;

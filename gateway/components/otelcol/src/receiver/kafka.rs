@@ -620,7 +620,7 @@ impl RecordForwarder {
         let body = bytes::Bytes::from(group.body);
         let consumer = RecordBatchSplitter {
             parts: group.parts,
-            next: self.admission.outputs.of(self.signal).clone(),
+            next: self.admission.guarded.clone(),
         };
         while !self.stop.is_cancelled() {
             let arrival = IncomingRequest {

@@ -164,6 +164,7 @@ impl Component {
         let outputs = self.outputs();
         RequestAdmission {
             intake: Intake::with_own_buffers(&self.ctx),
+            guarded: common::tenant_admission::guard(&self.ctx, outputs.clone()),
             sharing: self.sharing(&outputs),
             outputs,
             memory: self.ctx.services().memory().clone(),

@@ -365,7 +365,7 @@ impl FaroService {
                     let text = "API key not provided or incorrect\n";
                     return plain(StatusCode::UNAUTHORIZED, text);
                 }
-                match self.ingest(&head.headers, body).await {
+                match self.ingest(head, body).await {
                     Ok(true) => plain(StatusCode::ACCEPTED, "ok"),
                     Ok(false) => too_many(),
                     Err(refusal) => refuse(&refusal),
@@ -385,8 +385,9 @@ impl FaroService {
     }
 
     /// Ingests a request. Returns false if its application is rate limited.
-    async fn ingest(&self, headers: &HeaderMap, body: Incoming) -> Result<bool, Refusal> {
-        let tenant = self.logs.tenant(headers).await?;
+    async fn ingest(&self, head: &Parts, body: Incoming) -> Result<bool, Refusal> {
+        let sender = self.logs.identify(head).await?;
+        let (tenant, headers) = (sender.tenant.clone(), &head.headers);
         let refused = |refusal| self.logs.refused(&tenant, refusal);
         let bytes_max = match self.arguments.server.max_allowed_payload_size.bytes() {
             0 => u64::MAX,
@@ -409,11 +410,13 @@ impl FaroService {
             ..BatchContext::default()
         };
         if let (Some(traces), Some(spans)) = (&self.traces, spans.flatten()) {
-            self.forward(traces, context.clone(), batch::Payload::Otlp(spans))
-                .await?;
+            let (context, payload) = (context.clone(), batch::Payload::Otlp(spans));
+            traces.submit(&sender, Batch { context, payload }).await?;
         }
         if lines.entries() > 0 && self.has_logs {
-            self.forward(&self.logs, context, batch::Payload::Loki(lines))
+            let payload = batch::Payload::Loki(lines);
+            self.logs
+                .submit(&sender, Batch { context, payload })
                 .await?;
         }
         self.counters.logs.inc_by(payload.logs.len() as u64);
@@ -425,15 +428,6 @@ impl FaroService {
             .inc_by(payload.measurements.len() as u64);
         self.counters.events.inc_by(payload.events.len() as u64);
         Ok(true)
-    }
-
-    async fn forward(
-        &self,
-        entrance: &PushIngest,
-        context: BatchContext,
-        payload: batch::Payload,
-    ) -> Result<(), Refusal> {
-        entrance.submit(Batch { context, payload }).await.map(drop)
     }
 
     /// Applies the per-application rate limit, if configured.

@@ -1,7 +1,5 @@
 //! Handles remote write requests.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use common::{
     blocks::http_server::HttpRequestHandler, clock, component_metrics, push_ingest::PushIngest,
@@ -51,8 +49,6 @@ pub(super) struct RemoteWriteService {
     versions: Vec<Version>,
     keeps_metadata: bool,
     entrance: PushIngest,
-    router: Option<ShardRouter>,
-    write_timeout: Option<Duration>,
     forwarded: Counter,
 }
 
@@ -76,7 +72,7 @@ impl HttpRequestHandler for RemoteWriteService {
             Ok(version) => version,
             Err(message) => return text_response(StatusCode::UNSUPPORTED_MEDIA_TYPE, message),
         };
-        match self.ingest(version, &head.headers, body).await {
+        match self.ingest(version, head, body).await {
             Ok(outcome) => outcome.answer(),
             Err(refusal) => refuse(&refusal),
         }
@@ -94,9 +90,7 @@ impl RemoteWriteService {
         Self {
             versions: messages.iter().map(|message| message.version()).collect(),
             keeps_metadata: arguments.append_metadata,
-            entrance,
-            router,
-            write_timeout: arguments.http.write_timeout(),
+            entrance: entrance.routed_by(router),
             forwarded: component_metrics::forwarded(ctx),
         }
     }
@@ -104,10 +98,11 @@ impl RemoteWriteService {
     async fn ingest(
         &self,
         version: Version,
-        headers: &HeaderMap,
+        head: &Parts,
         body: Incoming,
     ) -> Result<WriteOutcome, Refusal> {
-        let tenant = self.entrance.tenant(headers).await?;
+        let sender = self.entrance.identify(head).await?;
+        let tenant = sender.tenant.clone();
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
         let (body, mut share) = read.map_err(refused)?;
@@ -131,10 +126,7 @@ impl RemoteWriteService {
             },
             payload: Payload::Prometheus(series),
         };
-        let accepted = match &self.router {
-            Some(router) => response::within(self.write_timeout, router.submit(batch)).await?,
-            None => self.entrance.submit(batch).await?,
-        };
+        let accepted = self.entrance.submit(&sender, batch).await?;
         self.forwarded.inc_by(outcome.written.items());
         if accepted.rejected > 0 {
             outcome.rejected += accepted.rejected;

@@ -1,7 +1,5 @@
 //! Shards remote write requests by series.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-
 use bytes::Bytes;
 use common::sharding::ShardFormat;
 use engine::{
@@ -11,11 +9,8 @@ use engine::{
 };
 use protos::{
     Budget, Signal,
-    prometheus::{self, Labels, SeriesWriter, Version, Written, check_write, families_of},
+    prometheus::{self, Labels, Version, Written, check_write},
 };
-
-/// The field of a `WriteRequest` that holds its series.
-const SERIES_FIELD: u32 = 1;
 
 /// Assigns each series to one node, which then delivers all of its samples in order.
 pub(super) struct SeriesShards;
@@ -33,39 +28,11 @@ impl ShardFormat for SeriesShards {
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
         let request = payload.prometheus()?;
         let owner_of = |key| ring.owner_index(key).unwrap_or_default();
-        let mut shards: BTreeMap<usize, (Vec<u8>, Written)> = BTreeMap::new();
-        let mut family_owners: HashMap<&str, BTreeSet<usize>> = HashMap::new();
         let mut scratch = Vec::new();
-        for series in prometheus::series(request.body()) {
-            let owner = owner_of(series_key(series.labels(), &mut scratch));
-            let (body, written) = shards.entry(owner).or_default();
-            protos::write::bytes(body, SERIES_FIELD, series.bytes());
-            *written += series.survey().0;
-            if request.written().metadata > 0 {
-                for family in families_of(series.labels().get("__name__")) {
-                    family_owners.entry(family).or_default().insert(owner);
-                }
-            }
-        }
-        // Remote write 2.0 attaches metadata to series, so each of a family's shards needs a copy.
-        let mut writer = SeriesWriter::new();
-        for metadata in prometheus::metadata(request.body()) {
-            writer.metadata(&metadata);
-            let (encoded, count) = writer.take();
-            let fallback = BTreeSet::from([owner_of(RingKey::of(metadata.family.as_bytes()))]);
-            for owner in family_owners.get(metadata.family).unwrap_or(&fallback) {
-                let (body, written) = shards.entry(*owner).or_default();
-                body.extend_from_slice(&encoded);
-                *written += count;
-            }
-        }
-        let shards = shards.into_iter().map(|(owner, (body, written))| {
-            (
-                owner,
-                Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
-            )
-        });
-        Ok(shards.collect())
+        Ok(request.partition(
+            |labels| owner_of(series_key(labels, &mut scratch)),
+            |family| owner_of(RingKey::of(family.as_bytes())),
+        ))
     }
 
     fn size(&self, payload: &Payload) -> u64 {
@@ -124,7 +91,7 @@ fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
 
 #[cfg(test)]
 mod tests {
-    use protos::prometheus::{LabelSet, Metadata};
+    use protos::prometheus::{LabelSet, Metadata, SeriesWriter};
 
     use super::*;
 

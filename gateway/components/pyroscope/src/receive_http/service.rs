@@ -61,7 +61,8 @@ impl IngestService {
         protocol: PushProtocol,
         body: Incoming,
     ) -> Result<(), Refusal> {
-        let tenant = self.entrance.tenant(&head.headers).await?;
+        let sender = self.entrance.identify(head).await?;
+        let tenant = sender.tenant.clone();
         let read = match protocol {
             PushProtocol::Ingest => self.ingest(&tenant, head, body).await,
             PushProtocol::Connect(form) => self.connect(&tenant, form, &head.headers, body).await,
@@ -93,7 +94,10 @@ impl IngestService {
                 ..BatchContext::default()
             };
             let payload = Payload::Pyroscope(PyroscopePayload::new(good));
-            accepted = self.entrance.submit(Batch { context, payload }).await?;
+            accepted = self
+                .entrance
+                .submit(&sender, Batch { context, payload })
+                .await?;
         } else if fault.is_none() {
             let refusal = Refusal::invalid("empty", "the push request has no profiles");
             return Err(self.entrance.refused(&tenant, refusal));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     blocks::http_server::HttpRequestHandler, identity::ClientIdentifier, sharding::ShardRouter,
+    tenant_admission,
 };
 use engine::{
     batch::{
@@ -12,13 +13,14 @@ use engine::{
         LokiPayload, LokiStream, MemoryBudget, Payload, Refusal, Tenant,
     },
     delivery::{AcceptedBatch, Intake},
-    graph::{ComponentError, Fanout},
+    graph::ComponentError,
     net::{
         body::{self, PacedBodyReader},
         reservation::RequestReservation,
         response::{self, Answer, plain},
     },
     relabel::{RelabelRules, RelabelScratch},
+    tenancy::TenantGuard,
 };
 use http::{
     HeaderMap, HeaderValue, Method, Response, StatusCode,
@@ -51,7 +53,7 @@ pub(super) struct PushService {
     pub(super) identification: ClientIdentifier,
     pub(super) router: Option<ShardRouter>,
     pub(super) intake: Intake,
-    pub(super) outputs: Fanout,
+    pub(super) outputs: TenantGuard,
     pub(super) memory: MemoryBudget,
     pub(super) labels: Labels,
     pub(super) rules: RelabelRules,
@@ -86,7 +88,7 @@ impl HttpRequestHandler for PushService {
         if head.method != Method::POST {
             return response::only_post();
         }
-        match self.ingest(form, &head.headers, body).await {
+        match self.ingest(form, head, body).await {
             Ok(AcceptedBatch { message: None, .. }) => {
                 let mut answer = Response::new(Full::default());
                 *answer.status_mut() = StatusCode::NO_CONTENT;
@@ -106,12 +108,14 @@ impl PushService {
     async fn ingest<B: Body<Data = Bytes> + Unpin>(
         &self,
         form: PushFormat,
-        headers: &HeaderMap,
+        head: &Parts,
         body: B,
     ) -> Result<AcceptedBatch, Refusal> {
-        let sender = self.identification.identify_headers(headers).await;
-        let sender = sender.map_err(|refusal| self.refuse(&Tenant::default(), refusal))?;
-        let tenant = sender.tenant;
+        let sender = self
+            .identification
+            .identify(head, &self.intake, Signal::Logs.into());
+        let sender = sender.await?;
+        let (tenant, headers) = (sender.tenant, &head.headers);
         let read = self.read(form, &tenant, headers, body).await;
         let (push, share) = read.map_err(|refusal| self.refuse(&tenant, refusal))?;
         let DecodedPush {
@@ -143,13 +147,19 @@ impl PushService {
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(loki);
-            let with = CommitEffectsConsumer {
-                consumer: self.outputs.clone(),
-                appends: Vec::new(),
-                effects,
+            let store = move |batch| {
+                // If the batch is split by tenant, the first part counts the dropped entries.
+                let with = CommitEffectsConsumer {
+                    consumer: self.outputs.clone(),
+                    appends: Vec::new(),
+                    effects: std::mem::take(&mut effects),
+                };
+                let (router, has_dropped) = (self.router.as_ref(), !with.effects.is_empty());
+                async move { sharding::submit(router, &self.intake, &with, batch, has_dropped).await }
             };
-            let (router, batch) = (self.router.as_ref(), Batch { context, payload });
-            let submitted = sharding::submit(router, &self.intake, &with, batch, dropped > 0);
+            let batch = Batch { context, payload };
+            let submitted =
+                tenant_admission::admit(&self.intake, batch, sender.data_names_tenants, store);
             accepted = response::within(self.write_timeout, submitted).await?;
             self.written
                 .inc_by(entries - accepted.rejected.min(entries));

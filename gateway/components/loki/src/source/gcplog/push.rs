@@ -109,7 +109,8 @@ impl HttpRequestHandler for PushService {
 
 impl PushService {
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
-        let tenant = self.entrance.tenant(&head.headers).await?;
+        let sender = self.entrance.identify(head).await?;
+        let tenant = sender.tenant.clone();
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
         let (body, share) = read.map_err(refused)?;
@@ -133,7 +134,9 @@ impl PushService {
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(LokiPayload::gather([line]));
-            self.entrance.submit(Batch { context, payload }).await?;
+            self.entrance
+                .submit(&sender, Batch { context, payload })
+                .await?;
         }
         self.entries.inc();
         Ok(())

@@ -94,13 +94,7 @@ impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
                 };
                 let payload = Payload::Otlp(request);
                 match self.next.consume(Batch { context, payload }).await {
-                    Ok(next) => {
-                        // `merge` is for copies of the same items, so it does not add up
-                        // rejections.
-                        let rejected = staged.rejected + next.rejected;
-                        staged.merge(next);
-                        staged.rejected = rejected;
-                    }
+                    Ok(next) => staged.add_part(next),
                     Err(refusal) if refusal.is_retryable() => return Err(refusal),
                     // One bad record must not drop the others.
                     Err(refusal) => staged.reject(part.items, refusal.message),

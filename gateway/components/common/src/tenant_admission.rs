@@ -1,0 +1,142 @@
+//! Assigns received data to its tenants and charges their rate limits. Every receiver that knows
+//! tenants submits its batches through [`admit`].
+
+use std::sync::Arc;
+
+use engine::{
+    batch::{Batch, Consumer, Refusal, StagedWrites},
+    delivery::{AcceptedBatch, Intake},
+    graph::ComponentContext,
+    tenancy::{RateCharge, TenantGuard, TenantPolicy},
+};
+use futures::future::join_all;
+
+/// Puts the limits on series and queue size in front of a receiver's outputs.
+pub fn guard(ctx: &ComponentContext, outputs: impl Consumer) -> TenantGuard {
+    TenantGuard::new(ctx.services().tenants(), ctx.id(), Arc::new(outputs))
+}
+
+/// Passes a batch to `store` if the tenancy policy allows it. If `data_names_tenants`, the batch is
+/// first split by the policy's attribute or label, and `store` is called for each part.
+///
+/// # Errors
+/// If a tenant is over a rate limit, in which case nothing is stored, or if `store` fails.
+pub async fn admit<F: Future<Output = Result<AcceptedBatch, Refusal>>>(
+    intake: &Intake,
+    batch: Batch,
+    data_names_tenants: bool,
+    mut store: impl FnMut(Batch) -> F,
+) -> Result<AcceptedBatch, Refusal> {
+    let Some(policy) = intake.tenants().policy(intake.component()) else {
+        return store(batch).await;
+    };
+    let (parts, denied) = authorize(intake, &policy, batch, data_names_tenants)?;
+    let charges = charge(intake, &policy, &parts)?;
+    let stores: Vec<F> = parts.into_iter().map(store).collect();
+    let mut results = join_all(stores).await;
+    for (result, charge) in results.iter().zip(charges) {
+        if result.is_err() {
+            charge.refund();
+        }
+    }
+    results.push(Ok(denied));
+    combine(results)
+}
+
+/// Returns one batch for each tenant that may write, and the rejected items of the others.
+fn authorize(
+    intake: &Intake,
+    policy: &TenantPolicy,
+    batch: Batch,
+    data_names_tenants: bool,
+) -> Result<(Vec<Batch>, AcceptedBatch), Refusal> {
+    let (signal, sender, items) = (batch.signal(), batch.context.tenant.clone(), batch.items());
+    let count = |refusal: &Refusal, items| intake.refused(signal, &sender, refusal.reason, items);
+    let parts = match policy.tenant_key(&batch.payload) {
+        Some(key) if data_names_tenants => batch.split_by_tenant(key),
+        _ => Ok(vec![batch]),
+    };
+    let (mut allowed, mut rejected, mut first_refusal) = (Vec::new(), 0, None);
+    for part in parts.inspect_err(|refusal| count(refusal, items))? {
+        match policy.resolve(&part.context.tenant) {
+            Ok(tenant) => allowed.push(part.with_tenant(&tenant)),
+            // Metric metadata without series names no tenant, which is not the client's fault.
+            Err(_) if part.items() == 0 => {}
+            Err(refusal) => {
+                count(&refusal, part.items());
+                rejected += part.items();
+                first_refusal.get_or_insert(refusal);
+            }
+        }
+    }
+    match first_refusal {
+        Some(refusal) if allowed.is_empty() => Err(refusal),
+        refusal => {
+            let message = refusal.map(|refusal| refusal.message.into_owned());
+            Ok((allowed, AcceptedBatch { rejected, message }))
+        }
+    }
+}
+
+/// Charges all parts or none. No protocol can ask for a retry of part of a request.
+fn charge(
+    intake: &Intake,
+    policy: &Arc<TenantPolicy>,
+    parts: &[Batch],
+) -> Result<Vec<RateCharge>, Refusal> {
+    let mut charges = Vec::with_capacity(parts.len());
+    for part in parts {
+        match intake.tenants().charge(policy, part) {
+            Ok(charge) => charges.push(charge),
+            Err(refusal) => {
+                charges.into_iter().for_each(RateCharge::refund);
+                for part in parts {
+                    let tenant = &part.context.tenant;
+                    intake.refused(part.signal(), tenant, refusal.reason, part.items());
+                }
+                return Err(refusal);
+            }
+        }
+    }
+    Ok(charges)
+}
+
+/// Forwards a batch that has no tenant under the tenants that the attribute or label `key` names.
+/// A batch that has a tenant keeps it, so that data never outranks a login.
+///
+/// # Errors
+/// If any part is refused. Nothing is stored then.
+pub async fn forward_by_tenant(
+    batch: Batch,
+    key: &str,
+    outputs: &dyn Consumer,
+) -> Result<StagedWrites, Refusal> {
+    if !batch.context.tenant.is_none() {
+        return outputs.consume(batch).await;
+    }
+    let mut all = StagedWrites::nothing();
+    for part in batch.split_by_tenant(key)? {
+        all.add_part(outputs.consume(part).await?);
+    }
+    Ok(all)
+}
+
+/// Merges the results of a request's parts. A retryable refusal takes precedence over a permanent
+/// one, because the client would otherwise drop a part that can still be stored.
+pub(crate) fn combine(
+    results: Vec<Result<AcceptedBatch, Refusal>>,
+) -> Result<AcceptedBatch, Refusal> {
+    let mut total = AcceptedBatch::default();
+    let mut permanent = None;
+    for result in results {
+        match result {
+            Ok(part) => {
+                total.rejected += part.rejected;
+                total.message = total.message.or(part.message);
+            }
+            Err(refusal) if refusal.is_retryable() => return Err(refusal),
+            Err(refusal) => permanent = permanent.or(Some(refusal)),
+        }
+    }
+    permanent.map_or(Ok(total), Err)
+}

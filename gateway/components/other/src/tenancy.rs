@@ -1,0 +1,234 @@
+//! Configures how receivers identify tenants, and each tenant's limits. Specific to Corten.
+//!
+//! With this block, every HTTP and gRPC receiver takes the tenant from the first source that
+//! applies: a client certificate, a JWT, an API token, the user of the receiver's `auth`, or the
+//! `X-Scope-OrgID` header. If any `from.certificate`, `from.jwt` or `from.token` block is present,
+//! clients must log in.
+//!
+//! ```alloy
+//! tenancy {
+//!     limits {
+//!         bytes_per_second = "10MiB"
+//!         active_series    = 150000
+//!
+//!         traces {
+//!             items_per_second = 50000
+//!         }
+//!     }
+//!
+//!     override {
+//!         tenants = ["checkout"]
+//!
+//!         limits {
+//!             bytes_per_second = "40MiB"
+//!         }
+//!     }
+//! }
+//! ```
+
+mod credentials;
+mod jwks;
+mod jwt;
+mod limits;
+mod overrides;
+
+use std::{sync::Arc, time::Duration};
+
+use common::ArgumentError;
+use engine::{
+    batch::Tenant,
+    graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
+    tenancy::{CredentialVerifier, LimitTable, NamePatterns, TenantPolicy},
+};
+use futures::future::join_all;
+use tokio_util::sync::CancellationToken;
+
+use self::{
+    credentials::{CertificateBlock, LoginMethods, TokenBlock},
+    jwt::{JwtBlock, JwtVerifier, SharedVerifiers},
+    limits::{LimitsBlock, OverrideBlock},
+    overrides::OverridesBlock,
+};
+
+/// How often the age of the issuers' keys is checked, which is also the retry interval.
+const KEYS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Arguments of the `tenancy` block.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// The tenants that may write. A trailing `*` matches any suffix. If set, data without a tenant
+    /// is refused. By default, all data is accepted.
+    #[attr]
+    allowed_tenants: Option<Vec<String>>,
+    /// Counts active series and streams also for tenants that have no limit on them.
+    #[attr(default = true)]
+    count_series: bool,
+    /// The tenant of data that has none. If clients must log in, setting this also admits clients
+    /// without credentials, as this tenant only.
+    #[attr(default = "")]
+    default_tenant: String,
+    /// The logins that may write as any tenant, such as edge nodes. A trailing `*` matches any
+    /// suffix.
+    #[attr(default)]
+    delegates: Vec<String>,
+    /// The IDs of receivers to which this block does not apply. A trailing `*` matches any suffix.
+    #[attr(default)]
+    excluded_receivers: Vec<String>,
+    /// Whether limits are enforced or only counted. Logins are enforced in both modes.
+    #[attr(default = LimitMode::Enforce)]
+    mode: LimitMode,
+    /// How long a series or stream stays active after its last item.
+    #[attr(default = "20m")]
+    series_idle_timeout: Duration,
+    /// Takes the tenant from the client's TLS certificate.
+    #[block(name = "from.certificate")]
+    certificate: Option<CertificateBlock>,
+    /// Takes the tenant from the data, and splits requests that contain several tenants.
+    #[block(name = "from.data", default)]
+    data: DataBlock,
+    /// Takes the tenant from a claim in a JWT. Use one block for each issuer.
+    #[block(name = "from.jwt")]
+    issuers: Vec<JwtBlock>,
+    /// Takes the tenant from an API token.
+    #[block(name = "from.token")]
+    token: Option<TokenBlock>,
+    /// The default limits of each tenant.
+    #[block(default)]
+    limits: LimitsBlock,
+    /// Changes limits for some tenants. Later blocks take precedence.
+    #[block(name = "override")]
+    overrides: Vec<OverrideBlock>,
+    /// Reads per-tenant limits from a YAML document. They take precedence over `override` blocks.
+    #[block(name = "overrides")]
+    files: Vec<OverridesBlock>,
+}
+
+/// The handling of data over a limit.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LimitMode {
+    /// Refuses and counts the data.
+    #[keyword("enforce")]
+    Enforce,
+    /// Counts the data, and accepts it.
+    #[keyword("observe")]
+    Observe,
+}
+
+/// Takes the tenant from the data. This applies only to requests without a tenant header, from
+/// clients that would be allowed to send one.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct DataBlock {
+    /// The label that names the tenant of a Prometheus series, Loki stream or profile.
+    #[attr]
+    label: Option<String>,
+    /// The resource attribute that names the tenant of OpenTelemetry data.
+    #[attr]
+    resource_attribute: Option<String>,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        Tenant::new(&self.default_tenant).map_err(|error| {
+            ArgumentError::new("default_tenant", format!("is invalid: {error}"))
+        })?;
+        if self.series_idle_timeout < Duration::from_secs(1) {
+            return Err(ArgumentError::new(
+                "series_idle_timeout",
+                "must be at least 1s",
+            ));
+        }
+        let allowed = self.allowed_tenants.as_deref().unwrap_or_default();
+        limits::check_tenants("allowed_tenants", allowed)
+    }
+
+    fn limit_table(&self) -> Result<LimitTable, ComponentError> {
+        let files = self.files.iter().map(OverridesBlock::parse);
+        Ok(LimitTable {
+            defaults: self.limits.limits(),
+            overrides: self.overrides.iter().map(OverrideBlock::entry).collect(),
+            files: files.collect::<Result<Vec<_>, _>>().context("overrides")?,
+        })
+    }
+}
+
+/// This block has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// Keeps its policy in force until it is replaced or dropped.
+#[derive(Debug)]
+pub struct Component {
+    policy: Arc<TenantPolicy>,
+    issuers: Vec<Arc<JwtVerifier>>,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let limits = arguments.limit_table()?;
+        let shared = ctx.reload_state::<SharedVerifiers>();
+        let issuers = arguments.issuers.iter().map(|block| shared.get(block));
+        let issuers = issuers.collect::<Result<Vec<_>, _>>().context("from.jwt")?;
+        let logins = LoginMethods::new(arguments.certificate, &issuers, arguments.token.as_ref())?;
+        let policy = TenantPolicy {
+            excluded_receivers: NamePatterns(arguments.excluded_receivers),
+            credentials: logins.map(|logins| Arc::new(logins) as Arc<dyn CredentialVerifier>),
+            delegates: NamePatterns(arguments.delegates),
+            default_tenant: Tenant::new(&arguments.default_tenant)?,
+            allowed_tenants: arguments.allowed_tenants.map(NamePatterns),
+            resource_attribute: arguments.data.resource_attribute,
+            label: arguments.data.label,
+            limits,
+            only_observes: arguments.mode == LimitMode::Observe,
+            counts_series: arguments.count_series,
+            series_idle_timeout: arguments.series_idle_timeout,
+        };
+        Ok(Self {
+            policy: Arc::new(policy),
+            issuers,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    fn install(&self) {
+        self.ctx.services().tenants().install(&self.policy);
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        stop.run_until_cancelled(self.refresh_keys()).await;
+        Ok(())
+    }
+}
+
+impl Component {
+    /// Keeps the issuers' keys current, and reports failures as health.
+    async fn refresh_keys(&self) {
+        let mut reported = None;
+        loop {
+            let results = join_all(self.issuers.iter().map(|issuer| issuer.refresh())).await;
+            let failure = results.into_iter().find_map(Result::err);
+            if reported.as_ref() != Some(&failure) {
+                self.ctx.report(match &failure {
+                    Some(failure) => Health::unhealthy(failure),
+                    None => Health::healthy("tenancy settings are in force"),
+                });
+                reported = Some(failure);
+            }
+            tokio::time::sleep(KEYS_CHECK_INTERVAL).await;
+        }
+    }
+}
+
+impl Drop for Component {
+    fn drop(&mut self) {
+        self.ctx.services().tenants().uninstall(&self.policy);
+    }
+}

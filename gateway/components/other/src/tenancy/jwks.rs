@@ -1,0 +1,175 @@
+//! Fetches and caches the signing keys of an OpenID Connect issuer.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use common::blocks::http_client::{HttpClient, url};
+use engine::{
+    batch::Refusal,
+    graph::{ComponentError, ErrorContext},
+};
+use http::HeaderMap;
+use jsonwebtoken::{
+    AlgorithmFamily, DecodingKey, Header,
+    jwk::{Jwk, PublicKeyUse},
+};
+use serde_json::Value;
+use tokio::time::{Instant, sleep_until};
+
+/// The timeout of each request to the issuer. Clients can be waiting for two of them.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The minimum time between fetches, so that forged key IDs cannot flood the issuer.
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// The largest discovery document or key set.
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+
+/// The most verified tokens that are cached. A signature check costs more than a small request.
+const VERIFIED_MAX: usize = 20_000;
+
+/// The keys of one fetch, and the tokens that they have verified.
+#[derive(Debug, Default)]
+pub(super) struct SigningKeys {
+    /// The keys as the issuer published them.
+    published: Vec<Value>,
+    keys: Vec<(Option<String>, DecodingKey)>,
+    /// The login and expiry time of tokens, by their SHA-256 hash.
+    verified: Mutex<HashMap<[u8; 32], (String, u64)>>,
+}
+
+impl SigningKeys {
+    /// Skips keys of unknown types, encryption keys, and symmetric keys, which anyone who can read
+    /// the key set could sign with.
+    fn new(published: Vec<Value>) -> Self {
+        let usable = |value: &Value| {
+            let jwk: Jwk = serde_json::from_value(value.clone()).ok()?;
+            let key = DecodingKey::from_jwk(&jwk).ok()?;
+            let signs = jwk.common.public_key_use != Some(PublicKeyUse::Encryption);
+            (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk.common.key_id, key))
+        };
+        Self {
+            keys: published.iter().filter_map(usable).collect(),
+            published,
+            verified: Mutex::default(),
+        }
+    }
+
+    /// The keys that may have signed a token.
+    pub(super) fn candidates(&self, header: &Header) -> Vec<&DecodingKey> {
+        let fits = |(id, key): &&(Option<String>, DecodingKey)| {
+            let has_id = id.is_none() || header.kid.is_none() || *id == header.kid;
+            has_id && key.family() == header.alg.family()
+        };
+        self.keys.iter().filter(fits).map(|(_, key)| key).collect()
+    }
+
+    /// The login of a token that was verified before and has not expired.
+    pub(super) fn cached(&self, hash: &[u8; 32]) -> Option<String> {
+        let verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let (name, expiry) = verified.get(hash)?;
+        (jsonwebtoken::get_current_timestamp() < *expiry).then(|| name.clone())
+    }
+
+    pub(super) fn cache(&self, hash: [u8; 32], name: String, expiry: u64) {
+        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if verified.len() >= VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(hash, (name, expiry));
+    }
+}
+
+/// An issuer's current keys. They stay in use while the issuer is unreachable.
+#[derive(Debug)]
+pub(super) struct KeyCache {
+    client: HttpClient,
+    issuer: String,
+    jwks_url: Option<String>,
+    keys: ArcSwap<SigningKeys>,
+    /// The start and the result of the last fetch. It is locked during a fetch.
+    last_fetch: tokio::sync::Mutex<Option<(Instant, Result<(), Refusal>)>>,
+}
+
+impl KeyCache {
+    pub(super) fn new(client: HttpClient, issuer: String, jwks_url: Option<String>) -> Self {
+        Self {
+            client,
+            issuer,
+            jwks_url,
+            keys: ArcSwap::default(),
+            last_fetch: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub(super) fn keys(&self) -> Arc<SigningKeys> {
+        self.keys.load_full()
+    }
+
+    /// Fetches the keys unless they are newer than `age_max`. Concurrent callers share one fetch.
+    ///
+    /// # Errors
+    /// A retryable refusal: a client must not drop data because the issuer is down.
+    pub(super) async fn refresh(&self, age_max: Duration) -> Result<(), Refusal> {
+        let called = Instant::now();
+        let mut last_fetch = self.last_fetch.lock().await;
+        if let Some((started, result)) = &*last_fetch {
+            if *started >= called || (result.is_ok() && called - *started < age_max) {
+                return result.clone();
+            }
+            sleep_until(*started + FETCH_INTERVAL_MIN).await;
+        }
+        let failed = |cause: &dyn std::fmt::Display| {
+            let message = format!(
+                "failed to fetch the signing keys of {}: {cause}",
+                self.issuer
+            );
+            Refusal::unavailable("issuer_unavailable", message)
+        };
+        // Recorded first, so that a client that disconnects does not bypass the interval.
+        let cancelled = Err(failed(&"the request was cancelled"));
+        let (_, result) = last_fetch.insert((Instant::now(), cancelled));
+        *result = self.fetch().await.map_err(|error| failed(&error));
+        result.clone()
+    }
+
+    async fn fetch(&self) -> Result<(), ComponentError> {
+        let jwks_url = match &self.jwks_url {
+            Some(url) => url.clone(),
+            None => {
+                let base = self.issuer.trim_end_matches('/');
+                let url = format!("{base}/.well-known/openid-configuration");
+                let discovery = self.get(&url).await.context("discovery document")?;
+                let jwks_url = discovery["jwks_uri"].as_str();
+                jwks_url
+                    .ok_or("the discovery document has no jwks_uri")?
+                    .to_owned()
+            }
+        };
+        let document = self.get(&jwks_url).await.context("key set")?;
+        let new = SigningKeys::new(document["keys"].as_array().cloned().unwrap_or_default());
+        if new.keys.is_empty() {
+            return Err("the key set has no RSA, ECDSA or Ed25519 signing key".into());
+        }
+        if new.published != self.keys().published {
+            self.keys.store(Arc::new(new));
+        }
+        Ok(())
+    }
+
+    async fn get(&self, address: &str) -> Result<Value, ComponentError> {
+        let (address, headers) = (url(address)?, HeaderMap::new());
+        let response = self
+            .client
+            .get_whole(&address, &headers, FETCH_TIMEOUT, DOCUMENT_BYTES_MAX);
+        let response = response.await?;
+        if !response.status().is_success() {
+            return Err(format!("the server responded with {}", response.status()).into());
+        }
+        Ok(serde_json::from_slice(response.body())?)
+    }
+}

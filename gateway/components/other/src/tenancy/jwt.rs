@@ -1,0 +1,205 @@
+//! Verifies JSON Web Tokens and reads the tenant from a claim.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
+};
+
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, url},
+    identity::unauthenticated,
+};
+use engine::{batch::Refusal, graph::ComponentError};
+use jsonwebtoken::{Header, Validation, dangerous::insecure_decode, errors::ErrorKind};
+use serde_json::Value;
+
+use super::jwks::{KeyCache, SigningKeys};
+
+/// Takes the tenant from a claim in a JWT that an OpenID Connect issuer has signed.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct JwtBlock {
+    /// The value that the token's `aud` claim must contain.
+    #[attr]
+    audience: String,
+    /// The claim that names the tenant. For a nested claim, use a JSON pointer such as
+    /// `/kubernetes.io/namespace`.
+    #[attr]
+    claim: String,
+    /// The tolerated difference between the issuer's clock and this host's.
+    #[attr(default = "30s")]
+    clock_skew: Duration,
+    /// The exact value of the token's `iss` claim.
+    #[attr]
+    issuer: String,
+    /// The URL of the signing keys. By default, it is discovered from `issuer`.
+    #[attr]
+    jwks_url: Option<String>,
+    /// How often the keys are fetched. A token that no known key verifies also causes a fetch.
+    #[attr(default = "5m")]
+    refresh_interval: Duration,
+    /// Configures the HTTP client that fetches the keys.
+    #[block(default)]
+    client: HttpClientArguments,
+}
+
+impl JwtBlock {
+    fn check(&self) -> Result<(), ArgumentError> {
+        for (argument, value) in [("audience", &self.audience), ("claim", &self.claim)] {
+            if value.is_empty() {
+                return Err(ArgumentError::new(argument, "must not be empty"));
+            }
+        }
+        let (argument, address) = match &self.jwks_url {
+            Some(address) => ("jwks_url", address),
+            None => ("issuer", &self.issuer),
+        };
+        url(address)
+            .map(drop)
+            .map_err(|error| ArgumentError::new(argument, error))
+    }
+}
+
+/// The verifiers of the running block. A change of limits reuses them, so that it does not depend
+/// on the issuer being reachable.
+#[derive(Debug, Default)]
+pub(super) struct SharedVerifiers(Mutex<Vec<Weak<JwtVerifier>>>);
+
+impl SharedVerifiers {
+    pub(super) fn get(&self, block: &JwtBlock) -> Result<Arc<JwtVerifier>, ComponentError> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|verifier| verifier.strong_count() > 0);
+        let mut running = all.iter().filter_map(Weak::upgrade);
+        if let Some(verifier) = running.find(|verifier| verifier.block == *block) {
+            return Ok(verifier);
+        }
+        let client = HttpClient::new(&block.client)?;
+        let verifier = Arc::new(JwtVerifier {
+            cache: KeyCache::new(client, block.issuer.clone(), block.jwks_url.clone()),
+            block: block.clone(),
+        });
+        all.push(Arc::downgrade(&verifier));
+        Ok(verifier)
+    }
+}
+
+/// Returns the login in a token, or `None` if it is not a JWT from one of the issuers.
+pub(super) async fn verify(
+    issuers: &[Arc<JwtVerifier>],
+    token: &str,
+    hash: [u8; 32],
+) -> Result<Option<String>, Refusal> {
+    if let Some(name) = issuers
+        .iter()
+        .find_map(|issuer| issuer.cache.keys().cached(&hash))
+    {
+        return Ok(Some(name));
+    }
+    // The unverified claims only select the issuer.
+    let Ok(unverified) = insecure_decode::<Value>(token) else {
+        return Ok(None);
+    };
+    let mut result = Ok(None);
+    for issuer in issuers {
+        if unverified.claims["iss"] == issuer.block.issuer {
+            result = issuer
+                .verify(token, &unverified.header, hash)
+                .await
+                .map(Some);
+            if result.as_ref().err().is_none_or(Refusal::is_retryable) {
+                break;
+            }
+        }
+    }
+    result
+}
+
+/// Verifies the tokens of one issuer.
+#[derive(Debug)]
+pub(super) struct JwtVerifier {
+    block: JwtBlock,
+    cache: KeyCache,
+}
+
+impl JwtVerifier {
+    /// Fetches the keys if they are due.
+    pub(super) async fn refresh(&self) -> Result<(), Refusal> {
+        self.cache.refresh(self.block.refresh_interval).await
+    }
+
+    async fn verify(
+        &self,
+        token: &str,
+        header: &Header,
+        hash: [u8; 32],
+    ) -> Result<String, Refusal> {
+        let mut keys = self.cache.keys();
+        let mut claims = self.claims(&keys, token, header)?;
+        if claims.is_none() {
+            // The issuer may have rotated its keys.
+            self.cache.refresh(Duration::ZERO).await?;
+            keys = self.cache.keys();
+            claims = self.claims(&keys, token, header)?;
+        }
+        let claims = claims
+            .ok_or_else(|| unauthenticated("the JWT's signature matches no key of its issuer"))?;
+        let name = self.login(&claims)?;
+        keys.cache(
+            hash,
+            name.clone(),
+            claims["exp"].as_f64().unwrap_or_default() as u64,
+        );
+        Ok(name)
+    }
+
+    /// Returns the validated claims, or `None` if no key matches the signature.
+    fn claims(
+        &self,
+        keys: &SigningKeys,
+        token: &str,
+        header: &Header,
+    ) -> Result<Option<Value>, Refusal> {
+        let mut validation = Validation::new(header.alg);
+        validation.set_required_spec_claims(&["aud", "exp", "iss"]);
+        validation.set_audience(&[&self.block.audience]);
+        validation.set_issuer(&[&self.block.issuer]);
+        validation.validate_nbf = true;
+        validation.leeway = self.block.clock_skew.as_secs();
+        for key in keys.candidates(header) {
+            let error = match jsonwebtoken::decode(token, key, &validation) {
+                Ok(token) => return Ok(Some(token.claims)),
+                Err(error) => error,
+            };
+            let problem = match error.kind() {
+                ErrorKind::InvalidSignature => continue,
+                ErrorKind::ExpiredSignature => "has expired".to_owned(),
+                ErrorKind::ImmatureSignature => "is not valid yet".to_owned(),
+                ErrorKind::InvalidAudience => {
+                    format!("is not for the audience {:?}", self.block.audience)
+                }
+                ErrorKind::MissingRequiredClaim(claim) => format!("has no claim {claim:?}"),
+                _ => format!("is invalid: {error}"),
+            };
+            return Err(unauthenticated(format!("the JWT {problem}")));
+        }
+        Ok(None)
+    }
+
+    fn login(&self, claims: &Value) -> Result<String, Refusal> {
+        let claim = &self.block.claim;
+        let value = claims.get(claim).or_else(|| claims.pointer(claim));
+        let value =
+            value.ok_or_else(|| unauthenticated(format!("the JWT has no claim {claim:?}")))?;
+        match value
+            .as_array()
+            .map_or(std::slice::from_ref(value), Vec::as_slice)
+        {
+            [Value::String(name)] if !name.is_empty() => Ok(name.clone()),
+            [Value::Number(number)] => Ok(number.to_string()),
+            _ => Err(unauthenticated(format!(
+                "the JWT's claim {claim:?} must name exactly one tenant"
+            ))),
+        }
+    }
+}
