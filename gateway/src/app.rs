@@ -4,6 +4,7 @@ mod observe;
 mod orphans;
 mod process;
 mod profile;
+mod tenant_lint;
 pub mod trial;
 
 use std::{
@@ -255,11 +256,12 @@ impl App {
 
     async fn read_and_load(&self) -> Result<String, LoadError> {
         let files = (self.sources)().map_err(LoadError::Unreadable)?;
-        let loaded = self.engine.load(&files).await.map_err(|mut diagnostics| {
+        let mut loaded = self.engine.load(&files).await.map_err(|mut diagnostics| {
             diagnostics = alloy::annotate(&files, diagnostics);
             diagnostics.sort();
             LoadError::Wrong(diagnostics)
         })?;
+        loaded.warnings.extend(tenant_lint::unsent_tenants(&files));
         log_reload(&loaded, "configuration loaded");
         self.warn_about_orphans().await;
         Ok(hash(&files))
@@ -323,12 +325,16 @@ impl App {
         }
         // Peers take over this node's work before its components stop.
         self.services.tier().leave().await;
-        // Admin authentication stays enforced during shutdown.
+        // Authentication stays enforced during shutdown.
         self.services.gate().seal();
+        self.services.tenants().seal();
         self.services.remote_graph().close().await;
         self.services.listeners().close();
         tokio::join!(self.engine.stop(), self.remote.stop());
         self.services.tier().stop().await;
+        if let Some(storage) = self.services.storage() {
+            self.services.tenants().save_usage(storage).await;
+        }
         let log = self.services.log().clone();
         let _ = tokio::task::spawn_blocking(move || log.close()).await;
     }
@@ -339,6 +345,7 @@ pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
     let library = checking_library();
     let found = Engine::check(*registry::REGISTRY, stability, &library, files);
     let mut diagnostics = alloy::annotate(files, found);
+    diagnostics.extend(tenant_lint::unsent_tenants(files));
     diagnostics.sort();
     diagnostics
 }

@@ -6,7 +6,7 @@
 //! ```
 
 pub use engine::{
-    batch, cluster, delivery, discovery, graph, ledger, net, relabel, services, telemetry,
+    batch, cluster, delivery, discovery, graph, ledger, net, relabel, services, telemetry, tenancy,
     trace_tracker,
 };
 

@@ -19,6 +19,7 @@ mod profiles;
 mod queue_operations;
 mod status;
 mod support;
+mod tenants;
 mod trial;
 
 use std::{
@@ -127,6 +128,8 @@ fn corten_api() -> Router<Arc<App>> {
             get(dead_letters::list).delete(dead_letters::remove),
         )
         .route("/api/v0/dead-letters/replay", post(dead_letters::replay))
+        .route("/api/v0/tenants", get(tenants::json))
+        .route("/api/v0/tenants.csv", get(tenants::csv))
         .route("/api/v0/queues", get(queue_operations::list))
         .route("/api/v0/queues/{operation}", post(queue_operations::change))
         .route("/api/v0/queues/pause", post(pause::pause))

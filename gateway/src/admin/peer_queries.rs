@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::findings;
+use super::{findings, tenants::UsagePage};
 use crate::{
     app::App,
     batch::{MemoryReservation, Refusal, RequestMetadata, Tenant},
@@ -31,6 +31,8 @@ pub(super) enum PeerQuery {
     Tenant(String),
     /// Requests a member's [`findings::TraceFinding`]s for a hexadecimal trace ID.
     Trace(String),
+    /// Requests a page of a member's usage, starting at this tenant name.
+    Usage(String),
 }
 
 /// Parses a hexadecimal trace ID. The 64-bit IDs of some tracers are padded with leading zeros.
@@ -92,7 +94,8 @@ pub(super) async fn query_all<T: DeserializeOwned>(
     PeerResponses { given, silent }
 }
 
-async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
+/// Queries one other member, and returns its response as JSON.
+pub(super) async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
     let peer_request = PeerRequest {
         component: HANDLER.to_owned(),
         signal: protos::Signal::Logs,
@@ -115,6 +118,7 @@ async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
 async fn answer(app: &App, question: &PeerQuery) -> String {
     let answer = match question {
         PeerQuery::Tenant(name) => serde_json::to_string(&holding(app, name)),
+        PeerQuery::Usage(first) => serde_json::to_string(&UsagePage::of(app, first)),
         PeerQuery::Trace(id) => match trace_id(id) {
             Some(id) => serde_json::to_string(&findings::of(app, &id).await),
             None => return String::new(),

@@ -240,8 +240,11 @@ async fn start_background_tasks(
         let app = app.clone();
         async move { app.measure().await }
     });
+    let (tenants, directory) = (app.services().tenants().clone(), storage.to_owned());
+    tokio::spawn(async move { tenants.maintain(&directory).await });
     if app.services().tier().is_clustered() {
-        let app = app.clone();
+        let (app, services) = (app.clone(), app.services().clone());
+        tokio::spawn(async move { services.tenants().share_limits(services.tier()).await });
         tokio::spawn(async move { app.report_load().await });
     }
     match app.readiness().await {

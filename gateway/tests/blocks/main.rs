@@ -9,3 +9,4 @@ mod live;
 mod metrics;
 mod remote;
 mod self_telemetry;
+mod tenancy;

@@ -10,4 +10,5 @@ mod otlp;
 mod push;
 mod scraping;
 mod targets;
+mod tenants;
 mod traces;

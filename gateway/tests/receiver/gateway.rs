@@ -36,6 +36,7 @@ static TABLE: &[Definition] = &[
     Definition::component::<batch::Component>("otelcol.processor.batch", STABLE),
     Definition::component::<memory_limiter::Component>("otelcol.processor.memory_limiter", STABLE),
     Definition::component::<otlp::Component>("otelcol.receiver.otlp", STABLE),
+    Definition::block::<other::tenancy::Component>("tenancy", STABLE),
     Definition::component::<TestSink>("test.sink", STABLE),
 ];
 

@@ -159,3 +159,30 @@ async fn invalid_tls_settings_are_rejected_with_a_reason() {
         assert!(refused.contains(expected), "{refused}");
     }
 }
+
+#[tokio::test]
+async fn verified_certificate_names_the_tenant() {
+    let (authority, directory) = (TestAuthority::new(), tempfile::tempdir().unwrap());
+    let (ca, (certificate, key)) = (directory.path().join("ca"), authority.issue("localhost"));
+    fs::write(&ca, authority.pem()).unwrap();
+    let setup = GatewaySetup {
+        grpc: &format!(
+            "tls {{ cert_pem = {certificate:?}\nkey_pem = {key:?}\nclient_ca_file = {ca:?} }}"
+        ),
+        components: "tenancy { from.certificate { field = \"dns_name\"\nprefix = \"team.\" } }",
+        ..GatewaySetup::default()
+    };
+    let gateway = Gateway::start("certificate_tenant", setup).await;
+    for (name, is_accepted) in [("team.shop", true), ("shop", false)] {
+        let tls = client(&authority, Some(authority.issue(name)));
+        assert_eq!(sends(gateway.grpc, &tls).await, is_accepted, "{name}");
+    }
+    let arrived = gateway.arrived();
+    assert!(
+        arrived
+            .iter()
+            .map(|batch| batch.context.tenant.as_str())
+            .eq(["shop"])
+    );
+    gateway.stop().await;
+}

@@ -42,6 +42,7 @@ PAGES = {
     "down": "/missing?q=shop-1",
     "trace": "/missing?q=" + "a" * 32,
     "cost": "/cost",
+    "tenants": "/tenants",
     "cluster": "/clustering",
     "remote": "/remotecfg",
 }

@@ -70,16 +70,18 @@ pub(crate) enum NavigationTab {
     Live,
     Missing,
     Cost,
+    Tenants,
     Cluster,
 }
 
-const TABS: [(NavigationTab, &str, &str); 7] = [
+const TABS: [(NavigationTab, &str, &str); 8] = [
     (NavigationTab::Overview, "Overview", "/"),
     (NavigationTab::Pipeline, "Pipeline", "/graph"),
     (NavigationTab::Queues, "Queues", "/queues"),
     (NavigationTab::Live, "Live", "/live"),
     (NavigationTab::Missing, "Why missing?", "/missing"),
     (NavigationTab::Cost, "Cost", "/cost"),
+    (NavigationTab::Tenants, "Tenants", "/tenants"),
     (NavigationTab::Cluster, "Cluster", "/clustering"),
 ];
 
@@ -87,7 +89,10 @@ impl NavigationTab {
     /// Whether the tab's pages refresh as a whole by default. The others show query results or
     /// refresh only a part.
     fn is_fresh(self) -> bool {
-        !matches!(self, Self::Queues | Self::Live | Self::Missing)
+        !matches!(
+            self,
+            Self::Queues | Self::Live | Self::Missing | Self::Tenants
+        )
     }
 }
 

@@ -12,6 +12,7 @@ mod missing_data;
 mod overview;
 mod pipeline;
 mod queues;
+mod tenants;
 mod trace;
 mod trial;
 mod trial_files;
@@ -109,6 +110,7 @@ pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
         .route(&at("/complete/{*id}"), post(trial::complete))
         .route(&at("/missing"), get(missing::page))
         .route(&at("/cost"), get(cost::page))
+        .route(&at("/tenants"), get(tenants::page))
         .route(&at("/clustering"), get(cluster::page))
         .route(&at("/assets/{name}"), get(asset));
     if !prefix.is_empty() {

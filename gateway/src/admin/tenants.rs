@@ -1,0 +1,190 @@
+//! The usage of tenants, summed over the cluster, as JSON and CSV.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::{
+    Json,
+    extract::State,
+    http::{
+        StatusCode,
+        header::{CONTENT_DISPOSITION, CONTENT_TYPE},
+    },
+    response::{IntoResponse, Response},
+};
+use futures::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+
+use super::peer_queries::{self, PeerQuery};
+use crate::{app::App, batch::Signal, tenancy::TenantUsage};
+
+/// The tenants in one response from a peer, which is limited to 4 MiB.
+const PAGE_TENANTS: usize = 2000;
+
+/// The peers that are queried at a time, which bounds the memory for their responses.
+const CONCURRENT_PEERS: usize = 8;
+
+/// Part of one member's usage.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct UsagePage {
+    tenants: Vec<(String, TenantUsage)>,
+    /// The first tenant of the next page.
+    next: Option<String>,
+}
+
+impl UsagePage {
+    pub(super) fn of(app: &App, first: &str) -> Self {
+        let mut rest = app
+            .services()
+            .tenants()
+            .usage()
+            .split_off(first)
+            .into_iter();
+        Self {
+            tenants: rest.by_ref().take(PAGE_TENANTS).collect(),
+            next: rest.next().map(|(name, _)| name),
+        }
+    }
+}
+
+/// The usage of all members.
+#[derive(Debug, Serialize)]
+pub(super) struct ClusterUsage {
+    pub(super) tenants: BTreeMap<String, TenantUsage>,
+    /// The members whose usage is missing from the sums.
+    pub(super) unreachable_nodes: Vec<String>,
+}
+
+impl ClusterUsage {
+    pub(super) async fn collect(app: &App) -> Self {
+        let status = app.services().tier().standing();
+        let peers = status.map(|status| status.peers).unwrap_or_default();
+        let mut sum = Self {
+            tenants: app.services().tenants().usage(),
+            unreachable_nodes: Vec::new(),
+        };
+        let others = peers.into_iter().filter(|peer| !peer.is_self);
+        let query = |name: String| async move { (usage_of(app, &name).await, name) };
+        let queries: Vec<_> = others.map(|peer| query(peer.name)).collect();
+        let mut responses = stream::iter(queries).buffered(CONCURRENT_PEERS);
+        while let Some((tenants, member)) = responses.next().await {
+            let Some(tenants) = tenants else {
+                sum.unreachable_nodes.push(member);
+                continue;
+            };
+            for (name, usage) in tenants {
+                sum.tenants.entry(name).or_default().merge(&usage);
+            }
+        }
+        sum
+    }
+
+    fn to_csv(&self) -> Result<Vec<u8>, csv::Error> {
+        let mut writer = csv::Writer::from_writer(Vec::new());
+        writer.write_field("tenant")?;
+        for signal in Signal::ALL {
+            writer.write_field(format!("{signal}_bytes"))?;
+            writer.write_field(format!("{signal}_items"))?;
+        }
+        writer.write_record([
+            "active_series",
+            "peak_series",
+            "active_streams",
+            "refused_items",
+            "over_limit_items",
+        ])?;
+        for (name, usage) in &self.tenants {
+            writer.write_field(as_text(name))?;
+            let accepted = usage.by_signal().map(|(_, of)| [of.bytes, of.items]);
+            let counts = accepted.into_iter().flatten().chain([
+                usage.active_series,
+                usage.peak_series,
+                usage.active_streams,
+                usage.refused.values().sum(),
+                usage.over_limit.values().sum(),
+            ]);
+            writer.write_record(counts.map(|count| count.to_string()))?;
+        }
+        writer
+            .into_inner()
+            .map_err(|error| error.into_error().into())
+    }
+}
+
+async fn usage_of(app: &App, member: &str) -> Option<Vec<(String, TenantUsage)>> {
+    let (mut tenants, mut next) = (Vec::new(), Some(String::new()));
+    while let Some(first) = next {
+        let response = peer_queries::send(app, member, &PeerQuery::Usage(first)).await?;
+        let page: UsagePage = serde_json::from_str(&response).ok()?;
+        tenants.extend(page.tenants);
+        next = page.next;
+    }
+    Some(tenants)
+}
+
+/// Prefixes an apostrophe to a name that a spreadsheet could read as a formula, number, date or
+/// Boolean.
+fn as_text(name: &str) -> String {
+    const MONTHS: [&str; 12] = [
+        "january",
+        "february",
+        "march",
+        "april",
+        "may",
+        "june",
+        "july",
+        "august",
+        "september",
+        "october",
+        "november",
+        "december",
+    ];
+    let lower = name.to_ascii_lowercase();
+    let word = lower.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-' || c == '.');
+    let is_date = word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(word));
+    let is_formula_or_number = name.starts_with(|c: char| !c.is_ascii_alphabetic());
+    if is_date || is_formula_or_number || lower == "true" || lower == "false" {
+        format!("'{name}")
+    } else {
+        name.to_owned()
+    }
+}
+
+pub(super) async fn json(State(app): State<Arc<App>>) -> Json<ClusterUsage> {
+    Json(ClusterUsage::collect(&app).await)
+}
+
+/// A CSV file cannot say that it is incomplete, so it is refused while a member is unreachable.
+pub(super) async fn csv(State(app): State<Arc<App>>) -> Response {
+    let usage = ClusterUsage::collect(&app).await;
+    if !usage.unreachable_nodes.is_empty() {
+        let message = format!(
+            "usage is incomplete, because these nodes did not respond: {}. Retry, or get the \
+             partial sums from /api/v0/tenants\n",
+            usage.unreachable_nodes.join(", ")
+        );
+        return (StatusCode::SERVICE_UNAVAILABLE, message).into_response();
+    }
+    let headers = [
+        (CONTENT_TYPE, "text/csv; charset=utf-8"),
+        (CONTENT_DISPOSITION, "attachment; filename=\"tenants.csv\""),
+    ];
+    match usage.to_csv() {
+        Ok(body) => (headers, body).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::as_text;
+
+    #[test]
+    fn names_stay_text_in_a_spreadsheet() {
+        for name in ["-A1", "007", "1e5", "(5)", "'a", "Sept-2", "TRUE"] {
+            assert_eq!(as_text(name), format!("'{name}"));
+        }
+        for name in ["", "team-1", "marketing", "a1"] {
+            assert_eq!(as_text(name), name);
+        }
+    }
+}

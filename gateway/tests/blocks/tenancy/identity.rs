@@ -1,0 +1,179 @@
+//! Logins, delegation, and tenants that the data names.
+
+use std::sync::{Arc, Mutex};
+
+use axum::{Json, routing::get};
+use jsonwebtoken::{Algorithm, EncodingKey, Header, get_current_timestamp, jwk::Jwk};
+use sha2::{Digest, Sha256};
+
+use super::{PushProtocol::*, *};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn token_outranks_header_and_data_unless_it_may_delegate() {
+    let [a, edge] = ["secret-a", "secret-edge"].map(Sha256::digest);
+    let gateway = TenantGateway::start(&format!(
+        r#"tenancy {{
+            delegates = ["edge-*"]
+            from.token {{ tokens = {{"{a:x}" = "a", "{edge:X}" = "edge-1"}} }}
+            from.data {{
+                label              = "team"
+                resource_attribute = "team"
+            }}
+        }}"#
+    ))
+    .await;
+    let bearer = |token| ("authorization", token);
+    let (a, edge) = (bearer("Bearer secret-a"), bearer("bearer secret-edge"));
+    let (as_b, items) = (("x-scope-orgid", "b"), [("c", "1"), ("d", "1")]);
+    for protocol in PROTOCOLS {
+        let send = async |headers: &[_]| gateway.send(protocol, headers, &items).await;
+        assert_response(send(&[as_b]).await, 401, "no credentials");
+        assert_response(
+            send(&[bearer("Bearer guess")]).await,
+            401,
+            "not a known API token",
+        );
+        assert_response(send(&[a, as_b]).await, 403, "delegates");
+        assert_response(
+            send(&[edge, ("x-scope-orgid", "a/b")]).await,
+            400,
+            "not a valid tenant",
+        );
+        assert_accepted(send(&[a]).await);
+        // b:secret-a
+        assert_accepted(send(&[bearer("Basic YjpzZWNyZXQtYQ==")]).await);
+        assert_accepted(send(&[edge, as_b]).await);
+        assert_accepted(send(&[edge]).await);
+    }
+    gateway
+        .expect_stored(&[("a", 12), ("b", 6), ("c", 3), ("d", 3)])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenant_that_is_not_allowed_does_not_fail_the_rest_of_a_request() {
+    let gateway = TenantGateway::start(
+        r#"tenancy {
+            allowed_tenants    = ["team-*"]
+            excluded_receivers = ["loki.*"]
+            from.data { resource_attribute = "team" }
+        }"#,
+    )
+    .await;
+    let items = [("team-a", "1"), ("other", "1")];
+    assert_response(
+        gateway.send(Otlp, &[], &items).await,
+        200,
+        "allowed_tenants",
+    );
+    assert_response(
+        gateway.send(Otlp, &[], &items[1..]).await,
+        403,
+        "allowed_tenants",
+    );
+    assert_response(
+        gateway.send(RemoteWrite, &[], &items).await,
+        401,
+        "no tenant",
+    );
+    assert_accepted(gateway.send(Loki, &[], &items).await);
+    gateway.expect_stored(&[("", 2), ("team-a", 1)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn processors_assign_data_that_has_no_tenant() {
+    let gateway = TenantGateway::start("").await;
+    for protocol in [Otlp, RemoteWrite] {
+        assert_accepted(
+            gateway
+                .send(protocol, &[], &[("a", "1"), ("b", "1"), ("a", "2")])
+                .await,
+        );
+    }
+    gateway.expect_stored(&[("a", 4), ("b", 2)]).await;
+}
+
+/// An OpenID Connect issuer with one key. It responds with 503 while it has none.
+struct MockIssuer {
+    url: String,
+    key: Arc<Mutex<Option<Jwk>>>,
+}
+
+impl MockIssuer {
+    async fn start() -> Self {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let key = Arc::<Mutex<Option<Jwk>>>::default();
+        let keys = async |State(key): State<Arc<Mutex<Option<Jwk>>>>| {
+            let key = key.lock().unwrap().clone();
+            let keys = key.map(|key| Json(json!({"keys": [{"kty": "future"}, key]})));
+            keys.ok_or(StatusCode::SERVICE_UNAVAILABLE)
+        };
+        let discovery = Json(json!({"issuer": url, "jwks_uri": format!("{url}/keys")}));
+        let routes = Router::new()
+            .route("/.well-known/openid-configuration", get(discovery))
+            .route("/keys", get(keys))
+            .with_state(key.clone());
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+        Self { url, key }
+    }
+
+    fn publish(&self, key: Option<&EncodingKey>) {
+        let jwk = key.map(|key| Jwk::from_encoding_key(key, Algorithm::ES256).unwrap());
+        *self.key.lock().unwrap() = jwk;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jwt_is_verified_through_key_rotation_and_issuer_outages() {
+    let issuer = MockIssuer::start().await;
+    let gateway = TenantGateway::start(&format!(
+        r#"tenancy {{
+            from.jwt {{
+                issuer   = "{}"
+                audience = "telemetry"
+                claim    = "/org/team"
+            }}
+        }}"#,
+        issuer.url
+    ))
+    .await;
+    let generate =
+        |()| EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+    let ([old, new], now) = ([(); 2].map(generate), get_current_timestamp());
+    let sign = |key: &EncodingKey, claim: &str, value: Value| {
+        let mut claims = json!({"iss": issuer.url, "aud": ["telemetry"], "exp": now + 3600, "org": {"team": "a"}});
+        claims[claim] = value;
+        jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, key).unwrap()
+    };
+    let send = async |token: &str| {
+        let header = format!("Bearer {token}");
+        gateway
+            .send(Loki, &[("authorization", &header)], &[("x", "1")])
+            .await
+    };
+    let [by_old, by_new] = [&old, &new].map(|key| sign(key, "sub", json!("pod")));
+    assert_response(send(&by_old).await, 503, "signing keys");
+    issuer.publish(Some(&old));
+    assert_accepted(send(&by_old).await);
+    for (claim, value, expected) in [
+        ("exp", json!(now - 3600), "expired"),
+        ("nbf", json!(now + 3000), "not valid yet"),
+        ("aud", json!("other"), "audience"),
+        ("iss", json!("other"), "trusted issuer"),
+        ("org", json!({}), "no claim \"/org/team\""),
+        ("org", json!({"team": ["a", "b"]}), "exactly one"),
+    ] {
+        assert_response(send(&sign(&old, claim, value)).await, 401, expected);
+    }
+    assert_response(send(&by_new).await, 401, "signature");
+    // {"alg":"none"}
+    let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", by_old.split('.').nth(1).unwrap());
+    assert_eq!(send(&unsigned).await.0, 401);
+    issuer.publish(Some(&new));
+    assert_accepted(send(&by_new).await);
+    assert_response(send(&by_old).await, 401, "signature");
+    issuer.publish(None);
+    assert_accepted(send(&sign(&new, "org", json!({"team": ["b"]}))).await);
+    gateway.expect_stored(&[("a", 2), ("b", 1)]).await;
+}

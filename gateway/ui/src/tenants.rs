@@ -1,0 +1,122 @@
+//! The Tenants page: each tenant's usage, summed over the cluster.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+
+use crate::{
+    PageContext,
+    frame::{NavigationTab, nothing},
+    units,
+};
+
+/// The data for the Tenants page.
+#[derive(Clone, Debug, Default)]
+pub struct TenantsPage {
+    /// The text that the listed names contain.
+    pub filter: String,
+    /// The tenants, largest first.
+    pub rows: Vec<TenantRow>,
+    /// The number of tenants that are not shown.
+    pub more: usize,
+    /// The nodes whose usage is missing.
+    pub unreachable_nodes: Vec<String>,
+}
+
+/// The usage of one tenant.
+#[derive(Clone, Debug, Default)]
+pub struct TenantRow {
+    /// The name, which is empty for data without a tenant.
+    pub name: String,
+    /// Accepted bytes.
+    pub bytes: u64,
+    /// Accepted log records, samples, profiles and spans.
+    pub items: [u64; 4],
+    /// Active metric series.
+    pub active_series: u64,
+    /// Active log streams.
+    pub active_streams: u64,
+    /// Refused items by reason.
+    pub refused: BTreeMap<String, u64>,
+    /// Items over a limit, by the limit's name.
+    pub over_limit: BTreeMap<String, u64>,
+    /// The label with the most new values.
+    pub growing_label: Option<String>,
+}
+
+impl TenantsPage {
+    /// Renders the page.
+    pub fn render(&self, frame: &PageContext) -> String {
+        let numbers = [
+            "Size",
+            "Log records",
+            "Samples",
+            "Profiles",
+            "Spans",
+            "Series",
+            "Streams",
+        ];
+        let content = html! {
+            h1 { "Tenants" }
+            p.note {
+                "Totals across restarts, summed over the cluster. Sizes are uncompressed. Series "
+                "and streams are those active now, and are counted only with a tenancy block. "
+                "Download as " a href=(frame.link("/api/v0/tenants.csv")) { "CSV" }
+                " or " a href=(frame.link("/api/v0/tenants")) { "JSON" } "."
+            }
+            @if !self.unreachable_nodes.is_empty() {
+                p { strong { "These nodes did not respond, so their usage is missing: " }
+                    (self.unreachable_nodes.join(", ")) }
+            }
+            form.search method="get" action=(frame.link("/tenants")) {
+                input type="search" name="name" value=(self.filter) placeholder="Tenant name"
+                    aria-label="Tenant name";
+                button { "Search" }
+            }
+            @if self.rows.is_empty() {
+                (nothing("No matching tenant has sent data."))
+            } @else {
+                div.scroll {
+                    table {
+                        thead {
+                            tr {
+                                th { "Tenant" }
+                                @for heading in numbers { th.number { (heading) } }
+                                th { "Refused items" }
+                                th { "Items over a limit" }
+                            }
+                        }
+                        tbody { @for row in &self.rows { (row.render()) } }
+                    }
+                }
+            }
+            @if self.more > 0 { p.note { "and " (units::whole(self.more as u64)) " more" } }
+        };
+        frame.page(NavigationTab::Tenants, "Tenants", &content)
+    }
+}
+
+impl TenantRow {
+    fn render(&self) -> Markup {
+        let counts = self
+            .items
+            .into_iter()
+            .chain([self.active_series, self.active_streams]);
+        html! {
+            tr {
+                td.id { @if self.name.is_empty() { span.opaque { "(no tenant)" } } @else { (self.name) } }
+                td.number { (units::bytes(self.bytes)) }
+                @for count in counts { td.number { (units::whole(count)) } }
+                td { (breakdown(&self.refused)) }
+                td {
+                    (breakdown(&self.over_limit))
+                    @if let Some(label) = &self.growing_label { "Growing label: " code { (label) } }
+                }
+            }
+        }
+    }
+}
+
+fn breakdown(counts: &BTreeMap<String, u64>) -> Markup {
+    html! { @for (name, count) in counts { div { (units::whole(*count)) " " code { (name) } } } }
+}
