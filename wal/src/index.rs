@@ -56,6 +56,9 @@ pub(crate) struct WalIndex {
     pub(crate) clock: IdAllocator,
     pub(crate) queues: BTreeMap<u32, QueueState>,
     pub(crate) streams: BTreeMap<u32, StreamState>,
+    /// The streams that may have records. Idle tenants have streams too, so frequent scans visit
+    /// only these.
+    pub(crate) untrimmed: BTreeSet<u32>,
     /// The destinations that have a share even without a queue.
     pub(crate) reserved_shares: Vec<Weak<Pool>>,
     names: HashMap<Arc<str>, u32>,
@@ -107,6 +110,12 @@ impl WalIndex {
         }
         self.sets.entry(stream.members.clone()).or_insert(id);
         self.streams.insert(id, stream);
+        self.untrimmed.insert(id);
+    }
+
+    fn untrimmed_streams(&self) -> impl Iterator<Item = (&u32, &StreamState)> {
+        let ids = self.untrimmed.iter();
+        ids.filter_map(|id| self.streams.get_key_value(id))
     }
 
     /// The stream of a set of queues, which is created on first use.
@@ -133,6 +142,9 @@ impl WalIndex {
         self.names.remove(&state.name);
         self.dirty.remove(&id);
         self.tails_bytes -= state.tail.turn_off();
+        if !state.reader {
+            state.wake.notify_one();
+        }
         let mut orphans = Vec::new();
         for stream in state.below.keys() {
             let Some(entry) = self.streams.get_mut(stream) else {
@@ -194,8 +206,7 @@ impl WalIndex {
 
     /// Bytes that are pending for at least one queue, each counted once.
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.streams
-            .iter()
+        self.untrimmed_streams()
             .fold(0, |sum, (id, stream)| sum + self.stream_bytes(*id, stream))
     }
 
@@ -300,7 +311,7 @@ impl WalIndex {
     /// `from..to`.
     pub(crate) fn trims(&self) -> Vec<(u32, u64, u64)> {
         let mut trims = Vec::new();
-        for (id, stream) in &self.streams {
+        for (id, stream) in self.untrimmed_streams() {
             let members = stream
                 .members
                 .iter()

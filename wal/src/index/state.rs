@@ -41,8 +41,9 @@ pub(crate) struct QueueState {
     pub(crate) reader: bool,
     /// Notified when there are new records.
     pub(crate) wake: Arc<Notify>,
-    /// Its position in each of its streams.
-    pub(crate) below: BTreeMap<u32, StreamCursor>,
+    /// Its position in each of its streams. Boxed, because a map allocates space for eleven values
+    /// and most queues have one.
+    pub(crate) below: BTreeMap<u32, Box<StreamCursor>>,
     /// All of its records below this were dispatched.
     pub(crate) next: u64,
     /// All records below this were dispatched before the last restart.
@@ -108,7 +109,7 @@ impl QueueState {
         self.kept = progress.ledger;
         for (stream, below) in progress.below {
             if let Some(place) = self.below.get_mut(&stream) {
-                *place = StreamCursor { below, read: below };
+                **place = StreamCursor { below, read: below };
             }
         }
         self.tail.turn_off();
@@ -147,6 +148,16 @@ impl QueueState {
             place.read = place.below;
         }
         self.tail.turn_off()
+    }
+
+    /// Frees the buffers of a queue that has no pending records and no reader, and returns the
+    /// memory that the tail held. The tail stays enabled, so that the next reader need not read
+    /// from disk.
+    pub(crate) fn release_buffers(&mut self) -> usize {
+        self.window.shrink_to_fit();
+        let freed = self.tail.turn_off();
+        self.tail.turn_on(self.next);
+        freed
     }
 
     /// Advances past a record, and returns what is missing from its stream before it.

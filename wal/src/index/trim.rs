@@ -1,7 +1,7 @@
 //! Schedules the deletion of records that every queue of a stream has acknowledged.
 //!
 //! Records trimmed before a checkpoint never reach RocksDB and free their memory, so trims should
-//! be prompt. Each trim is fsynced and visits all streams, so they should also be rare. One trim
+//! be prompt. Each trim is fsynced and visits many streams, so they should also be rare. One trim
 //! per 1/32 of the write buffer balances the two.
 
 use std::time::Duration;
@@ -65,6 +65,12 @@ impl Trimmer {
             if let Some(stream) = index.streams.get_mut(stream) {
                 stream.trimmed = *to;
             }
+        }
+        if !trims.is_empty() {
+            index.untrimmed.retain(|id| {
+                let stream = index.streams.get(id);
+                stream.is_some_and(|stream| stream.head.sequence >= stream.trimmed)
+            });
         }
     }
 }

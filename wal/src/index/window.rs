@@ -95,6 +95,10 @@ impl WindowSlot {
 }
 
 impl AckWindow {
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.slots.shrink_to_fit();
+    }
+
     /// The first unacknowledged sequence, if any is dispatched.
     pub(crate) fn first(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.sequence)

@@ -338,6 +338,7 @@ impl WalIndex {
             if let Some(stream) = self.streams.get_mut(id) {
                 stream.head = *head;
                 stream.defined = true;
+                self.untrimmed.insert(*id);
             }
         }
         for stored in &group.records {

@@ -254,6 +254,29 @@ impl Queue {
         queue.map_or(0, |queue| index.pending(queue).bytes)
     }
 
+    /// Waits until the queue has pending records or is removed, or the WAL is closed. It needs much
+    /// less memory than a waiting [`Reader`]. Cancel-safe.
+    pub async fn until_pending(&self) {
+        while self.release_if_empty() && !self.shared.is_closed() {
+            self.wake.notified().await;
+        }
+        // A reader may be waiting for the same notification.
+        self.wake.notify_one();
+    }
+
+    /// Returns whether the queue exists and is empty, and frees its buffers if so.
+    fn release_if_empty(&self) -> bool {
+        let index = &mut *self.shared.index();
+        let queue = index.queues.get(&self.id);
+        if queue.is_none_or(|queue| index.pending(queue).records > 0) {
+            return false;
+        }
+        if let Some(queue) = index.queues.get_mut(&self.id).filter(|queue| !queue.reader) {
+            index.tails_bytes -= queue.release_buffers();
+        }
+        true
+    }
+
     /// Records before this position have been dispatched, possibly before a restart, so the
     /// destination may have them.
     pub fn handed_out(&self) -> Position {
