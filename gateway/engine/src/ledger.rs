@@ -12,9 +12,10 @@ mod history;
 mod pause;
 mod rates;
 mod retryable_failure;
+mod tenant_labels;
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet, btree_map::Entry},
+    collections::{BTreeMap, HashMap, btree_map::Entry},
     fmt,
     sync::{Arc, OnceLock, PoisonError, RwLock},
 };
@@ -35,19 +36,12 @@ pub use self::{
 };
 use self::{
     history::LedgerHistory, pause::PauseStore, rates::DeliveryRates,
-    retryable_failure::RetryableFailures,
+    retryable_failure::RetryableFailures, tenant_labels::TenantLabels,
 };
 use crate::{
     batch::{QueueKey, Signal, Tenant, dead_letters_of},
     telemetry::MetricsRegistry,
 };
-
-/// The most tenants that get their own label value. Clients choose tenant names, so the rest are
-/// counted together.
-const TENANTS_MAX: usize = 1000;
-
-/// The label value for tenants beyond [`TENANTS_MAX`].
-const OTHER: &str = "(other)";
 
 /// The prefix of the drop reason under which a queue counts dead-lettered items.
 pub const DEAD_LETTERED: &str = "dead_lettered:";
@@ -90,7 +84,7 @@ pub struct Ledger {
 struct LedgerState {
     /// A cache of the WAL's counters. Those of earlier runs are read from the WAL.
     tallies: RwLock<HashMap<LedgerKey, wal::PersistentCounter>>,
-    tenants: RwLock<HashSet<Tenant>>,
+    tenants: TenantLabels,
     log: OnceLock<wal::Wal>,
     /// The growth of each queue, and of the whole WAL under the key `None`.
     outlook: FillForecast<Option<QueueLabels>>,
@@ -148,6 +142,14 @@ impl Ledger {
 
     /// Stores the counts in this WAL, and exposes those that it already has.
     pub fn follow(&self, log: wal::Wal) {
+        // Otherwise every run could add the series of another 1,000 tenants.
+        for labels in log
+            .tallies()
+            .iter()
+            .filter_map(|tally| labels_of(tally.name()))
+        {
+            self.tenant_label(&Tenant::new(&labels.tenant).unwrap_or_default());
+        }
         let _ = self.shared.log.set(log);
     }
 
@@ -190,7 +192,7 @@ impl Ledger {
         tenant: &Tenant,
         outcome: ItemOutcome,
     ) -> Option<wal::PersistentCounter> {
-        let tenant = self.named(tenant);
+        let tenant = self.tenant_label(tenant);
         let key = LedgerKey {
             component: component.clone(),
             signal: signal.into(),
@@ -222,7 +224,11 @@ impl Ledger {
         let Ok(Ok(Some(stats))) = removed else {
             return false;
         };
-        let prefix = format!("{component}/{}/{}", key.signal, self.named(&key.tenant));
+        let prefix = format!(
+            "{component}/{}/{}",
+            key.signal,
+            self.tenant_label(&key.tenant)
+        );
         for (outcome, reason, items) in outcomes(&stats).filter(|(.., items)| *items > 0) {
             if let Ok(tally) = log.tally(&format!("{prefix}/{outcome}/{reason}")) {
                 tally.add(items);
@@ -231,25 +237,10 @@ impl Ledger {
         true
     }
 
-    /// The tenant's label value.
-    fn named(&self, tenant: &Tenant) -> Tenant {
-        if tenant.as_str().is_empty() {
-            return tenant.clone();
-        }
-        let tenants = &self.shared.tenants;
-        if tenants
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(tenant)
-        {
-            return tenant.clone();
-        }
-        let mut tenants = tenants.write().unwrap_or_else(PoisonError::into_inner);
-        if tenants.len() >= TENANTS_MAX {
-            return Tenant::new(OTHER).unwrap_or_default();
-        }
-        tenants.insert(tenant.clone());
-        tenant.clone()
+    /// The value of the `tenant` label in any metric: the tenant's name for the first 1,000 tenants,
+    /// and `(other)` for the rest.
+    pub fn tenant_label(&self, tenant: &Tenant) -> Tenant {
+        self.shared.tenants.of(tenant)
     }
 }
 
@@ -316,17 +307,21 @@ impl LedgerState {
     }
 
     /// The statistics of all queues that belong to a component. The two queues of a pair are added
-    /// up.
+    /// up, and so are the empty queues of tenants without a label value.
     fn queues(&self) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
         for stats in self.log.get().map(wal::Wal::queues).unwrap_or_default() {
             let Some((component, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
+            let tenant = match stats.records {
+                0 => self.tenants.of(&key.tenant),
+                _ => key.tenant,
+            };
             let labels = QueueLabels {
                 component: component.to_owned(),
                 signal: key.signal.as_str(),
-                tenant: key.tenant.to_string(),
+                tenant: tenant.to_string(),
             };
             match accounts.entry(labels) {
                 Entry::Vacant(entry) => drop(entry.insert(stats)),
@@ -335,11 +330,31 @@ impl LedgerState {
         }
         accounts
     }
+
+    /// The statistics of the queues, and the seconds until the first is full, by series.
+    fn queue_series(&self) -> (BTreeMap<QueueLabels, wal::QueueStats>, Vec<f64>) {
+        let queues = self.queues();
+        let survival = self.survival(&queues);
+        let mut series: BTreeMap<_, (wal::QueueStats, f64)> = BTreeMap::new();
+        for ((mut labels, stats), seconds) in queues.into_iter().zip(survival) {
+            let tenant = Tenant::new(&labels.tenant).unwrap_or_default();
+            labels.tenant = self.tenants.of(&tenant).to_string();
+            let entry = series.entry(labels).and_modify(|(sum, shortest)| {
+                sum.add(&stats);
+                *shortest = shortest.min(seconds);
+            });
+            entry.or_insert((stats, seconds));
+        }
+        let series = series.into_iter();
+        series
+            .map(|(labels, (stats, seconds))| ((labels, stats), seconds))
+            .unzip()
+    }
 }
 
 impl Collector for Ledger {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let queues = self.shared.queues();
+        let (queues, survival) = self.shared.queue_series();
         let mut items = encoder.encode_descriptor(
             "corten_ledger_items",
             "Number of items by outcome. For a destination, accepted = delivered + dropped + \
@@ -397,7 +412,7 @@ impl Collector for Ledger {
             let is_halted = i64::from(halted.halt(&labels.component).is_some());
             ConstGauge::new(is_halted).encode(family.encode_family(labels)?)?;
         }
-        self.shared.encode_survival(&queues, &mut encoder)?;
+        LedgerState::encode_survival(&queues, survival, &mut encoder)?;
         self.shared.encode_dead_letters(&mut encoder)
     }
 }
@@ -430,8 +445,8 @@ impl LedgerState {
     }
 
     fn encode_survival(
-        &self,
         queues: &BTreeMap<QueueLabels, wal::QueueStats>,
+        survival: Vec<f64>,
         encoder: &mut DescriptorEncoder<'_>,
     ) -> fmt::Result {
         let mut family = encoder.encode_descriptor(
@@ -441,7 +456,7 @@ impl LedgerState {
             None,
             MetricType::Gauge,
         )?;
-        for (labels, seconds) in queues.keys().zip(self.survival(queues)) {
+        for (labels, seconds) in queues.keys().zip(survival) {
             ConstGauge::new(seconds).encode(family.encode_family(labels)?)?;
         }
         Ok(())
@@ -499,7 +514,10 @@ impl LedgerState {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{
+        tenant_labels::{OTHER, TENANTS_MAX},
+        *,
+    };
 
     fn ledger(folder: &tempfile::TempDir) -> Ledger {
         let ledger = Ledger::default();

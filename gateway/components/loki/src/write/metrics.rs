@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::{batch::Tenant, graph::ComponentContext};
+use engine::{batch::Tenant, graph::ComponentContext, ledger::Ledger};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -13,6 +13,7 @@ use prometheus_client::{
 pub(super) struct WriteMetrics {
     component_id: String,
     host: String,
+    ledger: Ledger,
     sent_bytes: Family<EndpointLabels, Counter>,
     sent_entries: Family<EndpointLabels, Counter>,
     dropped_bytes: Family<DroppedLabels, Counter>,
@@ -68,6 +69,7 @@ impl WriteMetrics {
         Self {
             component_id: ctx.id().to_string(),
             host: host.to_owned(),
+            ledger: ctx.services().ledger().clone(),
             sent_bytes: metrics.family("loki_write_sent_bytes", "Number of bytes sent to Loki"),
             sent_entries: metrics.family(
                 "loki_write_sent_entries",
@@ -119,7 +121,7 @@ impl WriteMetrics {
         let labels = StatusLabels {
             component_id: self.component_id.clone(),
             host: self.host.clone(),
-            tenant: tenant.to_string(),
+            tenant: self.ledger.tenant_label(tenant).to_string(),
             status_code: status.map_or_else(|| "-1".to_owned(), |status| status.to_string()),
         };
         let durations = self.request_duration.get_or_create(&labels);
@@ -145,7 +147,7 @@ impl WriteMetrics {
         let labels = DroppedLabels {
             component_id: self.component_id.clone(),
             host: self.host.clone(),
-            tenant: tenant.to_string(),
+            tenant: self.ledger.tenant_label(tenant).to_string(),
             reason: reason.to_owned(),
         };
         self.dropped_entries.get_or_create(&labels).inc_by(entries);
@@ -156,7 +158,7 @@ impl WriteMetrics {
         EndpointLabels {
             component_id: self.component_id.clone(),
             host: self.host.clone(),
-            tenant: tenant.to_string(),
+            tenant: self.ledger.tenant_label(tenant).to_string(),
         }
     }
 }
