@@ -122,6 +122,14 @@ impl QueueConsumer {
         }
     }
 
+    /// Whether a new consumer could take over without loss: the queue is empty, and this one has
+    /// recorded no rejected series and no slow link.
+    pub(super) fn is_replaceable(&self) -> bool {
+        self.queue.pending_records() == 0
+            && self.context.suspects().is_empty()
+            && self.context.link.split_bytes().is_none()
+    }
+
     /// Logs a read error and returns the delay before the next read.
     fn report_read_error(&self, error: ReadError) -> Duration {
         let component = self.ctx.id();

@@ -109,6 +109,11 @@ impl AdaptiveConcurrency {
         Self::new(ceiling, gauge)
     }
 
+    /// Creates the limit of a tenant that has no series of its own.
+    pub(crate) fn without_metric(ceiling: usize) -> Self {
+        Self::new(ceiling, Gauge::default())
+    }
+
     /// Removes the series of a queue that no longer exists.
     pub(crate) fn remove_metric(metrics: &MetricsRegistry, component: &str, key: &QueueKey) {
         let (family, labels) = Self::metric(metrics, component, key);

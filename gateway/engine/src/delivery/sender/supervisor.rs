@@ -1,4 +1,7 @@
 //! Runs one consumer for each queue of a destination, and removes the queues of idle tenants.
+//!
+//! A destination with many queues parks the empty ones: their consumers end, and new ones start when
+//! data arrives.
 
 use std::{
     collections::HashMap,
@@ -8,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
     sync::Notify,
     task::JoinSet,
@@ -38,6 +41,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 pub(in crate::delivery) const CROWDED_QUEUES: usize = 3000;
 const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The number of consumers that keep running while their queues are empty. Each takes about 20 KiB.
+const RESIDENT_CONSUMERS: usize = 64;
+
+/// The first and the longest interval at which any other consumer checks whether it is idle.
+const IDLE_CHECKS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(5)];
+
 /// Queues removed in one round. Each removal is an fsync, and new consumers start between rounds.
 const REMOVALS_PER_ROUND: usize = 64;
 
@@ -66,7 +75,26 @@ pub(super) struct ConsumerSupervisor<'a> {
     /// All queues of a signal and a tenant go to the same backend, so they share one limit.
     limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>>,
     running: HashMap<Owned, RunningConsumers>,
-    tasks: JoinSet<()>,
+    /// A task returns its queue if that is to be parked.
+    tasks: JoinSet<Option<ParkedQueue>>,
+    /// Each completes when its queue needs a consumer again.
+    parked: FuturesUnordered<BoxFuture<'static, ParkedQueue>>,
+}
+
+/// An empty queue without a consumer.
+struct ParkedQueue {
+    owned: Owned,
+    slot: QueueSlot,
+    queue: wal::Queue,
+}
+
+impl ParkedQueue {
+    fn until_pending(self) -> BoxFuture<'static, Self> {
+        Box::pin(async move {
+            self.queue.until_pending().await;
+            self
+        })
+    }
 }
 
 /// The consumers of one queue pair. Dropping it stops them.
@@ -92,6 +120,7 @@ impl<'a> ConsumerSupervisor<'a> {
             limits: HashMap::new(),
             running: HashMap::new(),
             tasks: JoinSet::new(),
+            parked: FuturesUnordered::new(),
         }
     }
 
@@ -107,6 +136,13 @@ impl<'a> ConsumerSupervisor<'a> {
                     let opened = std::mem::take(&mut *lock(&sender.opened.pairs));
                     self.start_consumers(opened);
                 }
+                Some(ended) = self.tasks.join_next() => {
+                    if let Ok(Some(idle)) = ended {
+                        self.release_limit(&idle.owned.1);
+                        self.parked.push(idle.until_pending());
+                    }
+                }
+                Some(parked) = self.parked.next() => self.start_consumer(parked),
                 () = rescan.notified() => sender.open_leftovers().await?,
                 () = stop.cancelled() => break,
                 () = sleep_until(next_round) => {
@@ -123,9 +159,7 @@ impl<'a> ConsumerSupervisor<'a> {
     }
 
     fn start_consumers(&mut self, pairs: Vec<Owned>) {
-        while self.tasks.try_join_next().is_some() {}
         let sender = self.sender;
-        let (name, metrics) = (sender.name(), sender.ctx.services().metrics());
         for owned in pairs {
             let Some(pair) = lock(&sender.queues).get(&owned).cloned() else {
                 continue;
@@ -140,25 +174,63 @@ impl<'a> ConsumerSupervisor<'a> {
                     last_use: (0, Instant::now()),
                 }
             });
-            for (place, queue) in pair.queues() {
-                if running.places.contains(&place) {
-                    continue;
+            let mut queues = pair.queues();
+            queues.retain(|(place, _)| !running.places.contains(place));
+            running
+                .places
+                .extend(queues.iter().map(|(place, _)| *place));
+            for (place, queue) in queues {
+                let (owned, pair) = (owned.clone(), pair.clone());
+                let slot = QueueSlot { pair, place };
+                let opened = ParkedQueue { owned, slot, queue };
+                if self.may_park(&opened.owned) {
+                    self.parked.push(opened.until_pending());
+                } else {
+                    self.start_consumer(opened);
                 }
-                running.places.push(place);
-                let key = &owned.1;
-                let limit = self.limits.entry(key.clone()).or_insert_with(|| {
-                    let ceiling = self.settings.consumers;
-                    Arc::new(AdaptiveConcurrency::of(metrics, &name, key, ceiling))
-                });
-                let slot = QueueSlot {
-                    pair: pair.clone(),
-                    place,
-                };
-                let context = sender.context(key, limit, self.permits.for_queue(), &self.bisection);
-                let consumer = sender.consumer(context, queue, slot, &self.settings);
-                let supervised = supervise(Arc::new(consumer), running.stop.clone());
-                self.tasks.spawn(supervised);
             }
+        }
+    }
+
+    /// An inherited queue is never parked, because it counts as stranded without a consumer.
+    fn may_park(&self, (owner, _): &Owned) -> bool {
+        self.tasks.len() >= RESIDENT_CONSUMERS && *owner == self.sender.name()
+    }
+
+    fn start_consumer(&mut self, parked: ParkedQueue) {
+        let (sender, may_park) = (self.sender, self.may_park(&parked.owned));
+        let (pair, place) = (parked.slot.pair.clone(), parked.slot.place);
+        // The pair may have been closed, and even opened again, while the queue was parked.
+        let running = self.running.get(&parked.owned);
+        let running = running.filter(|running| Arc::ptr_eq(&running.pair, &pair));
+        let Some(running) = running.filter(|_| !parked.queue.is_removed()) else {
+            return;
+        };
+        let key = &parked.owned.1;
+        let limit = self.limits.entry(key.clone()).or_insert_with(|| {
+            let (services, ceiling) = (sender.ctx.services(), self.settings.consumers);
+            Arc::new(
+                if services.ledger().tenant_label(&key.tenant) == key.tenant {
+                    AdaptiveConcurrency::of(services.metrics(), &sender.name(), key, ceiling)
+                } else {
+                    AdaptiveConcurrency::without_metric(ceiling)
+                },
+            )
+        });
+        let (queue, slot) = (parked.queue.clone(), QueueSlot { pair, place });
+        let context = sender.context(key, limit, self.permits.for_queue(), &self.bisection);
+        let consumer = sender.consumer(context, queue, slot, &self.settings);
+        let supervised = supervise(Arc::new(consumer), running.stop.clone(), may_park);
+        self.tasks
+            .spawn(supervised.map(|is_idle| is_idle.then_some(parked)));
+    }
+
+    /// Drops the concurrency limit of a signal and tenant, unless a consumer uses it.
+    fn release_limit(&mut self, key: &QueueKey) {
+        if self.limits.get(key).map(Arc::strong_count) == Some(1) {
+            self.limits.remove(key);
+            let metrics = self.sender.ctx.services().metrics();
+            AdaptiveConcurrency::remove_metric(metrics, &self.sender.name(), key);
         }
     }
 
@@ -204,8 +276,9 @@ impl<'a> ConsumerSupervisor<'a> {
 }
 
 /// Runs a consumer until `stop` is cancelled. It gives up the queue while an operator's command
-/// works on it, and restarts after a panic, which affects only its own tenant.
-async fn supervise(consumer: Arc<QueueConsumer>, stop: CancellationToken) {
+/// works on it, and restarts after a panic, which affects only its own tenant. If it `may_park`, it
+/// also ends when it is idle, and returns true.
+async fn supervise(consumer: Arc<QueueConsumer>, stop: CancellationToken, may_park: bool) -> bool {
     let (ctx, queue) = (&consumer.ctx, consumer.queue.name());
     let queue_lock = ctx.services().queues().lock_of(queue);
     while let Some(guard) = stop.run_until_cancelled(queue_lock.acquire()).await {
@@ -213,6 +286,17 @@ async fn supervise(consumer: Arc<QueueConsumer>, stop: CancellationToken) {
         let mut run = pin!(AssertUnwindSafe(consumer.clone().run(pause.clone())).catch_unwind());
         let ended = tokio::select! {
             ended = &mut run => ended,
+            () = until_idle(&consumer), if may_park => {
+                // The consumer runs in this task, so it cannot start a request before it stops.
+                pause.cancel();
+                match run.await {
+                    Ok(()) => {
+                        consumer.pauses.end(ctx, queue);
+                        return true;
+                    }
+                    panicked => panicked,
+                }
+            }
             () = queue_lock.preempted() => {
                 pause.cancel();
                 let ended = run.await;
@@ -232,5 +316,21 @@ async fn supervise(consumer: Arc<QueueConsumer>, stop: CancellationToken) {
             consumer.pauses.begin(ctx, queue, reason);
             stop.run_until_cancelled(sleep(PANIC_BACKOFF)).await;
         }
+    }
+    false
+}
+
+/// Completes when a consumer has had nothing to send for one interval. The intervals grow, so the
+/// consumer of a busy queue outlasts short gaps.
+async fn until_idle(consumer: &QueueConsumer) {
+    let [mut interval, longest] = IDLE_CHECKS;
+    let accepted = || consumer.slot.pair.accepted();
+    loop {
+        let before = accepted();
+        sleep(interval).await;
+        if accepted() == before && consumer.is_replaceable() {
+            return;
+        }
+        interval = (2 * interval).min(longest);
     }
 }
