@@ -22,6 +22,8 @@
 # make package-test  installs, upgrades and removes the packages on minimal systemd hosts
 # make bench         throughput, CPU and latency against a bare server; PEERS=DIR compares with the binaries there.
 #                    See docs/benchmarks.md
+# make tenants       isolation between tenants, and the cost of 10,000 tenants; ARGS=--rows=flood selects rows
+# make tenant-faults one tenant misbehaves in every way at once, with kills
 # make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
 #                    long fault scenarios that print their seed; see docs/contributing/failure-tests.md
 #
@@ -108,6 +110,13 @@ docs: tested
 
 bench: build
 	$(CARGO_TARGET_DIR)/release/loadtest $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
+
+.PHONY: tenants tenant-faults
+tenants: build
+	$(CARGO_TARGET_DIR)/release/loadtest tenants --gateway $(CORTEN) $(ARGS)
+
+tenant-faults: build
+	$(CARGO_TARGET_DIR)/release/loadtest faults tenants --gateway $(CORTEN) $(ARGS)
 
 $(FAULTS): build
 	$(CARGO_TARGET_DIR)/release/loadtest faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)

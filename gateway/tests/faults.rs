@@ -84,6 +84,17 @@ async fn exporter_honours_retry_after() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn noisy_tenant_does_not_affect_other_tenants() {
+    play_at(
+        RATE / 5.0,
+        FaultScenario::Tenants,
+        1,
+        Duration::from_secs(2),
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mixed_faults_leak_no_memory_files_or_threads() {
     play(FaultScenario::Soak, 1, Duration::from_secs(12)).await;
 }

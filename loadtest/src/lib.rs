@@ -46,6 +46,7 @@ mod sink;
 mod skim;
 pub mod sut;
 pub mod system;
+pub mod tenants;
 pub mod test_bed;
 pub mod throughput;
 pub mod traffic;

@@ -74,6 +74,8 @@ struct BackendState {
     recent: Mutex<VecDeque<Instant>>,
     /// Notified to reset all connections.
     reset: watch::Sender<()>,
+    /// The tenant whose requests get no response.
+    hung_tenant: watch::Sender<Option<String>>,
 }
 
 /// The current fault, optionally limited to a number of requests.
@@ -98,6 +100,7 @@ impl MockBackend {
             counters: Counters::default(),
             recent: Mutex::default(),
             reset: watch::Sender::new(()),
+            hung_tenant: watch::Sender::new(None),
         });
         let (wanted, wanting) = watch::channel(true);
         let (opened, listening) = watch::channel(true);
@@ -136,6 +139,11 @@ impl MockBackend {
     /// Accepts samples in any order from now on, like a backend with an out-of-order window.
     pub fn accept_late_samples(&self) {
         self.shared.storage().accepts_late_samples = true;
+    }
+
+    /// Holds the requests of one tenant without a response. `None` releases them.
+    pub fn hang_tenant(&self, tenant: Option<&str>) {
+        self.shared.hung_tenant.send_replace(tenant.map(Into::into));
     }
 
     /// Applies a fault until further notice. Returns once the listener has been opened or closed to

@@ -63,6 +63,15 @@ pub(super) async fn serve(
         }
     };
     let counters = &shared.counters;
+    if tenant.is_some() && *shared.hung_tenant.borrow() == tenant {
+        counters.hung.add(1);
+        // The sender is part of `shared`, so the channel stays open.
+        let _ = shared
+            .hung_tenant
+            .subscribe()
+            .wait_for(|hung| *hung != tenant)
+            .await;
+    }
     match shared.next_fault() {
         // One more request can arrive while the backend is going down.
         BackendFault::Down | BackendFault::RefuseConnections | BackendFault::Reset => {

@@ -19,6 +19,9 @@ pub(super) async fn exchange(
     if prepared.encoding != BodyEncoding::Identity {
         request = request.header(header::CONTENT_ENCODING, prepared.encoding.as_str());
     }
+    if let Some(credentials) = &target.authorization {
+        request = request.header(header::AUTHORIZATION, credentials);
+    }
     if let Some(tenant) = &target.tenant {
         request = request.header(TENANT_HEADER, tenant);
     }

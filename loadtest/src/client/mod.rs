@@ -78,6 +78,8 @@ pub struct ClientTarget {
     pub address: String,
     /// The tenant, if any.
     pub tenant: Option<String>,
+    /// The value of the `Authorization` header, if any.
+    pub authorization: Option<String>,
     /// The time after which a response counts as lost.
     pub timeout: Duration,
 }
@@ -89,6 +91,7 @@ impl ClientTarget {
             protocol,
             address: address.into(),
             tenant: None,
+            authorization: None,
             timeout: Duration::from_secs(10),
         }
     }
@@ -185,7 +188,17 @@ impl OtlpClient {
 
     /// Sends a request once and waits for the response.
     pub async fn send(&self, request: &PreparedBody) -> SendOutcome {
-        match timeout(self.target.timeout, self.exchange(request)).await {
+        self.send_to(&self.target, request).await
+    }
+
+    /// Like [`OtlpClient::send`], for another tenant on the same connection.
+    pub async fn send_as(&self, tenant: &str, request: &PreparedBody) -> SendOutcome {
+        let target = self.target.clone().as_tenant(Some(tenant));
+        self.send_to(&target, request).await
+    }
+
+    async fn send_to(&self, target: &ClientTarget, request: &PreparedBody) -> SendOutcome {
+        match timeout(target.timeout, self.exchange(target, request)).await {
             Ok(answer) => answer,
             Err(_) => SendOutcome::Lost {
                 why: format!("no response within {:?}", self.target.timeout),
@@ -193,7 +206,7 @@ impl OtlpClient {
         }
     }
 
-    async fn exchange(&self, request: &PreparedBody) -> SendOutcome {
+    async fn exchange(&self, target: &ClientTarget, request: &PreparedBody) -> SendOutcome {
         let mut guard = self.link.lock().await;
         if !guard.as_ref().is_some_and(HttpConnection::usable) {
             *guard = None;
@@ -212,7 +225,7 @@ impl OtlpClient {
             // Close the connection after a lost response, so that a late response is not matched to
             // another request.
             Some(HttpConnection::Http1(mut sender)) => {
-                let answer = http1::exchange(&mut sender, &self.target, request).await;
+                let answer = http1::exchange(&mut sender, target, request).await;
                 if !matches!(answer, SendOutcome::Lost { .. }) {
                     *guard = Some(HttpConnection::Http1(sender));
                 }
@@ -221,7 +234,7 @@ impl OtlpClient {
             Some(HttpConnection::Http2(mut sender)) => {
                 *guard = Some(HttpConnection::Http2(sender.clone()));
                 drop(guard);
-                grpc::exchange(&mut sender, &self.target, request).await
+                grpc::exchange(&mut sender, target, request).await
             }
             None => SendOutcome::Lost {
                 why: "the connection was closed".into(),

@@ -11,8 +11,8 @@ use loadtest::{
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// kills, power-cuts, full-disk, lost-disk, slow-disk, outage, storm, soak, tier or rolls.
-    /// Disk, power and network scenarios need root.
+    /// kills, power-cuts, full-disk, lost-disk, slow-disk, outage, storm, soak, tenants, tier or
+    /// rolls. Disk, power and network scenarios need root.
     scenario: FaultScenario,
     /// The gateway's executable.
     #[arg(long, default_value = "target/release/corten")]

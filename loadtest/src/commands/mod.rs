@@ -9,6 +9,7 @@ mod relay;
 mod run;
 mod scrape;
 mod send;
+mod tenants;
 mod throughput;
 mod tonic_server;
 
@@ -35,6 +36,8 @@ pub(crate) enum Command {
     Peers(peers::Arguments),
     /// Measure the cost of scraping many targets and sending remote write.
     Scrape(scrape::Arguments),
+    /// Measure the isolation between tenants, and the cost of many tenants.
+    Tenants(tenants::Arguments),
     /// Measure log and profile throughput per CPU second.
     Throughput(throughput::Arguments),
     /// Run a minimal gateway that forwards OTLP and responds once all backends have.
@@ -55,6 +58,7 @@ impl Command {
             Self::Bench(arguments) => arguments.run().await,
             Self::Peers(arguments) => arguments.run().await,
             Self::Scrape(arguments) => arguments.run().await,
+            Self::Tenants(arguments) => arguments.run().await,
             Self::Throughput(arguments) => arguments.run().await,
             Self::Relay(arguments) => arguments.run().await,
             Self::TonicServer(arguments) => arguments.run().await,

@@ -23,6 +23,7 @@ mod shell;
 mod slow_disk;
 mod soak;
 mod storm;
+mod tenants;
 
 use std::{fmt, io::Write, path::PathBuf, str::FromStr, time::Duration};
 
@@ -53,6 +54,8 @@ pub enum FaultScenario {
     Storm,
     /// Mixed backend faults and reloads.
     Soak,
+    /// One tenant misbehaves in every way at once among many others, with kills.
+    Tenants,
     /// Five nodes with network partitions, membership changes, full disks and unauthenticated
     /// gossip.
     Tier,
@@ -62,7 +65,7 @@ pub enum FaultScenario {
 
 impl FaultScenario {
     /// Every scenario, with its name on command lines.
-    pub const ALL: [(Self, &'static str); 10] = [
+    pub const ALL: [(Self, &'static str); 11] = [
         (Self::Kills, "kills"),
         (Self::PowerCuts, "power-cuts"),
         (Self::FullDisk, "full-disk"),
@@ -71,6 +74,7 @@ impl FaultScenario {
         (Self::Outage, "outage"),
         (Self::Storm, "storm"),
         (Self::Soak, "soak"),
+        (Self::Tenants, "tenants"),
         (Self::Tier, "tier"),
         (Self::Rolls, "rolls"),
     ];
@@ -86,6 +90,7 @@ impl FaultScenario {
             Self::Outage => (2, Duration::from_secs(300), 10_000.0 / 3.0),
             Self::Storm => (1, Duration::from_secs(6), 1000.0),
             Self::Soak => (1, Duration::from_secs(600), 1000.0),
+            Self::Tenants => (10, Duration::from_secs(10), 1000.0),
             Self::Tier => (30, Duration::from_secs(20), 500.0),
             Self::Rolls => (10, Duration::ZERO, 500.0),
         };
@@ -154,6 +159,7 @@ pub async fn run(
         FaultScenario::Kills
         | FaultScenario::Outage
         | FaultScenario::Storm
+        | FaultScenario::Tenants
         | FaultScenario::Soak => Ok(()),
         FaultScenario::PowerCuts
         | FaultScenario::FullDisk
@@ -181,6 +187,7 @@ pub async fn run(
         FaultScenario::Outage => outage::run(options, &mut outcome, progress).await?,
         FaultScenario::Storm => storm::run(options, &mut outcome, progress).await?,
         FaultScenario::Soak => soak::run(options, &mut outcome, progress).await?,
+        FaultScenario::Tenants => tenants::run(options, &mut outcome).await?,
         FaultScenario::Tier => {
             cluster::run(options, &ClusterFault::ALL, &mut outcome, progress).await?
         }
