@@ -78,7 +78,7 @@ fn convert(
                 if metric.count_points() == 0 || !chosen(metric) {
                     return;
                 }
-                let place = join([&around, &inner, &metric_identity(metric)]);
+                let place = hash([&around, &inner, &metric_identity(metric)]);
                 let mut points = Vec::new();
                 let mut all: Vec<DataPoint<'_>> = metric.points().collect();
                 // Some clients send the newest point first.
@@ -105,12 +105,13 @@ fn convert(
     Converted { body, dropped }
 }
 
-fn join(parts: [&Identity; 3]) -> Vec<u8> {
+/// Every series key starts with its resource, scope and metric, so these are hashed and not copied.
+fn hash(parts: [&Identity; 3]) -> [u8; 16] {
     let mut joined = Vec::new();
     for part in parts {
         write_bytes(&mut joined, 1, part);
     }
-    joined
+    xxhash_rust::xxh3::xxh3_128(&joined).to_le_bytes()
 }
 
 /// The series key of a point, excluding its start time.

@@ -19,6 +19,14 @@ use crate::labels::{UniqueLabels, attribute};
 /// the overflow series, as with `aggregation_cardinality_limit`.
 pub(crate) const SERIES_MAX: usize = 1_000_000;
 
+/// The size of a series' labels from which they are long. A resource attribute can be repeated in
+/// every series, so the number of series alone does not bound memory.
+const LONG_LABELS_BYTES: usize = 4 << 10;
+
+/// How far the labels of a connector and tenant may exceed that size in total. Further series with
+/// long labels go to the overflow series.
+const EXCESS_BYTES_MAX: usize = 2 << 20;
+
 /// The label of the overflow series.
 const OVERFLOW: &str = "otel.metric.overflow";
 
@@ -111,6 +119,25 @@ pub(crate) struct SeriesBudget {
     pub(crate) table: usize,
     /// Remaining number of series across all tables.
     pub(crate) left: usize,
+    /// The sum of [`SeriesTable::excess_bytes`] across all tables.
+    pub(crate) excess_bytes: usize,
+}
+
+impl SeriesBudget {
+    /// Whether a new series with these attributes fits, and counts their size if so.
+    fn admit(&mut self, attributes: &[KeyValue]) -> bool {
+        let total = self.excess_bytes + excess_bytes(attributes);
+        let fits = total <= EXCESS_BYTES_MAX;
+        if fits {
+            self.excess_bytes = total;
+        }
+        fits
+    }
+}
+
+fn excess_bytes(attributes: &[KeyValue]) -> usize {
+    let bytes: usize = attributes.iter().map(Message::encoded_len).sum();
+    bytes.saturating_sub(LONG_LABELS_BYTES)
 }
 
 impl<V> SeriesTable<V> {
@@ -126,15 +153,18 @@ impl<V> SeriesTable<V> {
     ) -> &mut SeriesState<V> {
         let has_overflown = || usize::from(self.0.contains_key(&OVERFLOW_KEY));
         let is_full = room.table > 0 && self.0.len() - has_overflown() >= room.table;
-        let is_other = (is_full || room.left == 0) && !self.0.contains_key(&key);
-        let key = if is_other { OVERFLOW_KEY } else { key };
+        let is_new = !self.0.contains_key(&key);
+        let admitted = (is_new && !is_full && room.left > 0).then(|| labels.to_attributes());
+        let admitted = admitted.filter(|attributes| room.admit(attributes));
+        let key = if is_new && admitted.is_none() {
+            OVERFLOW_KEY
+        } else {
+            key
+        };
         let series = self.0.entry(key).or_insert_with(|| {
             room.left = room.left.saturating_sub(1);
-            let attributes = if is_other {
-                vec![attribute(OVERFLOW, &AttributeValue::Bool(true))]
-            } else {
-                labels.to_attributes()
-            };
+            let attributes =
+                admitted.unwrap_or_else(|| vec![attribute(OVERFLOW, &AttributeValue::Bool(true))]);
             SeriesState::new(attributes, now, value())
         });
         series.seen = now;
@@ -147,6 +177,14 @@ impl<V> SeriesTable<V> {
 
     pub(crate) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// The bytes by which the series' labels exceed [`LONG_LABELS_BYTES`].
+    pub(crate) fn excess_bytes(&self) -> usize {
+        self.0
+            .values()
+            .map(|series| excess_bytes(&series.attributes))
+            .sum()
     }
 
     /// Removes series that were not updated after `since`.

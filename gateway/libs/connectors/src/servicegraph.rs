@@ -86,6 +86,7 @@ impl SpanAggregator for ServiceGraph {
         let room = SeriesBudget {
             table: 0,
             left: SERIES_MAX,
+            excess_bytes: 0,
         };
         Self {
             settings,
@@ -309,6 +310,7 @@ impl ServiceGraph {
     fn evict(&mut self, now: u64) {
         let since = now.saturating_sub(SERIES_EXPIRATION.as_nanos() as u64);
         let mut series = 0;
+        self.room.excess_bytes = 0;
         for table in [
             &mut self.requests,
             &mut self.failed,
@@ -317,10 +319,12 @@ impl ServiceGraph {
         ] {
             table.expire(since);
             series += table.len();
+            self.room.excess_bytes += table.excess_bytes();
         }
         for table in [&mut self.client, &mut self.server] {
             table.expire(since);
             series += table.len();
+            self.room.excess_bytes += table.excess_bytes();
         }
         self.room.left = SERIES_MAX.saturating_sub(series);
     }

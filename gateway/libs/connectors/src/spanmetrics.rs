@@ -44,6 +44,7 @@ impl SpanAggregator for SpanMetrics {
         let room = SeriesBudget {
             table: settings.series_max,
             left: SERIES_MAX,
+            excess_bytes: 0,
         };
         Self {
             settings,
@@ -108,6 +109,13 @@ impl SpanAggregator for SpanMetrics {
         }
         let series: usize = self.resources.values().map(ResourceState::len).sum();
         self.room.left = SERIES_MAX.saturating_sub(series);
+        if self.room.excess_bytes > 0 {
+            self.room.excess_bytes = self
+                .resources
+                .values()
+                .map(ResourceState::excess_bytes)
+                .sum();
+        }
         request.encode_to_vec()
     }
 }

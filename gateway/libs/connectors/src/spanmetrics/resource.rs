@@ -162,6 +162,10 @@ impl ResourceState {
         self.calls.len() + self.durations.len() + self.events.len()
     }
 
+    pub(super) fn excess_bytes(&self) -> usize {
+        self.calls.excess_bytes() + self.durations.excess_bytes() + self.events.excess_bytes()
+    }
+
     /// Removes series that were not updated after `since`.
     pub(super) fn expire(&mut self, since: u64) {
         self.calls.expire(since);
