@@ -11,10 +11,10 @@ pub use attributes::{AttributeList, Encoded};
 
 use std::borrow::Cow;
 
-use crate::Signal;
 use crate::field::{Field, Fields};
 use crate::metric::MetricKind;
 use crate::outline::contains_leaves;
+use crate::{BufferCharge, MemoryMeter, Signal, Unmetered};
 use splice::SpliceBuffer;
 
 /// Depth of a message below the request, numbered as in [`outline`](crate::outline).
@@ -37,13 +37,27 @@ const PARTS_OF_SPANS: [(u32, u32); 2] = [(11, 3), (13, 4)];
 pub fn edit<'a>(
     signal: Signal,
     body: &'a [u8],
+    visit: impl FnMut(&mut Message<'_, 'a>),
+) -> Option<Vec<u8>> {
+    edit_metered(signal, body, &mut Unmetered, visit)
+}
+
+/// Like [`edit`], and charges the output to `meter` while it is written. The caller accounts for the
+/// result.
+pub fn edit_metered<'a>(
+    signal: Signal,
+    body: &'a [u8],
+    meter: &mut dyn MemoryMeter,
     mut visit: impl FnMut(&mut Message<'_, 'a>),
 ) -> Option<Vec<u8>> {
+    let mut charge = BufferCharge::default();
     let mut splice = SpliceBuffer::new(body);
     let mut list = AttributeList::default();
     let mut request = Message {
         splice: &mut splice,
         list: &mut list,
+        meter: &mut *meter,
+        charge: &mut charge,
         signal,
         level: REQUEST,
         attributes: 0,
@@ -52,6 +66,7 @@ pub fn edit<'a>(
         is_removed: false,
     };
     request.each(&mut visit);
+    charge.release(meter);
     splice.finish()
 }
 
@@ -63,6 +78,8 @@ pub struct Message<'r, 'a> {
     splice: &'r mut SpliceBuffer<'a>,
     /// Buffer reused for each attribute list.
     list: &'r mut AttributeList<'a>,
+    meter: &'r mut dyn MemoryMeter,
+    charge: &'r mut BufferCharge,
     signal: Signal,
     level: Level,
     /// Field number of its attributes.
@@ -184,9 +201,14 @@ impl<'a> Message<'_, 'a> {
         visit: impl FnOnce(&mut Message<'_, 'a>),
     ) -> bool {
         let at = self.splice.position(field.raw);
+        if !self.charge.cover(self.splice.written(), self.meter) {
+            return false;
+        }
         let mut message = Message {
             splice: &mut *self.splice,
             list: &mut *self.list,
+            meter: &mut *self.meter,
+            charge: &mut *self.charge,
             signal: self.signal,
             level: self.level + 1,
             attributes,

@@ -41,7 +41,7 @@ mod translate;
 mod view;
 mod write;
 
-pub use accept::{Accepted, Version, Written, accept, check_write};
+pub use accept::{Accepted, Version, Written, accept, check_write, resolved_size};
 pub use edit::{Edit, edit};
 pub use families::{Families, Family};
 pub use float::{format_float, parse_float};

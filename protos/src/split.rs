@@ -14,6 +14,9 @@ use bytes::Bytes;
 use crate::outline::{LeafItem, RequestOutline, SplitGranularity};
 use crate::{Signal, count_items};
 
+/// How far the copies of resources and scopes in a split by size may exceed the request itself.
+const REPEATED_BYTES_MAX: usize = 16 << 20;
+
 /// One part of a split request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitPart {
@@ -55,7 +58,8 @@ pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<S
 }
 
 /// Greedily splits a request into parts of at most `bytes_max` bytes. A part with a single item may
-/// be larger.
+/// be larger. So may the last part, if repeating large resources in every part would multiply the
+/// size of the request.
 pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<SplitPart> {
     let mut outline = RequestOutline::new(signal, body, SplitGranularity::Item, &mut |_| 0);
     if body.len() <= bytes_max {
@@ -64,12 +68,14 @@ pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<SplitP
     let mut buckets = Vec::with_capacity(outline.leaves.len());
     let mut previous: Option<&LeafItem> = None;
     let (mut bucket, mut bytes) = (0, 0);
+    let mut repeatable = body.len() + REPEATED_BYTES_MAX;
     for leaf in &outline.leaves {
         let mut growth = outline.growth(previous, leaf);
-        if previous.is_some() && bytes + growth > bytes_max {
+        if previous.is_some() && bytes + growth > bytes_max && repeatable > 0 {
             bucket += 1;
             bytes = 0;
             growth = outline.growth(None, leaf);
+            repeatable = repeatable.saturating_sub(growth - outline.growth(previous, leaf));
         }
         bytes += growth;
         buckets.push(bucket);

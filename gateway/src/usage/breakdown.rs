@@ -11,6 +11,12 @@ use crate::batch::{Batch, Payload, SERVICE_NAME, Signal};
 /// The resource attribute that identifies the service.
 const SERVICE_ATTRIBUTE: &str = "service.name";
 
+/// The most groups of one batch. Clients choose the names, and each group takes hundreds of bytes.
+const GROUPS_MAX: usize = 10_000;
+
+/// The name of the group for all further names.
+const OTHER: &str = "(other)";
+
 /// The data model of a payload, which determines the component that can filter it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum DataModel {
@@ -145,12 +151,16 @@ fn with_attribute(id: u64, attribute: Attribute<'_>) -> u64 {
 
 impl BatchTotals {
     fn sum(&mut self, kind: UsageDimension, name: &str) -> &mut GroupTotals {
-        let key = UsageKey {
+        let mut key = UsageKey {
             signal: self.signal,
             form: self.form,
             kind,
             name: name.into(),
         };
+        let is_full = self.sums.len() >= GROUPS_MAX && kind != UsageDimension::Tenant;
+        if is_full && !self.sums.contains_key(&key) {
+            key.name = OTHER.into();
+        }
         self.sums.entry(key).or_default()
     }
 

@@ -117,7 +117,8 @@ impl BudgetCounter {
     pub(super) fn finish(mut self, len: usize) -> Result<Counts, RawError> {
         self.counts.heap_estimate += len as u64;
         self.counts.resources = self.marks as u32;
-        self.counts.invalid += self.marks / IDENTIFIABLE - self.identified;
+        // A span that is the root message has IDs but no mark.
+        self.counts.invalid += (self.marks / IDENTIFIABLE).saturating_sub(self.identified);
         if self.counts.heap_estimate > self.heap {
             return Err(RawError::new(len, WireErrorKind::Heap(self.heap)));
         }

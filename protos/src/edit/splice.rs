@@ -33,6 +33,11 @@ impl<'a> SpliceBuffer<'a> {
         Some(self.out)
     }
 
+    /// Length of the output so far.
+    pub(super) fn written(&self) -> usize {
+        self.out.len()
+    }
+
     /// Range of `part` in the input.
     pub(super) fn range(&self, part: &[u8]) -> Range<usize> {
         let start = part.as_ptr() as usize - self.body.as_ptr() as usize;

@@ -6,6 +6,8 @@
 
 mod v2;
 
+pub use v2::resolved_size;
+
 use std::ops::AddAssign;
 
 use super::NAME;

@@ -82,6 +82,21 @@ pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
     }
 }
 
+/// Estimates the memory that [`convert`] needs, in bytes. Every data point repeats the labels of its
+/// series.
+pub fn converted_size(body: &[u8]) -> usize {
+    const POINT_BYTES: usize = 128;
+    const COPIES: usize = 3;
+    let points = series(body).map(|series| {
+        let labels = series.labels().iter();
+        let labels: usize = labels
+            .map(|(name, value)| name.len() + value.len() + 8)
+            .sum();
+        (series.items() as usize).saturating_mul(POINT_BYTES + COPIES * labels)
+    });
+    points.fold(body.len(), usize::saturating_add)
+}
+
 /// Reads the metric metadata in a request.
 fn request_metadata(body: &[u8]) -> Families {
     let mut families = Families::new();

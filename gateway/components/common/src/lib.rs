@@ -17,6 +17,7 @@ pub mod google;
 pub mod handler;
 pub mod hmac;
 pub mod identity;
+pub mod json_size;
 pub mod kafka;
 pub mod kubernetes;
 pub mod labels;

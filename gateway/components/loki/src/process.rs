@@ -62,7 +62,7 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use engine::{
     batch::{
         Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, Payload, Refusal, Signal,
-        StagedWrites, Tenant,
+        StagedWrites, Tenant, WorkingMemory,
     },
     delivery::InputBacklog,
     graph::{self, ComponentContext, ComponentError, Fanout},
@@ -76,6 +76,9 @@ use metrics::CustomMetrics;
 use pending_blocks::PendingBlocks;
 use stage::{PipelinePass, PipelineStage, StageBuilder};
 use worker::TenantWorker;
+
+/// The size of the lines, each with its labels, that pass through the stages together.
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Arguments of `loki.process`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -320,8 +323,8 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.custom.keep(&self.metrics);
-        let work = |key, queue| TenantWorker::new(self.clone(), key, queue).run(stop.clone());
-        self.backlog.run(stop.clone(), work).await
+        let work = |key, queue, stop| TenantWorker::new(self.clone(), key, queue).run(stop);
+        self.backlog.run(stop, work).await
     }
 }
 
@@ -353,6 +356,42 @@ impl Component {
         Ok(())
     }
 
+    /// Runs a batch through the pipeline in chunks, and charges the result of each. Stages can copy
+    /// the labels of a stream into every line.
+    fn process(
+        &self,
+        loki: &LokiPayload,
+        tenant: &Tenant,
+        memory: &mut WorkingMemory,
+    ) -> Result<(LokiPayload, CommitEffects), Refusal> {
+        let (sets, mut pending_blocks) =
+            (Rc::<sets::LabelSets>::default(), PendingBlocks::default());
+        let mut pass = PipelinePass::new(&mut pending_blocks, sets.clone());
+        let mut changed = Vec::new();
+        let mut run_chunk = |chunk: Vec<PipelineLine>| {
+            let lines = self.pipeline.run(chunk, &mut pass);
+            let entries: usize = lines.iter().map(|line| line.entry.memory_size()).sum();
+            changed.extend(lines.into_iter().map(|line| (line.labels, line.entry)));
+            // Grouping by stream copies the labels, and the next component encodes the entries.
+            memory.reserve(2 * (entries + sets.take_added_bytes()))
+        };
+        let (mut chunk, mut bytes, mut origin) = (Vec::new(), 0, 0);
+        for stream in loki.streams() {
+            let overhead = size_of::<PipelineLine>() + stream.labels.memory_size();
+            for line in PipelineLine::of(stream, &sets, origin) {
+                if bytes >= CHUNK_BYTES {
+                    run_chunk(std::mem::take(&mut chunk))?;
+                    bytes = 0;
+                }
+                bytes += overhead + line.entry.line.len();
+                chunk.push(line);
+            }
+            origin += stream.entries.len();
+        }
+        run_chunk(chunk)?;
+        Ok((LokiPayload::gather(changed), self.effects(tenant, pass)))
+    }
+
     /// Collects the counter updates of a pass.
     fn effects(&self, tenant: &Tenant, pass: PipelinePass<'_>) -> CommitEffects {
         let mut effects = pass.effects;
@@ -364,7 +403,7 @@ impl Component {
 }
 
 impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
             if self.waits(&batch, loki) {
@@ -374,16 +413,9 @@ impl Consumer for Component {
                 return backlog.stage_as(Signal::Logs, context, body, entries).await;
             }
             self.wait_for_limits().await?;
-            let (changed, effects) = {
-                let (sets, mut pending_blocks) = (Rc::default(), PendingBlocks::default());
-                let mut lines = Vec::new();
-                for stream in loki.streams() {
-                    lines.extend(PipelineLine::of(stream, &sets, lines.len()));
-                }
-                let mut pass = PipelinePass::new(&mut pending_blocks, sets);
-                let changed = run(&self.pipeline, lines, &mut pass);
-                (changed, self.effects(&batch.context.tenant, pass))
-            };
+            let mut memory = self.ctx.working_memory(&batch);
+            let (changed, effects) = self.process(loki, &batch.context.tenant, &mut memory)?;
+            memory.attach_all(&mut batch.context)?;
             let mut staged = match changed.entries() {
                 0 => StagedWrites::nothing(),
                 _ => {

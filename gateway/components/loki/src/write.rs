@@ -128,6 +128,7 @@ impl Consumer for Component {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
             let mut staged = StagedWrites::nothing();
+            let mut memory = self.ctx.working_memory(&batch);
             // Endpoints with the same tenant and batch size share their bodies, which the WAL
             // stores once.
             let mut made: BTreeMap<(Tenant, usize), EncodedBatch> = BTreeMap::new();
@@ -140,6 +141,9 @@ impl Consumer for Component {
                 let bodies = match made.entry(key) {
                     std::collections::btree_map::Entry::Occupied(made) => made.into_mut(),
                     std::collections::btree_map::Entry::Vacant(place) => {
+                        memory.reserve(
+                            2 * encode::repeated_label_bytes(loki.streams(), end.batch_bytes),
+                        )?;
                         place.insert(self.make(loki, fallback, end.batch_bytes))
                     }
                 };

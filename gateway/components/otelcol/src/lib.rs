@@ -3,6 +3,7 @@
 pub mod auth;
 pub mod connector;
 pub mod debug_metrics;
+mod decoded;
 pub mod exporter;
 pub mod extension;
 pub mod kafka;

@@ -46,7 +46,8 @@ pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<ValidatedPr
         Codec::Identity
     };
     let mut share = RequestReservation::new(memory.clone());
-    let plain = codec.inflate(profile, BYTES_MAX, &mut |bytes| share.try_grow(bytes));
+    // The buffer is copied when it grows.
+    let plain = codec.inflate(profile, BYTES_MAX, &mut |bytes| share.try_grow(2 * bytes));
     let bytes = plain.map_err(|error| share.undo(&error))?.bytes;
     let time = protos::pprof::check(&bytes)
         .map_err(|malformed| Refusal::invalid("malformed", malformed.to_string()))?;

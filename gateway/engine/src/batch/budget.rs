@@ -62,6 +62,7 @@ impl MemoryBudget {
             budget: self.clone(),
             tenant,
             bytes: 0,
+            request_bytes: Arc::default(),
         }
     }
 
@@ -93,7 +94,7 @@ impl MemoryBudget {
             })
     }
 
-    /// Charges `bytes` to a tenant, for a reservation that already holds `own` bytes.
+    /// Charges `bytes` to a tenant, for a request that already holds `own` bytes.
     fn charge_tenant(&self, tenant: &Tenant, own: u64, bytes: u64) -> Result<(), BudgetExhausted> {
         let mut tenants = self.tenants();
         let held = tenants.get(tenant).copied().unwrap_or_default();
@@ -160,19 +161,39 @@ pub struct MemoryReservation {
     budget: MemoryBudget,
     tenant: Option<Tenant>,
     bytes: u64,
+    /// The bytes in all reservations of the same request.
+    request_bytes: Arc<AtomicU64>,
 }
 
 impl MemoryReservation {
+    /// Returns another, empty reservation for the same request.
+    pub(super) fn sibling(&self) -> Self {
+        Self {
+            budget: self.budget.clone(),
+            tenant: self.tenant.clone(),
+            bytes: 0,
+            request_bytes: self.request_bytes.clone(),
+        }
+    }
+
+    pub(super) fn request_bytes(&self) -> u64 {
+        self.request_bytes.load(Ordering::Relaxed)
+    }
+
     /// Reserves `bytes` more.
     ///
     /// # Errors
     /// If they are not available. The reservation is unchanged in that case.
     pub fn grow(&mut self, bytes: u64) -> Result<(), BudgetExhausted> {
         match &self.tenant {
-            Some(tenant) if bytes > 0 => self.budget.charge_tenant(tenant, self.bytes, bytes)?,
+            Some(tenant) if bytes > 0 => {
+                self.budget
+                    .charge_tenant(tenant, self.request_bytes(), bytes)?
+            }
             _ => self.budget.charge(bytes)?,
         }
         self.bytes += bytes;
+        self.request_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
 
@@ -182,6 +203,7 @@ impl MemoryReservation {
         if surplus > 0 {
             self.bytes -= surplus;
             self.budget.release(self.tenant.as_ref(), surplus);
+            self.request_bytes.fetch_sub(surplus, Ordering::Relaxed);
         }
     }
 

@@ -7,7 +7,7 @@
 
 use std::{borrow::Cow, fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use super::{Batch, CommitEffects, QueueKey};
+use super::{Batch, CommitEffects, MemoryReservation, QueueKey};
 
 /// The future that [`Consumer::consume`] returns.
 pub type ConsumeFuture<'a> =
@@ -39,6 +39,8 @@ pub struct StagedWrites {
     pub roles: Vec<(wal::Queue, QueueRole)>,
     /// Guards by which components know that a commit for them is still in flight.
     pub under_way: Vec<Arc<()>>,
+    /// The memory of the records, which stays reserved until they are committed.
+    pub reservations: Vec<Arc<MemoryReservation>>,
 }
 
 /// The role of a queue that is not a destination itself.
@@ -86,6 +88,7 @@ impl StagedWrites {
         self.effects.merge(other.effects);
         self.roles.extend(other.roles);
         self.under_way.extend(other.under_way);
+        self.reservations.extend(other.reservations);
     }
 
     /// Adds the writes for other items of the same batch, so rejections add up.

@@ -29,11 +29,22 @@ pub struct Labels {
     pairs: Vec<(String, String)>,
 }
 
+/// The approximate heap memory of name-value pairs, in bytes.
+pub(super) fn pairs_size(pairs: &[(String, String)]) -> usize {
+    let texts = pairs.iter().map(|(name, value)| name.len() + value.len());
+    size_of_val(pairs) + texts.sum::<usize>()
+}
+
 impl Labels {
     /// The value of a label.
     pub fn get(&self, name: &str) -> Option<&str> {
         let at = self.find(name).ok()?;
         Some(&self.pairs[at].1)
+    }
+
+    /// The approximate memory that a copy takes, in bytes.
+    pub fn memory_size(&self) -> usize {
+        size_of::<Self>() + pairs_size(&self.pairs)
     }
 
     /// Sets a label, replacing any existing value.

@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use super::{Labels, Tenant};
+use super::{Labels, Tenant, labels::pairs_size};
 
 /// The label that selects the tenant of a stream in `loki.write`.
 pub const TENANT_LABEL: &str = "__tenant_id__";
@@ -41,6 +41,11 @@ impl LokiEntry {
         let metadata = self.metadata.iter();
         let metadata: usize = metadata.map(|(name, value)| name.len() + value.len()).sum();
         (self.line.len() + metadata) as u64
+    }
+
+    /// The approximate memory that the entry takes in a growing list, in bytes.
+    pub fn memory_size(&self) -> usize {
+        2 * size_of::<Self>() + self.line.capacity() + pairs_size(&self.metadata)
     }
 }
 

@@ -39,9 +39,9 @@ use crate::{
     graph::ComponentContext,
 };
 
-/// The most queues that one component may have. Each costs a task and series on `/metrics`, and
-/// clients choose the tenant names. Idle queues are removed long before this limit is reached.
-pub(super) const QUEUES_MAX: usize = 12_000;
+/// The most queues that one component may have. Each costs memory, and clients choose the
+/// tenant names. Idle queues are removed long before this limit is reached.
+pub(super) const QUEUES_MAX: usize = 40_000;
 
 /// How often a component looks for queues that another instance of it has opened.
 pub(super) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
@@ -274,7 +274,11 @@ impl QueueSender {
         let forwarded = &self.settings.context_keys;
         let metadata = tenant_header::for_record(&batch.context.metadata, &key.tenant, forwarded);
         let record = record::encode(frame, batch.items(), &metadata, &batch.context);
-        self.stage_record(key, record).await
+        let mut staged = self.stage_record(key, record).await?;
+        staged
+            .reservations
+            .extend(batch.context.reservation.clone());
+        Ok(staged)
     }
 
     /// Stages a request body that is ready to send.

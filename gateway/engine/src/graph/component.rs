@@ -8,7 +8,10 @@ use tokio_util::sync::CancellationToken;
 use super::{
     ComponentError, ComponentPort, Health, HealthReport, HealthState, export::ExportPublisher,
 };
-use crate::{batch::Consumer, services::Services};
+use crate::{
+    batch::{Batch, Consumer, WorkingMemory},
+    services::Services,
+};
 
 /// A type of component.
 ///
@@ -100,6 +103,11 @@ pub struct ComponentContext {
 }
 
 impl ComponentContext {
+    /// Returns the account for the memory that this component needs to process `batch`.
+    pub fn working_memory(&self, batch: &Batch) -> WorkingMemory {
+        WorkingMemory::new(self.services().memory(), &batch.context)
+    }
+
     /// Creates a context outside any graph, for tests.
     pub fn alone(id: &str, services: Services) -> Self {
         let id: Arc<str> = id.into();

@@ -8,7 +8,7 @@ use ottl::{
     NumericExpressions, Report,
 };
 use protos::{
-    Attribute, AttributeValue, Signal,
+    Attribute, AttributeValue, MemoryMeter, Signal,
     otlp::{
         ExportMetricsServiceRequest, Message,
         common::v1::{InstrumentationScope, KeyValue},
@@ -143,6 +143,7 @@ pub fn derive(
     client: &ClientInfo,
     now: u64,
     report: Report<'_>,
+    meter: &mut dyn MemoryMeter,
 ) -> Result<(Vec<u8>, u64), EvalError> {
     let measures = settings.definitions.iter().map(|one| one.measure.clone());
     let measures: Vec<NumericExpressions> = measures.collect();
@@ -157,6 +158,9 @@ pub fn derive(
     let mut made: Vec<ResourceGroup> = Vec::new();
     let mut key = Vec::new();
     let mut take = |place: usize, item: MeasuredItem<'_>, numbers: &[MeasuredNumber]| {
+        if !meter.charge(0) {
+            return;
+        }
         let definition = &settings.definitions[place];
         let Some(labels) = labels(&definition.attributes, item, settings.looks_around) else {
             return;
@@ -164,6 +168,7 @@ pub fn derive(
         let resource = resource(settings, definition, item);
         resource.write_typed_key(&mut key);
         let group = *groups.entry_ref(key.as_slice()).or_insert_with(|| {
+            meter.charge(entry_size(&key));
             made.push(ResourceGroup {
                 attributes: resource.to_attributes(),
                 metrics: settings
@@ -177,6 +182,7 @@ pub fn derive(
         labels.write_typed_key(&mut key);
         let points = &mut made[group].metrics[places[place]];
         let at = *points.places.entry_ref(key.as_slice()).or_insert_with(|| {
+            meter.charge(entry_size(&key));
             points.points.push(PointState {
                 series: SeriesState::new(
                     labels.to_attributes(),
@@ -199,6 +205,9 @@ pub fn derive(
         report,
         &mut take,
     )?;
+    if !meter.charge(0) {
+        return Err("not enough memory for the metrics".into());
+    }
     let mut count = 0;
     let resource_metrics = made.into_iter().map(|group| {
         let metrics = settings.definitions.iter().zip(group.metrics);
@@ -227,6 +236,13 @@ pub fn derive(
         resource_metrics: resource_metrics.collect(),
     };
     Ok((request.encode_to_vec(), count))
+}
+
+/// The approximate memory of a resource or data point with this key. Its attributes are held as the
+/// key, decoded and encoded.
+fn entry_size(key: &[u8]) -> usize {
+    const STRUCTS_BYTES: usize = 1024;
+    STRUCTS_BYTES + 4 * key.len()
 }
 
 /// Returns the attributes of a data point, or `None` if a required one is missing.

@@ -64,6 +64,11 @@ impl<'a> OutputWriter<'a> {
         }
     }
 
+    /// The number of bytes written so far.
+    pub(crate) fn written(&self) -> usize {
+        self.out.len()
+    }
+
     /// Appends a slice of the original request.
     pub(crate) fn keep(&mut self, part: &[u8]) {
         let start = part.as_ptr() as usize - self.body.as_ptr() as usize;

@@ -1,6 +1,6 @@
 //! Groups of statements and conditions that are applied to whole requests.
 
-use protos::Signal;
+use protos::{BufferCharge, MemoryMeter, Signal, Unmetered};
 
 use crate::compile::{CompileTarget, CompiledStatement, belongs, infer};
 use crate::context::{ClientInfo, ContextLevel, EvalContext};
@@ -113,11 +113,29 @@ impl StatementSequence {
         client: &ClientInfo,
         report: Report<'_>,
     ) -> Result<Option<Vec<u8>>, EvalError> {
+        self.apply_metered(body, client, report, &mut Unmetered)
+    }
+
+    /// Like [`StatementSequence::apply`], and charges the output to `meter` while it is written.
+    ///
+    /// # Errors
+    /// Also fails, in any error mode, if the meter denies memory.
+    pub fn apply_metered(
+        &self,
+        body: &[u8],
+        client: &ClientInfo,
+        report: Report<'_>,
+        meter: &mut dyn MemoryMeter,
+    ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut applied = StatementVisitor {
             statements: self,
             report,
+            meter,
+            charge: BufferCharge::default(),
         };
-        walk(self.signal, body, client, &mut applied)
+        let changed = walk(self.signal, body, client, &mut applied);
+        applied.charge.release(applied.meter);
+        changed
     }
 }
 
@@ -194,9 +212,15 @@ pub(crate) fn matches_any(
 struct StatementVisitor<'s, 'r> {
     statements: &'s StatementSequence,
     report: Report<'r>,
+    meter: &'s mut dyn MemoryMeter,
+    charge: BufferCharge,
 }
 
 impl ItemVisitor for StatementVisitor<'_, '_> {
+    fn allows_output(&mut self, bytes: usize) -> bool {
+        self.charge.cover(bytes, self.meter)
+    }
+
     fn wants(&self, level: ContextLevel) -> bool {
         level == self.statements.level
     }

@@ -17,6 +17,11 @@ pub(crate) trait ItemVisitor {
     /// Whether the visitor drops items. If so, parents that become empty are dropped too.
     fn drops(&self) -> bool;
 
+    /// Whether the new request may take `bytes` of memory.
+    fn allows_output(&mut self, _bytes: usize) -> bool {
+        true
+    }
+
     /// Visits the current item and returns whether to keep it.
     fn visit(
         &mut self,
@@ -61,6 +66,8 @@ struct RequestWalker<'a, 'v> {
     output: OutputWriter<'a>,
     context: EvalContext<'a>,
     visitor: &'v mut dyn ItemVisitor,
+    /// The size of the current item's changed events or data points, which are not written yet.
+    changed_bytes: usize,
 }
 
 /// Passes the items of a request to `visitor`, and returns the new request if anything changed. The
@@ -76,6 +83,7 @@ pub(crate) fn walk<'a>(
         output: OutputWriter::new(body),
         context: EvalContext::new(client),
         visitor,
+        changed_bytes: 0,
     };
     let mut is_changed = false;
     for field in Fields::new(body) {
@@ -94,6 +102,14 @@ impl<'a> RequestWalker<'a, '_> {
     fn visit(&mut self, level: ContextLevel) -> Result<bool, EvalError> {
         if !self.visitor.wants(level) {
             return Ok(true);
+        }
+        if !self
+            .visitor
+            .allows_output(self.output.written() + 2 * self.changed_bytes)
+        {
+            return Err(EvalError::new(
+                "not enough memory for the transformed request",
+            ));
         }
         self.context.cache = OrderedMap::default();
         self.visitor.visit(level, &mut self.context)
@@ -215,6 +231,7 @@ impl<'a> RequestWalker<'a, '_> {
         raw: Option<&[u8]>,
         content: Cow<'a, [u8]>,
     ) -> Result<VisitOutcome, EvalError> {
+        self.changed_bytes = 0;
         let level = match self.signal {
             Signal::Logs => ContextLevel::Log,
             Signal::Traces => ContextLevel::Span,
@@ -327,7 +344,9 @@ impl<'a> RequestWalker<'a, '_> {
             }
             let record = self.context.frame(part);
             if record.is_changed() {
-                changes.push((index, Some(record.encoded().into_owned())));
+                let encoded = record.encoded().into_owned();
+                self.changed_bytes += encoded.len();
+                changes.push((index, Some(encoded)));
             }
         }
         self.context.frame_mut(whole).revise(number, changes);

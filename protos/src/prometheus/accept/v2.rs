@@ -9,6 +9,9 @@ use crate::prometheus::labels::write_label;
 use crate::prometheus::translate::family_name;
 use crate::prometheus::{LabelSet, Metadata, MetricKind, NAME, SeriesWriter};
 
+/// The bytes of tags and lengths around a label name or value.
+const SYMBOL_OVERHEAD: u64 = 4;
+
 /// Conversion state for one request.
 struct V2Converter<'a> {
     /// `None` marks a symbol that is not valid UTF-8.
@@ -42,6 +45,25 @@ pub(super) fn accept(body: &[u8], series_count: usize) -> Accepted {
     accepted.written = written;
     accepted.body = Some(body);
     accepted
+}
+
+/// Estimates the size of a remote write 2.0 request once its symbols are resolved. A reference of
+/// one byte can stand for a symbol of any length.
+pub fn resolved_size(body: &[u8]) -> u64 {
+    let lengths: Vec<u32> = field::all(body, 4)
+        .map(|symbol| symbol.len() as u32)
+        .collect();
+    let symbol = |reference: u64| {
+        let length = lengths.get(reference as usize).copied();
+        u64::from(length.unwrap_or_default()) + SYMBOL_OVERHEAD
+    };
+    let labels = |message: &[u8]| varints(message, 1).map(symbol).sum::<u64>();
+    let series = field::all(body, 5).map(|series| {
+        let metadata = field::bytes(series, 5).unwrap_or_default();
+        let texts = symbol(field::varint(metadata, 3)) + symbol(field::varint(metadata, 4));
+        labels(series) + field::all(series, 4).map(labels).sum::<u64>() + texts
+    });
+    (body.len() + lengths.len() * size_of::<&str>()) as u64 + series.sum::<u64>()
 }
 
 fn count(series: &[u8]) -> Written {

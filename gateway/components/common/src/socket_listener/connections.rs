@@ -92,9 +92,11 @@ async fn receive<S: LineProtocol>(
         };
         last_reads += usize::from(stop.is_cancelled());
         ends |= last_reads > LAST_READS;
-        // Read a full batch only if the memory budget allows it.
+        // Read a full batch only if the memory budget allows it. Half of the budget stays free for
+        // the pipeline, without which no connection could forward its batch.
         let memory = &service.way().memory;
         let reservation = memory.reserve(BATCH_BYTES as u64 * WEIGHT).ok();
+        let reservation = reservation.filter(|_| memory.used() <= memory.limit() / 2);
         if reservation.is_some() && has_more && !ends {
             ends = !read_more(&mut stream, reader.buffer(), BATCH_BYTES);
         }

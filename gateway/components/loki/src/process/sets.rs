@@ -20,6 +20,8 @@ struct LabelSetInterner {
     sets: HashSet<Arc<Labels>>,
     changes: HashTable<LabelChange>,
     hasher: RandomState,
+    /// The size of the changed sets that have not been charged yet.
+    added_bytes: usize,
 }
 
 /// A memoized label change.
@@ -33,6 +35,11 @@ struct LabelChange {
 }
 
 impl LabelSets {
+    /// The memory that changed sets have taken since the last call, in bytes.
+    pub(super) fn take_added_bytes(&self) -> usize {
+        std::mem::take(&mut self.0.borrow_mut().added_bytes)
+    }
+
     /// Interns a label set.
     pub(super) fn share(&self, labels: Labels) -> Arc<Labels> {
         self.0.borrow_mut().share(labels)
@@ -60,6 +67,7 @@ impl LabelSets {
             Some(value) => labels.set(name, value),
             None => labels.remove(name),
         }
+        interner.added_bytes += size_of::<LabelChange>() + labels.memory_size();
         let after = interner.share(labels);
         let change = LabelChange {
             before: before.clone(),

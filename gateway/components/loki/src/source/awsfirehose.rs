@@ -31,6 +31,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use common::{
     blocks::http_server::{GrpcServer, HttpRequestHandler, HttpServer},
+    json_size::parsed_size,
     push_ingest::PushIngest,
     tenant::TenantBlock,
 };
@@ -53,7 +54,11 @@ use serde::Deserialize;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, UniqueTimestamps, labeler::EntryLabeler};
+use super::{
+    super::LogsReceiver,
+    UniqueTimestamps,
+    labeler::{EntryLabeler, added_labels_size},
+};
 use crate::{fanout, now};
 
 /// Maximum request size, also after decompression. Firehose sends at most 64 MiB.
@@ -235,6 +240,7 @@ impl FirehoseService {
             .entrance
             .read_gzip(&tenant, headers, body, BODY_BYTES_MAX);
         let (body, mut share) = read.await.map_err(refused)?;
+        share.reserve(parsed_size(&body)).map_err(refused)?;
         let request: FirehoseRequest<'_> = serde_json::from_slice(&body)
             .map_err(|error| refused(Refusal::invalid("malformed", error.to_string())))?;
         let (lines, undecoded) = self.lines(headers, &request, &mut share).map_err(refused)?;
@@ -276,7 +282,7 @@ impl FirehoseService {
                 undecoded += 1;
                 continue;
             };
-            let data = Bytes::from(data);
+            let (data, held) = (Bytes::from(data), share.bytes());
             let subscription = if !data.starts_with(&[0x1f, 0x8b, 8]) {
                 None
             } else {
@@ -307,6 +313,10 @@ impl FirehoseService {
                 Some(subscription) => events(subscription, self.keeps_time, &mut times),
                 None => vec![entry(String::from_utf8_lossy(&data).into(), times.next())],
             };
+            let bytes: usize = entries.iter().map(LokiEntry::memory_size).sum();
+            share.shrink_to(held);
+            // The entries are copied when they are grouped by stream.
+            share.reserve((2 * bytes + added_labels_size(&lines, &labels)) as u64)?;
             lines.extend(entries.into_iter().map(|entry| (labels.clone(), entry)));
         }
         Ok((lines, undecoded))
@@ -344,9 +354,12 @@ fn nanoseconds(milliseconds: i64) -> i64 {
     milliseconds.saturating_mul(1_000_000)
 }
 
+/// Decompresses a record, and reserves the memory to parse it.
 fn inflate(body: &Bytes, share: &mut RequestReservation) -> Result<Bytes, Refusal> {
     let inflated = Codec::Gzip.inflate(body, BODY_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
-    Ok(inflated.map_err(|error| share.undo(&error))?.bytes)
+    let json = inflated.map_err(|error| share.undo(&error))?.bytes;
+    share.reserve(parsed_size(&json))?;
+    Ok(json)
 }
 
 /// Returns the labels shared by all entries of a request.

@@ -30,7 +30,7 @@ use engine::{
     relabel::RelabelRules,
 };
 use prometheus_client::metrics::counter::Counter;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, value::RawValue};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -48,6 +48,9 @@ const MESSAGE_BYTES_MAX: u64 = 2 << 20;
 
 /// Maximum number of entries per batch.
 const BATCH_LINES: usize = 1000;
+
+/// The size of its lines at which a batch is complete. A packet can expand a thousand times.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// Syslog level names, indexed by level.
 const LEVELS: [&str; 8] = [
@@ -130,6 +133,7 @@ impl graph::Component for Component {
                 ready = socket.readable() => ready.map_err(|error| error.to_string())?,
             }
             while reader.lines.len() < BATCH_LINES
+                && reader.bytes < BATCH_BYTES
                 && let Ok((length, _)) = socket.try_recv_from(&mut buffer)
             {
                 if let Some(message) = chunks.add(Bytes::copy_from_slice(&buffer[..length])) {
@@ -157,9 +161,25 @@ struct GelfDecoder {
     keeps_time: bool,
     times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, LokiEntry)>,
+    /// The length of `lines`, in bytes.
+    bytes: usize,
     drops: Drops,
     entries: Counter,
     errors: Counter,
+}
+
+/// Parses the fields that become labels or the timestamp. Nested values are skipped, because they
+/// take up to a hundred times their size when parsed.
+fn standard_fields(message: &str) -> Option<Json> {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(message).ok()?;
+    let names = ["facility", "host", "level", "timestamp", "version"].into_iter();
+    let scalars = names.filter_map(|name| {
+        let value = fields
+            .get(name)
+            .filter(|value| !value.get().starts_with(['[', '{']))?;
+        Some((name, serde_json::from_str::<Json>(value.get()).ok()?))
+    });
+    Some(scalars.collect())
 }
 
 impl GelfDecoder {
@@ -171,6 +191,7 @@ impl GelfDecoder {
             keeps_time: arguments.use_incoming_timestamp,
             times: UniqueTimestamps::default(),
             lines: Vec::new(),
+            bytes: 0,
             drops: Drops::new(),
             entries: counter(
                 ctx,
@@ -201,7 +222,7 @@ impl GelfDecoder {
         };
         let line = String::from_utf8_lossy(&plain);
         let line = line.trim_end_matches(['\0', '\n', '\r']);
-        let json: Json = serde_json::from_str(line).unwrap_or_default();
+        let json = standard_fields(line).unwrap_or_default();
         self.errors.inc_by(u64::from(!json.is_object()));
         let text = |name: &str| json[name].as_str().unwrap_or_default();
         let level = json["level"]
@@ -236,10 +257,12 @@ impl GelfDecoder {
             line: line.to_owned(),
             metadata: Vec::new(),
         };
+        self.bytes += line.len();
         self.lines.push((labels, entry));
     }
 
     fn take(&mut self) -> (LokiPayload, Drops) {
+        self.bytes = 0;
         let lines = std::mem::take(&mut self.lines);
         (LokiPayload::gather(lines), std::mem::take(&mut self.drops))
     }

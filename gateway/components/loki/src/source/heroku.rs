@@ -36,7 +36,10 @@ use common::{
 use engine::{
     batch::{Batch, BatchContext, Labels, LokiEntry, LokiPayload, Payload, Refusal, Signal},
     graph::{self, ComponentContext, ComponentError},
-    net::response::{Answer, only_post, plain, refuse},
+    net::{
+        reservation::RequestReservation,
+        response::{Answer, only_post, plain, refuse},
+    },
     relabel::RelabelRules,
 };
 use http::{Method, StatusCode, request::Parts};
@@ -45,14 +48,15 @@ use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, UniqueTimestamps, labeler::EntryLabeler};
+use super::{
+    super::LogsReceiver,
+    UniqueTimestamps,
+    labeler::{EntryLabeler, added_labels_size},
+};
 use crate::{fanout, text};
 
 /// Maximum request size. Heroku sends at most one megabyte.
 const BODY_BYTES_MAX: u64 = 16 << 20;
-
-/// Memory for the parsed lines, as a multiple of the body. The shortest message has about ten bytes.
-const LINES_GROWTH: u64 = 8;
 
 /// Arguments of `loki.source.heroku`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -177,15 +181,8 @@ impl DrainService {
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
         let (body, mut share) = read.map_err(refused)?;
-        share
-            .reserve(LINES_GROWTH * body.len() as u64)
-            .map_err(refused)?;
-        let lines = self.lines(head.uri.query().unwrap_or_default(), &body);
-        let lines = lines.map_err(|why| {
-            self.errors.inc();
-            refused(Refusal::invalid("malformed", why))
-        })?;
-        let lines = LokiPayload::gather(lines);
+        let lines = self.lines(head.uri.query().unwrap_or_default(), &body, &mut share);
+        let lines = LokiPayload::gather(lines.map_err(refused)?);
         let count = lines.entries();
         if count > 0 {
             let context = BatchContext {
@@ -202,12 +199,21 @@ impl DrainService {
         Ok(())
     }
 
-    fn lines(&self, query: &str, body: &Bytes) -> Result<Vec<(Arc<Labels>, LokiEntry)>, String> {
+    fn lines(
+        &self,
+        query: &str,
+        body: &Bytes,
+        share: &mut RequestReservation,
+    ) -> Result<Vec<(Arc<Labels>, LokiEntry)>, Refusal> {
+        let malformed = |why: String| {
+            self.errors.inc();
+            Refusal::invalid("malformed", why)
+        };
         let parameters = parameters(query);
         let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut times, mut rest, mut lines) = (UniqueTimestamps::default(), &body[..], Vec::new());
         times.catch_up();
-        while let Some(message) = next(&mut rest)? {
+        while let Some(message) = next(&mut rest).map_err(malformed)? {
             let set = labeler.begin();
             for (name, value) in &parameters {
                 set.push(name, value);
@@ -225,6 +231,7 @@ impl DrainService {
                 line: text(message.text),
                 metadata: Vec::new(),
             };
+            share.reserve((2 * entry.memory_size() + added_labels_size(&lines, &labels)) as u64)?;
             lines.push((labels, entry));
         }
         Ok(lines)

@@ -4,13 +4,21 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use engine::{
-    batch::Labels,
+    batch::{Labels, LokiEntry},
     graph::ComponentContext,
     relabel::{RelabelRules, RelabelScratch},
 };
 use protos::prometheus::LabelSet;
 
 use crate::labels::INTERNAL;
+
+/// The memory that `labels` add to `lines`, including their copy in the stream.
+pub(super) fn added_labels_size(lines: &[(Arc<Labels>, LokiEntry)], labels: &Arc<Labels>) -> usize {
+    match lines.last() {
+        Some((last, _)) if Arc::ptr_eq(last, labels) => 0,
+        _ => 2 * labels.memory_size(),
+    }
+}
 
 /// Computes entry labels.
 #[derive(Debug, Default)]

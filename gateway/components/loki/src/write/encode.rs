@@ -13,6 +13,27 @@ use super::{
 /// The maximum overhead of a line in a request: timestamp, field tags and lengths.
 const AROUND_LINE: usize = 32;
 
+/// Estimates the bytes of labels that are repeated because streams span several requests of
+/// `bytes_max`. Labels that fill a request are repeated for every entry.
+pub(super) fn repeated_label_bytes(streams: &[LokiStream], bytes_max: usize) -> usize {
+    let repeated = streams.iter().map(|stream| {
+        // Escaping makes labels at most six times longer, and short ones add less than the entries.
+        if stream.labels.memory_size() < bytes_max / 16 {
+            return 0;
+        }
+        let labels = labels::write(&stream.labels).len();
+        let entries: usize = stream
+            .entries
+            .iter()
+            .map(|entry| size(entry) + AROUND_LINE)
+            .sum();
+        // Requests are at least half full on average.
+        let requests = 2 * entries / bytes_max.saturating_sub(labels).max(1);
+        labels * requests.min(stream.entries.len())
+    });
+    repeated.sum()
+}
+
 /// Encodes the streams of one batch.
 pub(super) struct PushEncoder<'e> {
     external_labels: &'e [(String, String)],

@@ -127,19 +127,32 @@ impl<A: MeasuredArguments> Component<A> {
         let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let (settings, failures) = (self.settings.clone(), self.failures.clone());
         let (component, client) = (self.ctx.id().clone(), client(&batch.context));
+        let mut memory = self.ctx.working_memory(&batch);
         let made = offload(body.len(), move || {
             let mut report = |text: &str, failure: &ottl::EvalError| {
                 report_failures(&failures, &component, text, failure);
             };
             let now = clock::nanoseconds();
-            derive(&settings[place], signal, &body, &client, now, &mut report)
+            let settings = &settings[place];
+            let made = derive(
+                settings,
+                signal,
+                &body,
+                &client,
+                now,
+                &mut report,
+                &mut memory,
+            );
+            (made, memory)
         });
         let made = made.await;
-        let made = made.map_err(|error| Refusal::unavailable("stopped", error.to_string()))?;
+        let (made, memory) =
+            made.map_err(|error| Refusal::unavailable("stopped", error.to_string()))?;
+        memory.check()?;
         let (metrics, points) =
             made.map_err(|failure| Refusal::invalid("statement", failure.to_string()))?;
         forward(
-            &self.ctx,
+            memory,
             &self.output,
             batch,
             (Signal::Metrics, points, metrics),

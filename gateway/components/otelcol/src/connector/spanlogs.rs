@@ -24,25 +24,39 @@ use std::sync::Arc;
 
 use common::clock;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, WorkingMemory},
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use protos::{
-    Signal,
+    RequestPart, Scope, Signal,
     otlp::{
-        ExportLogsServiceRequest, ExportTraceServiceRequest, Message,
+        Message,
         common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value},
-        logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
-        trace::v1::{ScopeSpans, Span, status::StatusCode},
+        logs::v1::LogRecord,
+        resource::v1::Resource,
+        trace::v1::{Span, status::StatusCode},
     },
+    resources, write,
 };
 
 use super::{
-    super::{ConsumerHandle, OutputBlock, exporter::debug::text::plain, logfmt},
+    super::{
+        ConsumerHandle, OutputBlock,
+        decoded::{with_identity, with_item},
+        exporter::debug::text::plain,
+        logfmt,
+    },
     derived::forward,
 };
 
 const SERVICE_NAME: &str = "service.name";
+
+/// Field numbers of a request's resources, and of a resource's scopes and a scope's records.
+const RESOURCES: u32 = 1;
+const INNER: u32 = 2;
+
+/// An encoded record is copied into its growing scope, its resource and the request.
+const RECORD_COPIES: usize = 4;
 
 /// Arguments of `otelcol.connector.spanlogs`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -175,11 +189,11 @@ impl Component {
         let malformed = |error: String| Refusal::invalid("malformed", error);
         let body = batch.payload.otlp()?.bytes();
         let body = body.map_err(|error| malformed(error.to_string()))?;
-        let request = ExportTraceServiceRequest::decode(body);
-        let request = request.map_err(|error| malformed(error.to_string()))?;
-        let (records, logs) = self.log_lines.of(&request, clock::nanoseconds());
-        let made = (Signal::Logs, records, logs.encode_to_vec());
-        forward(&self.ctx, &self.output, batch, made).await
+        let mut memory = self.ctx.working_memory(&batch);
+        let (records, logs) = self
+            .log_lines
+            .of(&body, clock::nanoseconds(), &mut memory)?;
+        forward(memory, &self.output, batch, (Signal::Logs, records, logs)).await
     }
 }
 
@@ -219,75 +233,109 @@ fn any_text(text: String) -> Option<AnyValue> {
 
 impl SpanLogger {
     /// Converts a request received at `now`. Also returns the number of records.
-    fn of(&self, request: &ExportTraceServiceRequest, now: u64) -> (u64, ExportLogsServiceRequest) {
-        let (mut records, mut resource_logs) = (0, Vec::new());
-        for resource in &request.resource_spans {
-            let attributes = resource.resource.as_ref().map(|it| &it.attributes[..]);
-            let attributes = attributes.unwrap_or_default();
-            let scopes = resource.scope_spans.iter();
-            let scopes = scopes.map(|scope| self.scope(scope, attributes, now));
-            let scope_logs: Vec<_> = scopes.filter(|it| !it.log_records.is_empty()).collect();
-            let count = scope_logs
-                .iter()
-                .map(|scope| scope.log_records.len() as u64);
-            records += count.sum::<u64>();
-            if !scope_logs.is_empty() {
-                resource_logs.push(ResourceLogs {
-                    scope_logs,
-                    ..ResourceLogs::default()
-                });
+    fn of(
+        &self,
+        body: &[u8],
+        now: u64,
+        memory: &mut WorkingMemory,
+    ) -> Result<(u64, Vec<u8>), Refusal> {
+        let (mut records, mut request) = (0, Vec::new());
+        for entry in resources(body) {
+            let mut scopes = Vec::new();
+            let convert = |resource: &Resource, memory: &mut WorkingMemory| {
+                for scope in entry.scopes() {
+                    let (count, logs) = self.scope(scope, &resource.attributes, now, memory)?;
+                    if count > 0 {
+                        records += count;
+                        write::bytes(&mut scopes, INNER, &logs);
+                    }
+                }
+                Ok(())
+            };
+            with_identity(RequestPart::Resource, entry.bytes(), memory, convert)?;
+            if !scopes.is_empty() {
+                write::bytes(&mut request, RESOURCES, &scopes);
             }
         }
-        (records, ExportLogsServiceRequest { resource_logs })
+        Ok((records, request))
     }
 
-    fn scope(&self, scope: &ScopeSpans, resource: &[KeyValue], now: u64) -> ScopeLogs {
-        let (arguments, mut log_records) = (&self.0, Vec::new());
-        let keys = &arguments.overrides;
-        let mut last_trace = None;
-        for span in &scope.spans {
-            let trace: String = span
-                .trace_id
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect();
+    /// Returns the number of records for a scope, and its encoded `ScopeLogs`.
+    fn scope(
+        &self,
+        entry: Scope<'_>,
+        resource: &[KeyValue],
+        now: u64,
+        memory: &mut WorkingMemory,
+    ) -> Result<(u64, Vec<u8>), Refusal> {
+        let (mut records, mut logs, mut last_trace) = (0, Vec::new(), None);
+        with_identity(
+            RequestPart::Scope,
+            entry.bytes(),
+            memory,
+            |scope, memory| {
+                let mut convert = |span: &Span, memory: &mut WorkingMemory| {
+                    let is_new = last_trace.replace(span.trace_id.clone()) != last_trace;
+                    self.span(span, scope, resource, is_new, |mut record| {
+                        record.observed_time_unix_nano = now;
+                        memory.reserve(RECORD_COPIES * record.encoded_len())?;
+                        write::bytes(&mut logs, INNER, &record.encode_to_vec());
+                        records += 1;
+                        Ok(())
+                    })
+                };
+                entry
+                    .entries()
+                    .try_for_each(|span| with_item(RequestPart::Span, span, memory, &mut convert))
+            },
+        )?;
+        Ok((records, logs))
+    }
+
+    /// Passes the records of a span to `add`.
+    fn span(
+        &self,
+        span: &Span,
+        scope: &InstrumentationScope,
+        resource: &[KeyValue],
+        starts_trace: bool,
+        mut add: impl FnMut(LogRecord) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let (arguments, keys) = (&self.0, &self.0.overrides);
+        let trace: String = span
+            .trace_id
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        if arguments.processes && starts_trace {
             let mut process = LogFields::default();
             self.put_process(&mut process, resource);
             process.put_text(&keys.trace_id_key, trace.clone());
-            let is_new = last_trace.replace(&span.trace_id) != Some(&span.trace_id);
-            if arguments.processes && is_new {
-                log_records.push(self.record("process", &process));
-            }
-            let mut pairs = LogFields::default();
-            self.put_span(&mut pairs, span, scope.scope.as_ref());
-            self.put_process(&mut pairs, resource);
-            pairs.put_text(&keys.trace_id_key, trace);
-            if arguments.spans {
-                log_records.push(self.record("span", &pairs));
-            }
-            if arguments.roots && span.parent_span_id.iter().all(|byte| *byte == 0) {
-                log_records.push(self.record("root", &pairs));
-            }
-            for event in span.events.iter().filter(|_| arguments.events) {
-                let mut pairs = pairs.clone();
-                pairs.put_attributes(&arguments.event_attributes, &event.attributes);
-                log_records.push(self.record("event", &pairs));
-            }
+            add(self.record("process", &process))?;
         }
-        for record in &mut log_records {
-            record.observed_time_unix_nano = now;
+        let mut pairs = LogFields::default();
+        self.put_span(&mut pairs, span, scope);
+        self.put_process(&mut pairs, resource);
+        pairs.put_text(&keys.trace_id_key, trace);
+        if arguments.spans {
+            add(self.record("span", &pairs))?;
         }
-        ScopeLogs {
-            log_records,
-            ..ScopeLogs::default()
+        if arguments.roots && span.parent_span_id.iter().all(|byte| *byte == 0) {
+            add(self.record("root", &pairs))?;
         }
+        for event in span.events.iter().filter(|_| arguments.events) {
+            let mut pairs = pairs.clone();
+            pairs.put_attributes(&arguments.event_attributes, &event.attributes);
+            add(self.record("event", &pairs))?;
+        }
+        Ok(())
     }
 
     fn put_span<'a>(
         &'a self,
         pairs: &mut LogFields<'a>,
         span: &Span,
-        scope: Option<&InstrumentationScope>,
+        scope: &InstrumentationScope,
     ) {
         let keys = &self.0.overrides;
         pairs.put_text(&keys.span_name_key, span.name.clone());
@@ -303,11 +351,11 @@ impl SpanLogger {
         }
         for key in &self.0.span_attributes {
             // Tempo and Jaeger display the scope as span attributes.
-            let of_scope = scope.and_then(|scope| match key.as_str() {
+            let of_scope = match key.as_str() {
                 "otel.scope.name" | "otel.library.name" => Some(&scope.name),
                 "otel.scope.version" | "otel.library.version" => Some(&scope.version),
                 _ => None,
-            });
+            };
             if let Some(text) = of_scope.filter(|text| !text.is_empty()) {
                 pairs.put_text(key, text.clone());
             }
@@ -352,9 +400,10 @@ impl SpanLogger {
 #[cfg(test)]
 mod tests {
     use common::testing::decode;
+    use engine::batch::{BatchContext, MemoryBudget};
     use protos::otlp::{
-        resource::v1::Resource,
-        trace::v1::{ResourceSpans, Status, span::Event},
+        ExportLogsServiceRequest, ExportTraceServiceRequest,
+        trace::v1::{ResourceSpans, ScopeSpans, Status, span::Event},
     };
 
     use super::*;
@@ -417,7 +466,11 @@ mod tests {
     /// Returns the lines for a configuration, each prefixed with its record's attributes.
     fn log_lines(text: &str) -> Vec<String> {
         let arguments = decode(&format!("{text}\noutput {{ }}")).unwrap();
-        let (count, logs) = SpanLogger(arguments).of(&request(), 400);
+        let mut memory = WorkingMemory::new(&MemoryBudget::new(1 << 20), &BatchContext::default());
+        let (count, logs) = SpanLogger(arguments)
+            .of(&request().encode_to_vec(), 400, &mut memory)
+            .unwrap();
+        let logs = ExportLogsServiceRequest::decode(&*logs).unwrap();
         let scopes = logs.resource_logs.into_iter().flat_map(|it| it.scope_logs);
         let records = scopes.flat_map(|scope| scope.log_records).map(|record| {
             assert_eq!(record.observed_time_unix_nano, 400);

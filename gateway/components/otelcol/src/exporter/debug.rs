@@ -127,6 +127,12 @@ impl Component {
         let body = otlp
             .bytes()
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        let mut memory = self.ctx.working_memory(&batch);
+        if self.printer.verbosity != Verbosity::Basic {
+            // The text is about as large as the decoded request.
+            let counts = protos::check(signal, &body, &protos::Budget::UNLIMITED);
+            memory.reserve(2 * counts.unwrap_or_default().heap_estimate as usize)?;
+        }
         let printer = self.printer.clone();
         // Decoding is CPU-bound, and writing to a console can block.
         let shown = tokio::task::spawn_blocking(move || printer.print(signal, items, &body)).await;

@@ -27,21 +27,32 @@ use common::{
 };
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, MemoryBudget,
-        MemoryReservation, Payload, Refusal, RefusalKind, Signal, StagedWrites,
+        Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, Payload, Refusal, Signal,
+        StagedWrites, WorkingMemory,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Fanout},
 };
 use prometheus_client::metrics::counter::Counter;
-use protos::otlp::{
-    ExportLogsServiceRequest, Message,
-    common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value},
-    logs::v1::LogRecord,
+use protos::{
+    RequestPart, Scope,
+    otlp::{
+        common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value},
+        logs::v1::LogRecord,
+        resource::v1::Resource,
+    },
+    resources,
 };
 use serde_json::Value as Json;
 
 use super::debug::text::{json_value, plain};
-use crate::{logfmt, severity::SEVERITIES};
+use crate::{
+    decoded::{with_identity, with_item},
+    logfmt,
+    severity::SEVERITIES,
+};
+
+/// The next component encodes or copies the entries, so they are charged twice.
+const COPIES: usize = 2;
 
 /// Hint attributes, which control the conversion and are omitted from the line.
 const HINTS: [&str; 4] = [ATTRIBUTES, RESOURCES, "loki.tenant", FORMAT];
@@ -124,12 +135,9 @@ impl Consumer for Component {
             let body = batch.payload.otlp()?.bytes();
             let malformed = |reason: String| Refusal::invalid("malformed", reason);
             let body = body.map_err(|error| malformed(error.to_string()))?;
-            let request = ExportLogsServiceRequest::decode(body);
-            let request = request.map_err(|error| malformed(error.to_string()))?;
-            let held = batch.context.reservation.as_ref();
-            let held = held.map_or(0, |reservation| reservation.bytes());
-            let mut memory = LineMemoryBudget::new(self.ctx.services().memory(), held)?;
-            let (mut loki, failed) = translate(&request, now(), &mut memory)?;
+            let mut memory = self.ctx.working_memory(&batch);
+            let (mut loki, failed) = translate(&body, now(), &mut memory)?;
+            memory.attach_all(&mut batch.context)?;
             if self
                 .ctx
                 .services()
@@ -140,9 +148,6 @@ impl Consumer for Component {
                 // Clients write the hints that create labels, and must not pick a tenant that way.
                 loki.restrict_to(&batch.context.tenant);
             }
-            // Keep the request's own reservation until the entries have been forwarded.
-            let reservation = Arc::new(memory.reservation);
-            let _request_memory = batch.context.reservation.replace(reservation);
             let entries = loki.entries();
             let mut staged = match entries {
                 0 => StagedWrites::nothing(),
@@ -167,73 +172,58 @@ struct ConversionErrors {
     reason: Option<String>,
 }
 
-/// Charges converted entries to the memory budget. Every line repeats its resource and scope, so
-/// the entries can be thousands of times larger than the request.
-struct LineMemoryBudget {
-    reservation: MemoryReservation,
-    /// The size above which a request is rejected permanently.
-    max_bytes: u64,
-}
-
-impl LineMemoryBudget {
-    /// `held` is the memory that is already reserved for the request.
-    fn new(budget: &MemoryBudget, held: u64) -> Result<Self, Refusal> {
-        let reservation = budget.reserve(0);
-        Ok(Self {
-            reservation: reservation
-                .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?,
-            // The other half is for the next component, which encodes the entries again.
-            max_bytes: budget.limit().saturating_sub(held) / 2,
-        })
-    }
-
-    fn charge(&mut self, labels: &Labels, entry: &LokiEntry) -> Result<(), Refusal> {
-        let labels = labels.iter().map(|(name, value)| name.len() + value.len());
-        let bytes = (labels.sum::<usize>() + entry.line.len()) as u64;
-        if self.reservation.bytes() + bytes > self.max_bytes {
-            let message = format!(
-                "the request expands to more than {} bytes of log lines, because each line \
-                 repeats its resource attributes; send fewer records per request or raise \
-                 --memory.budget",
-                self.max_bytes
-            );
-            return Err(Refusal {
-                kind: RefusalKind::TooLarge,
-                reason: "too_large",
-                message: message.into(),
-            });
-        }
-        self.reservation
-            .grow(bytes)
-            .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))
-    }
-}
-
-/// Converts a request to Loki streams.
+/// Converts a request to Loki streams. Every line repeats its resource and scope, so the streams can
+/// be thousands of times larger than the request.
 fn translate(
-    request: &ExportLogsServiceRequest,
+    body: &[u8],
     now: i64,
-    memory: &mut LineMemoryBudget,
+    memory: &mut WorkingMemory,
 ) -> Result<(LokiPayload, ConversionErrors), Refusal> {
-    let mut lines = Vec::new();
+    let (mut lines, mut last) = (Vec::new(), Arc::<Labels>::default());
     let mut failed = ConversionErrors::default();
-    for resource in &request.resource_logs {
-        let attributes = resource.resource.as_ref();
-        let attributes = attributes.map_or(&[][..], |resource| &resource.attributes);
-        for scope in &resource.scope_logs {
-            for record in &scope.log_records {
-                match line(record, attributes, scope.scope.as_ref(), now) {
-                    Ok((labels, entry)) => {
-                        memory.charge(&labels, &entry)?;
-                        lines.push((Arc::new(labels), entry));
-                    }
-                    Err(reason) => {
-                        failed.count += 1;
-                        failed.reason.get_or_insert(reason);
-                    }
+    let mut add = |converted: Result<(Labels, LokiEntry), String>, memory: &mut WorkingMemory| {
+        match converted {
+            Ok((labels, mut entry)) => {
+                if labels != *last {
+                    memory.reserve(COPIES * labels.memory_size())?;
+                    last = Arc::new(labels);
                 }
+                entry.line.shrink_to_fit();
+                memory.reserve(COPIES * entry.memory_size())?;
+                lines.push((last.clone(), entry));
+            }
+            Err(reason) => {
+                failed.count += 1;
+                failed.reason.get_or_insert(reason);
             }
         }
+        Ok(())
+    };
+    let mut convert_scope = |resource: &Resource, entry: Scope<'_>, memory: &mut WorkingMemory| {
+        with_identity(
+            RequestPart::Scope,
+            entry.bytes(),
+            memory,
+            |scope, memory| {
+                entry.entries().try_for_each(|record| {
+                    with_item(RequestPart::LogRecord, record, memory, |record, memory| {
+                        add(line(record, &resource.attributes, Some(scope), now), memory)
+                    })
+                })
+            },
+        )
+    };
+    for entry in resources(body) {
+        with_identity(
+            RequestPart::Resource,
+            entry.bytes(),
+            memory,
+            |resource, memory| {
+                entry
+                    .scopes()
+                    .try_for_each(|scope| convert_scope(resource, scope, memory))
+            },
+        )?;
     }
     Ok((LokiPayload::gather(lines), failed))
 }
@@ -555,10 +545,11 @@ fn flatten(name: &str, value: Option<&AnyValue>, pairs: &mut Vec<(String, String
 
 #[cfg(test)]
 mod tests {
+    use engine::batch::{BatchContext, MemoryBudget, RefusalKind};
     use protos::otlp::{
+        ExportLogsServiceRequest, Message,
         common::v1::{ArrayValue, KeyValueList},
         logs::v1::{ResourceLogs, ScopeLogs},
-        resource::v1::Resource,
     };
 
     use super::*;
@@ -594,8 +585,8 @@ mod tests {
     }
 
     fn convert(request: &ExportLogsServiceRequest) -> (LokiPayload, ConversionErrors) {
-        let mut memory = LineMemoryBudget::new(&MemoryBudget::new(1 << 20), 0).unwrap();
-        translate(request, 7, &mut memory).unwrap()
+        let mut memory = WorkingMemory::new(&MemoryBudget::new(1 << 20), &BatchContext::default());
+        translate(&request.encode_to_vec(), 7, &mut memory).unwrap()
     }
 
     /// Returns the labels and line of one record.
@@ -717,8 +708,8 @@ mod tests {
         let reserved_for = |records: usize| {
             let mut request = request(record(&[]), &[("process.command_line", &long)]);
             request.resource_logs[0].scope_logs[0].log_records = vec![record(&[]); records];
-            let mut memory = LineMemoryBudget::new(&budget, 0)?;
-            translate(&request, 7, &mut memory).map(|_| budget.used())
+            let mut memory = WorkingMemory::new(&budget, &BatchContext::default());
+            translate(&request.encode_to_vec(), 7, &mut memory).map(|_| budget.used())
         };
 
         assert!(reserved_for(10).unwrap() > 100_000);

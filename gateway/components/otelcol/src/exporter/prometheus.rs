@@ -30,16 +30,24 @@ use common::{
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, PrometheusPayload, Refusal,
-        RefusalKind, Signal, StagedWrites,
+        RefusalKind, Signal, StagedWrites, WorkingMemory,
     },
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use prometheus_client::metrics::counter::Counter;
-use protos::prometheus::from_otlp::{Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options};
+use protos::{
+    BufferCharge,
+    prometheus::from_otlp::{Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options},
+};
 use tokio_util::sync::CancellationToken;
 
 use self::cache::{CacheTransaction, SeriesCache};
 use super::super::{ConsumerHandle, DebugMetrics};
+
+/// The first conversion may write this multiple of the request, up to the size below. Histograms
+/// repeat their labels for every bucket.
+const USUAL_GROWTH: usize = 16;
+const FIRST_OUTPUT_BYTES_MAX: usize = 8 << 20;
 
 /// Arguments of `otelcol.exporter.prometheus`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -188,8 +196,8 @@ impl Component {
                 .dropped(self.ctx.id(), signal, &tenant, "not_metrics", items);
             return Ok(staged);
         }
-        let mut transaction = self.cache.begin();
-        let converted = self.convert(batch.payload.otlp()?, &mut transaction)?;
+        let mut memory = self.ctx.working_memory(&batch);
+        let (converted, transaction) = self.convert(batch.payload.otlp()?, &mut memory)?;
         let Converted {
             body,
             written,
@@ -198,12 +206,7 @@ impl Component {
         let mut staged = if body.is_empty() {
             StagedWrites::nothing()
         } else {
-            // The source's reservation only covers the original request.
-            let memory = self.ctx.services().memory();
-            let reservation = memory
-                .reserve(body.len() as u64)
-                .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
-            batch.context.reservation = Some(Arc::new(reservation));
+            memory.attach(&mut batch.context, body.len())?;
             batch.payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
             self.outputs.consume(batch).await?
         };
@@ -235,26 +238,41 @@ impl Component {
         Ok(staged)
     }
 
-    /// Converts a request to series.
+    /// Converts a request to series. Their size is only known afterwards, so the conversion is
+    /// repeated with more memory each time it reaches its limit.
     fn convert(
         &self,
         otlp: &OtlpPayload,
-        transaction: &mut CacheTransaction<'_>,
-    ) -> Result<Converted, Refusal> {
+        memory: &mut WorkingMemory,
+    ) -> Result<(Converted, CacheTransaction<'_>), Refusal> {
         let bytes = otlp
             .bytes()
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-        let mut converter = lock(&self.converters).pop().unwrap_or_default();
-        // Output that exceeds the whole budget could never be reserved, however often it is retried.
-        let budget = self.ctx.services().memory().limit();
-        converter.set_output_limit(budget.min(OUTPUT_BYTES_MAX as u64) as usize);
-        let converted = converter.convert(&bytes, self.options, clock::milliseconds(), transaction);
-        lock(&self.converters).push(converter);
-        converted.map_err(|too_large| Refusal {
-            kind: RefusalKind::TooLarge,
-            reason: "too_large",
-            message: too_large.to_string().into(),
-        })
+        let mut limit = (USUAL_GROWTH * bytes.len()).min(FIRST_OUTPUT_BYTES_MAX);
+        let mut charge = BufferCharge::default();
+        let limit_max = (memory.bytes_max() / BufferCharge::FACTOR).min(OUTPUT_BYTES_MAX);
+        loop {
+            limit = limit.clamp(1, limit_max.max(1));
+            charge.cover(limit, memory);
+            memory.check()?;
+            let mut transaction = self.cache.begin();
+            let mut converter = lock(&self.converters).pop().unwrap_or_default();
+            converter.set_output_limit(limit);
+            let now = clock::milliseconds();
+            let converted = converter.convert(&bytes, self.options, now, &mut transaction);
+            lock(&self.converters).push(converter);
+            match converted {
+                Ok(converted) => return Ok((converted, transaction)),
+                Err(_) if limit < limit_max => limit *= 2,
+                Err(too_large) => {
+                    return Err(Refusal {
+                        kind: RefusalKind::TooLarge,
+                        reason: "too_large",
+                        message: too_large.to_string().into(),
+                    });
+                }
+            }
+        }
     }
 }
 

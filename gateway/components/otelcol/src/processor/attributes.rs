@@ -40,8 +40,8 @@ use engine::{
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::{
-    Resource, Scope, Signal,
-    edit::{Message, edit},
+    MemoryMeter, Resource, Scope, Signal,
+    edit::{Message, edit_metered},
 };
 
 use self::action::{ActionBlock, AttributeAction, BoundAction};
@@ -130,8 +130,8 @@ impl Processor for AttributeEditor {
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let (items, context) = (batch.items(), batch.context.clone());
-        rewrite(batch, ctx, |signal, body| {
-            let body = self.edit(signal, body, &context)?;
+        rewrite(batch, ctx, |signal, body, meter| {
+            let body = self.edit(signal, body, &context, meter)?;
             Some(EditedRequest { body, items })
         })
     }
@@ -154,11 +154,17 @@ impl AttributeEditor {
     }
 
     /// Returns the edited request, or `None` if nothing changes.
-    fn edit(&self, signal: Signal, body: &[u8], context: &BatchContext) -> Option<Vec<u8>> {
+    fn edit(
+        &self,
+        signal: Signal,
+        body: &[u8],
+        context: &BatchContext,
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<Vec<u8>> {
         let (_, selection) = self.selections.iter().find(|(of, _)| *of == signal)?;
         let actions: Vec<BoundAction<'_>> = self.actions.iter().map(|a| a.bind(context)).collect();
         let actions = &*actions;
-        edit(signal, body, |resource| {
+        edit_metered(signal, body, meter, |resource| {
             let Some(open) = selection.resource(Resource::new(resource.bytes())) else {
                 return;
             };

@@ -24,8 +24,8 @@ use engine::{
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::{
-    AttributeValue, Signal, count_items,
-    edit::{AttributeList, edit},
+    AttributeValue, MemoryMeter, Signal, count_items,
+    edit::{AttributeList, edit_metered},
 };
 
 use super::{
@@ -126,8 +126,8 @@ impl Processor for LabelsByHost {
             return Err(Refusal::invalid("unsupported", message));
         }
         let client = batch.context.client;
-        rewrite(batch, ctx, |signal, body| {
-            let body = self.add(body, client)?;
+        rewrite(batch, ctx, |signal, body, meter| {
+            let body = self.add(body, client, meter)?;
             let items = count_items(signal, &body);
             Some(EditedRequest { body, items })
         })
@@ -165,8 +165,13 @@ impl LabelsByHost {
     }
 
     /// Returns the labeled request, or `None` if nothing changes.
-    fn add(&self, body: &[u8], client: Option<IpAddr>) -> Option<Vec<u8>> {
-        edit(Signal::Traces, body, |resource| {
+    fn add(
+        &self,
+        body: &[u8],
+        client: Option<IpAddr>,
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<Vec<u8>> {
+        edit_metered(Signal::Traces, body, meter, |resource| {
             resource.attributes(|list| {
                 let address = self.address(list, client);
                 let Some(target) = address.and_then(|address| self.targets.get(&address)) else {
@@ -265,7 +270,7 @@ mod tests {
         let body = request.encode_to_vec();
         let client = client.map(|client| client.parse().unwrap());
         let labelled = LabelsByHost::of(&arguments, "x")
-            .add(&body, client)
+            .add(&body, client, &mut protos::Unmetered)
             .unwrap_or(body);
         let labelled = ExportTraceServiceRequest::decode(&*labelled).unwrap();
         let resource = labelled.resource_spans[0]

@@ -1,13 +1,11 @@
 //! Replaces the payload of a batch with an edited request.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, OtlpPayload, Payload, Refusal},
+    batch::{Batch, OtlpPayload, Payload, Refusal, WorkingMemory},
     graph::ComponentContext,
 };
-use protos::Signal;
+use protos::{MemoryMeter, Signal};
 
 /// An encoded request.
 #[derive(Debug)]
@@ -24,12 +22,13 @@ pub(super) struct EditedRequest {
 pub(super) fn rewrite(
     batch: &mut Batch,
     ctx: &ComponentContext,
-    edit: impl FnOnce(Signal, &[u8]) -> Option<EditedRequest>,
+    edit: impl FnOnce(Signal, &[u8], &mut dyn MemoryMeter) -> Option<EditedRequest>,
 ) -> Result<(), Refusal> {
     let (signal, body) = request(batch)?;
-    match edit(signal, &body) {
-        Some(edited) => replace(batch, ctx, edited),
-        None => Ok(()),
+    let mut memory = ctx.working_memory(batch);
+    match edit(signal, &body, &mut memory) {
+        Some(edited) => replace(batch, memory, edited),
+        None => memory.check(),
     }
 }
 
@@ -44,23 +43,18 @@ pub(super) fn request(batch: &Batch) -> Result<(Signal, Bytes), Refusal> {
     Ok((otlp.signal(), body))
 }
 
-/// Replaces the batch's request.
+/// Replaces the batch's request with one that was built within `memory`.
 ///
 /// # Errors
 /// Fails if the memory budget is exhausted.
 pub(super) fn replace(
     batch: &mut Batch,
-    ctx: &ComponentContext,
+    memory: WorkingMemory,
     edited: EditedRequest,
 ) -> Result<(), Refusal> {
     let signal = batch.payload.otlp()?.signal();
     let EditedRequest { body, items } = edited;
-    // The source keeps its own reservation for the original request.
-    let memory = ctx.services().memory();
-    let reservation = memory
-        .reserve(body.len() as u64)
-        .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
-    batch.context.reservation = Some(Arc::new(reservation));
+    memory.attach(&mut batch.context, body.len())?;
     batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, body.into()));
     Ok(())
 }

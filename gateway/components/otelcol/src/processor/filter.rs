@@ -307,6 +307,8 @@ impl Processor for FilterProcessor {
         }
         let (_, body) = request(batch)?;
         let (rules, client) = (self.rules.clone(), client(&batch.context));
+        let mut memory = ctx.working_memory(batch);
+        memory.reserve(body.len())?;
         let work = offload(body.len(), move || rules.apply(signal, &body, &client));
         let worked = work.await.map_err(|error| {
             let message = format!("failed to evaluate conditions: {error}");
@@ -316,7 +318,7 @@ impl Processor for FilterProcessor {
             worked.map_err(|failure| Refusal::invalid("condition_failed", failure.to_string()))?;
         if let Some(body) = left {
             let items = count_items(signal, &body);
-            replace(batch, ctx, EditedRequest { body, items })?;
+            replace(batch, memory, EditedRequest { body, items })?;
         }
         Ok(())
     }

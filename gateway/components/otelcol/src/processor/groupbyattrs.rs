@@ -93,8 +93,8 @@ impl Processor for AttributeGrouper {
         ctx: &ComponentContext,
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
-        rewrite(batch, ctx, |signal, body| {
-            let body = regroup(signal, body, &self.keys)?;
+        rewrite(batch, ctx, |signal, body, meter| {
+            let body = regroup(signal, body, &self.keys, meter)?;
             let items = count_items(signal, &body);
             Some(EditedRequest { body, items })
         })

@@ -203,9 +203,14 @@ impl Processor for K8sAttributesProcessor {
         self.ready().await?;
         let (items, client) = (batch.items(), batch.context.client);
         let (signal, body) = request(batch)?;
-        match self.enricher.enrich(signal, &body, client).await {
-            Some(body) => replace(batch, ctx, EditedRequest { body, items }),
-            None => Ok(()),
+        let mut memory = ctx.working_memory(batch);
+        match self
+            .enricher
+            .enrich(signal, &body, client, &mut memory)
+            .await
+        {
+            Some(body) => replace(batch, memory, EditedRequest { body, items }),
+            None => memory.check(),
         }
     }
 

@@ -32,8 +32,8 @@ use engine::{
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::{
-    AttributeValue, LogRecord, Signal, Span,
-    edit::{Encoded, Message, edit},
+    AttributeValue, LogRecord, MemoryMeter, Signal, Span,
+    edit::{Encoded, Message, edit_metered},
     prometheus::parse_float,
 };
 
@@ -190,8 +190,8 @@ impl Processor for ProbabilisticSampler {
             return Err(Refusal::invalid("not_sampled", message));
         }
         let mut dropped = Dropped::default();
-        rewrite(batch, ctx, |signal, body| {
-            let body = self.edit(signal, body, &mut dropped)?;
+        rewrite(batch, ctx, |signal, body, meter| {
+            let body = self.edit(signal, body, &mut dropped, meter)?;
             let items = items.saturating_sub(dropped.iter().sum());
             Some(EditedRequest { body, items })
         })?;
@@ -307,8 +307,14 @@ impl ProbabilisticSampler {
     }
 
     /// Returns the sampled request, or `None` if nothing changes.
-    fn edit(&self, signal: Signal, body: &[u8], dropped: &mut Dropped) -> Option<Vec<u8>> {
-        edit(signal, body, |resource| {
+    fn edit(
+        &self,
+        signal: Signal,
+        body: &[u8],
+        dropped: &mut Dropped,
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<Vec<u8>> {
+        edit_metered(signal, body, meter, |resource| {
             resource.each(&mut |scope| {
                 scope.each(&mut |item| match signal {
                     Signal::Traces => self.span(item, dropped),

@@ -166,14 +166,18 @@ impl Processor for RedactionProcessor {
     ) -> Result<(), Refusal> {
         let (signal, body) = request(batch)?;
         let rules = self.rules.clone();
-        let work = offload(body.len(), move || rules.apply(signal, &body));
-        let edited = work.await.map_err(|error| {
+        let mut memory = ctx.working_memory(batch);
+        let work = offload(body.len(), move || {
+            (rules.apply(signal, &body, &mut memory), memory)
+        });
+        let (edited, memory) = work.await.map_err(|error| {
             let message = format!("failed to redact request: {error}");
             Refusal::unavailable("not_redacted", message)
         })?;
+        memory.check()?;
         if let Some(body) = edited {
             let items = batch.items();
-            replace(batch, ctx, EditedRequest { body, items })?;
+            replace(batch, memory, EditedRequest { body, items })?;
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ use engine::{
         ComponentContext, ComponentError, ComponentPort, Health, Processor, ProcessorComponent,
     },
 };
-use protos::{Resource, Signal, edit::edit};
+use protos::{MemoryMeter, Resource, Signal, edit::edit_metered};
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
@@ -213,8 +213,8 @@ impl Processor for ResourceDetection {
             return Err(Refusal::unavailable("detecting", message));
         };
         let items = batch.items();
-        rewrite(batch, ctx, |signal, body| {
-            let body = found.add_to(signal, body, self.arguments.r#override)?;
+        rewrite(batch, ctx, |signal, body, meter| {
+            let body = found.add_to(signal, body, self.arguments.r#override, meter)?;
             Some(EditedRequest { body, items })
         })
     }
@@ -244,8 +244,14 @@ impl Processor for ResourceDetection {
 
 impl DetectedAttributes {
     /// Adds the attributes to each resource. Returns `None` if nothing changes.
-    fn add_to(&self, signal: Signal, body: &[u8], replaces: bool) -> Option<Vec<u8>> {
-        edit(signal, body, |resource| {
+    fn add_to(
+        &self,
+        signal: Signal,
+        body: &[u8],
+        replaces: bool,
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<Vec<u8>> {
+        edit_metered(signal, body, meter, |resource| {
             resource.attributes(|list| {
                 for (name, value) in &self.attributes {
                     let old = list.get(name);

@@ -112,6 +112,8 @@ pub(super) async fn convert<T: Send + 'static>(
         let message = format!("{} accepts only metrics, not {signal}", ctx.id());
         return Err(Refusal::invalid("unsupported", message));
     }
+    let mut memory = ctx.working_memory(batch);
+    memory.reserve(body.len())?;
     let converted = offload(body.len(), move || work(body)).await;
     converted.map_err(|error| {
         let message = format!("failed to convert metrics: {error}");
@@ -128,7 +130,8 @@ pub(super) async fn forward(
 ) -> Result<StagedWrites, Refusal> {
     if let Some(body) = converted.body {
         let items = count_items(Signal::Metrics, &body);
-        replace(&mut batch, ctx, EditedRequest { body, items })?;
+        let memory = ctx.working_memory(&batch);
+        replace(&mut batch, memory, EditedRequest { body, items })?;
     }
     let tenant = batch.context.tenant.clone();
     let mut staged = match batch.items() {

@@ -28,8 +28,8 @@ use engine::{
     relabel::search,
 };
 use protos::{
-    AttributeValue, Fields, Resource, Scope, Signal, Span,
-    edit::{Encoded, Message, edit},
+    AttributeValue, Fields, MemoryMeter, Resource, Scope, Signal, Span,
+    edit::{Encoded, Message, edit_metered},
     write,
 };
 use regex::Regex;
@@ -224,8 +224,8 @@ impl Processor for SpanEditor {
             return Err(Refusal::invalid("no_spans", message));
         }
         let items = batch.items();
-        rewrite(batch, ctx, |_, body| {
-            let body = self.edit(body)?;
+        rewrite(batch, ctx, |_, body, meter| {
+            let body = self.edit(body, meter)?;
             Some(EditedRequest { body, items })
         })
     }
@@ -261,8 +261,8 @@ impl SpanEditor {
     }
 
     /// Returns the edited request, or `None` if nothing changes.
-    fn edit(&self, body: &[u8]) -> Option<Vec<u8>> {
-        edit(Signal::Traces, body, |resource| {
+    fn edit(&self, body: &[u8], meter: &mut dyn MemoryMeter) -> Option<Vec<u8>> {
+        edit_metered(Signal::Traces, body, meter, |resource| {
             let Some(open) = self.selection.resource(Resource::new(resource.bytes())) else {
                 return;
             };
@@ -378,7 +378,7 @@ mod tests {
         let request = request.to_string();
         let body = json::to_protobuf(Signal::Traces, request.as_bytes(), &Budget::default());
         let body = body.unwrap();
-        let changed = editor.edit(&body).unwrap_or(body);
+        let changed = editor.edit(&body, &mut protos::Unmetered).unwrap_or(body);
         let json = json::from_protobuf(Signal::Traces, &changed).unwrap();
         let value: Value = serde_json::from_str(&json).unwrap();
         value["resourceSpans"][0]["scopeSpans"][0]["spans"][0].clone()

@@ -31,7 +31,7 @@ use engine::{
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use ottl::{ClientInfo, ContextLevel, EvalError, StatementError, StatementSequence};
-use protos::{Signal, count_items};
+use protos::{MemoryMeter, Signal, count_items};
 use syntax::decode::Invalid;
 
 use super::{
@@ -214,16 +214,20 @@ impl Processor for TransformProcessor {
         }
         let (signal, body) = request(batch)?;
         let (program, client) = (self.program.clone(), client(&batch.context));
-        let work = offload(body.len(), move || program.apply(signal, &body, &client));
-        let worked = work.await.map_err(|error| {
+        let mut memory = ctx.working_memory(batch);
+        let work = offload(body.len(), move || {
+            (program.apply(signal, &body, &client, &mut memory), memory)
+        });
+        let (worked, memory) = work.await.map_err(|error| {
             let message = format!("failed to apply statements: {error}");
             Refusal::unavailable("not_transformed", message)
         })?;
+        memory.check()?;
         let changed =
             worked.map_err(|failure| Refusal::invalid("statement_failed", failure.to_string()))?;
         if let Some(body) = changed {
             let items = count_items(signal, &body);
-            replace(batch, ctx, EditedRequest { body, items })?;
+            replace(batch, memory, EditedRequest { body, items })?;
         }
         Ok(())
     }
@@ -273,6 +277,7 @@ impl TransformProgram {
         signal: Signal,
         body: &[u8],
         client: &ClientInfo,
+        meter: &mut dyn MemoryMeter,
     ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut changed: Option<Vec<u8>> = None;
         for statements in self.of(signal) {
@@ -280,7 +285,7 @@ impl TransformProgram {
             let mut note = |text: &str, failure: &EvalError| {
                 report_failures(&self.failures, &self.component, text, failure);
             };
-            if let Some(body) = statements.apply(body, client, &mut note)? {
+            if let Some(body) = statements.apply_metered(body, client, &mut note, meter)? {
                 changed = Some(body);
             }
         }

@@ -16,7 +16,7 @@ use engine::{
     tenancy::TenantGuard,
 };
 use futures::future::Either;
-use protos::{Budget, FormatError, Signal, Translated, json};
+use protos::{Budget, Counts, FormatError, Signal, Translated, json};
 
 use super::identity::ClientIdentity;
 use crate::{OutputBlock, output::SignalRouter, sharding::Sharing};
@@ -237,12 +237,14 @@ impl IncomingRequest {
         } else {
             0
         };
+        let held = plain_length + compressed + index_bytes(&accepted.counts, plain_length);
+        share.reserve(held.saturating_sub(share.bytes()))?;
         let context = BatchContext {
             tenant: sender.tenant,
             metadata: sender.metadata,
             client: sender.client,
             merging: None,
-            reservation: share.settle(plain_length + compressed),
+            reservation: share.settle(held),
             origin: None,
             own: false,
             is_dated: false,
@@ -253,4 +255,14 @@ impl IncomingRequest {
         };
         Ok((Some(batch), rejected))
     }
+}
+
+/// The extra charge for a request of unusually small messages. Components that edit or split a
+/// request index its messages, and an empty one takes two bytes on the wire.
+fn index_bytes(counts: &Counts, plain_length: u64) -> u64 {
+    const ENTRY_BYTES: u64 = 96;
+    const USUAL_ELEMENT_BYTES: u64 = 12;
+    const FREE_ELEMENTS: u64 = 4096;
+    let usual = FREE_ELEMENTS + plain_length / USUAL_ELEMENT_BYTES;
+    counts.elements.saturating_sub(usual) * ENTRY_BYTES
 }

@@ -25,23 +25,27 @@ use common::{
     receivers::loki::{LogsReceiver, ReceiverExports},
 };
 use engine::{
-    batch::{
-        Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload,
-        Payload,
-    },
+    batch::{Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, OtlpPayload, Payload},
     graph::{self, ComponentContext, ComponentError},
-    net::reservation::RequestReservation,
 };
 use protos::{
-    Signal,
+    MemoryMeter, Signal,
     otlp::{
-        ExportLogsServiceRequest, Message,
+        Message,
         common::v1::{AnyValue, KeyValue, any_value::Value},
-        logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
+        logs::v1::LogRecord,
     },
+    write,
 };
 
 use super::super::{OutputBlock, output::SignalRouter};
+
+/// Field numbers of a request's resources, and of a resource's scopes and a scope's records.
+const RESOURCES: u32 = 1;
+const INNER: u32 = 2;
+
+/// An encoded record is copied into its growing scope, its resource and the request.
+const RECORD_COPIES: usize = 4;
 
 /// The attribute that lists which attributes become labels again when exporting to Loki.
 const HINT: &str = "loki.attribute.labels";
@@ -85,50 +89,36 @@ impl graph::Component for Component {
 }
 
 impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
-            let mut share = RequestReservation::new(self.ctx.services().memory().clone());
-            share.reserve(label_copy_bytes(loki.streams()))?;
-            let payload = Payload::Otlp(translate(loki, clock::nanoseconds()));
+            let mut memory = self.ctx.working_memory(&batch);
+            let otlp = translate(loki, clock::nanoseconds(), &mut memory);
+            memory.attach(&mut batch.context, otlp.frame().bytes.len())?;
+            let payload = Payload::Otlp(otlp);
             let batch = Batch { payload, ..batch };
             self.outputs.consume(batch).await
         })
     }
 }
 
-/// Returns the memory needed to copy the labels of each stream into all its records, first as
-/// attributes and then encoded.
-fn label_copy_bytes(streams: &[LokiStream]) -> u64 {
-    let copies = streams.iter().map(|stream| {
-        let labels = stream.labels.iter();
-        // The name is repeated in the hint.
-        let text = labels.map(|(name, value)| 2 * name.len() + value.len());
-        let per_record: usize = text.map(|text| size_of::<KeyValue>() + 2 * text).sum();
-        per_record as u64 * stream.entries.len() as u64
-    });
-    copies.sum()
-}
-
-/// Converts all streams to one request, with `now_nanoseconds` as the observed time.
-fn translate(loki: &LokiPayload, now_nanoseconds: u64) -> OtlpPayload {
+/// Converts all streams to one request, with `now_nanoseconds` as the observed time. Every record
+/// repeats the labels of its stream.
+fn translate(loki: &LokiPayload, now_nanoseconds: u64, meter: &mut dyn MemoryMeter) -> OtlpPayload {
     let records = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
-        entries.map(|entry| record(&stream.labels, entry, now_nanoseconds))
+        entries.map(|entry| record(&stream.labels, entry, now_nanoseconds).encode_to_vec())
     });
-    let logs = ScopeLogs {
-        log_records: records.collect(),
-        ..ScopeLogs::default()
-    };
-    let resource = ResourceLogs {
-        scope_logs: vec![logs],
-        ..ResourceLogs::default()
-    };
-    let request = ExportLogsServiceRequest {
-        resource_logs: vec![resource],
-    };
-    let bytes = Bytes::from(request.encode_to_vec());
-    OtlpPayload::plain(Signal::Logs, loki.entries(), bytes)
+    let mut scope = Vec::new();
+    for record in records.take_while(|record| meter.charge(RECORD_COPIES * record.len())) {
+        write::bytes(&mut scope, INNER, &record);
+    }
+    let request = [INNER, RESOURCES].into_iter().fold(scope, |inner, field| {
+        let mut outer = Vec::new();
+        write::bytes(&mut outer, field, &inner);
+        outer
+    });
+    OtlpPayload::plain(Signal::Logs, loki.entries(), Bytes::from(request))
 }
 
 fn record(labels: &Labels, entry: &LokiEntry, now_nanoseconds: u64) -> LogRecord {
@@ -194,6 +184,9 @@ fn base_name(path: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use engine::batch::LokiStream;
+    use protos::otlp::ExportLogsServiceRequest;
+
     use super::*;
 
     const NOW: u64 = 1_700_000_000_000_000_000;
@@ -258,7 +251,7 @@ mod tests {
                 labels: labels.iter().copied().collect(),
                 entries: vec![entry.clone(), entry],
             };
-            let otlp = translate(&LokiPayload::new(vec![stream]), NOW);
+            let otlp = translate(&LokiPayload::new(vec![stream]), NOW, &mut protos::Unmetered);
             let body = otlp.bytes().unwrap();
             let counts = protos::check(Signal::Logs, &body, &protos::Budget::UNLIMITED);
             assert_eq!((otlp.items(), counts.unwrap().items), (2, 2));

@@ -26,7 +26,7 @@ use engine::{
 };
 use protos::{
     Signal,
-    prometheus::to_otlp::{Dropped, Origin, convert},
+    prometheus::to_otlp::{Dropped, Origin, convert, converted_size},
 };
 
 use super::super::{DebugMetrics, OutputBlock, output::SignalRouter};
@@ -80,14 +80,18 @@ impl Component {
         let tenant = batch.context.tenant.clone();
         let unknown = Origin::default();
         let origin = batch.context.origin.take();
+        let body = batch.payload.prometheus()?.body();
+        let mut memory = self.ctx.working_memory(&batch);
+        memory.reserve(converted_size(body))?;
         let converted = convert(
-            batch.payload.prometheus()?.body(),
+            body,
             origin.as_deref().unwrap_or(&unknown),
             env!("CARGO_PKG_VERSION"),
         );
         let mut staged = match converted.points {
             0 => StagedWrites::nothing(),
             points => {
+                memory.attach(&mut batch.context, converted.body.len())?;
                 let otlp = OtlpPayload::plain(Signal::Metrics, points, converted.body.into());
                 batch.payload = Payload::Otlp(otlp);
                 self.outputs.consume(batch).await?

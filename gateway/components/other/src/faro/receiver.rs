@@ -43,6 +43,7 @@ use common::{
     blocks::http_server::{HttpRequestHandler, HttpServer},
     bucket::TokenBucket,
     component_metrics::counter,
+    json_size::parsed_size,
     push_ingest::PushIngest,
     receivers::loki::{self, LogsReceiver},
     time::now,
@@ -395,6 +396,7 @@ impl FaroService {
         };
         let read = self.logs.read_gzip(&tenant, headers, body, bytes_max).await;
         let (body, mut share) = read.map_err(refused)?;
+        share.reserve(parsed_size(&body)).map_err(refused)?;
         let payload: FaroPayload<'_> = parse(&body).map_err(refused)?;
         if !self.allows(&payload) {
             return Ok(false);
@@ -559,8 +561,6 @@ impl<'a> LabeledLines<'a> {
             let why = format!("the request's log lines would exceed {LINES_BYTES_MAX} bytes");
             return Err(Refusal::invalid("too_large", why));
         }
-        self.share
-            .reserve((line.len() + size_of::<LokiEntry>()) as u64)?;
         let labels = self
             .arguments
             .extra_log_labels
@@ -578,7 +578,11 @@ impl<'a> LabeledLines<'a> {
             line,
             metadata: Vec::new(),
         };
-        self.entries.push((Arc::new(labels.collect()), entry));
+        let labels: Labels = labels.collect();
+        // Grouping by stream copies the labels, and the next component encodes the entry.
+        let bytes = 2 * (labels.memory_size() + entry.memory_size());
+        self.share.reserve(bytes as u64)?;
+        self.entries.push((Arc::new(labels), entry));
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ use hyper::body::Incoming;
 use prometheus_client::metrics::counter::Counter;
 use protos::{
     Budget,
-    prometheus::{Accepted, Version, Written, accept, up_to, without_metadata},
+    prometheus::{Accepted, Version, Written, accept, resolved_size, up_to, without_metadata},
 };
 
 use super::{super::AHEAD_MILLISECONDS, Arguments};
@@ -147,6 +147,10 @@ impl RemoteWriteService {
             .inflate(&body, PLAIN_BYTES_MAX, &mut |bytes| share.try_grow(bytes))
             .map_err(|error| share.undo(&error))?;
         let plain = inflated.bytes;
+        if version == Version::V2 {
+            // The series are copied when their buffer grows, and when metadata is removed.
+            share.reserve(2 * resolved_size(&plain))?;
+        }
         let mut accepted = accept(version, &plain, &Budget::default())
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let latest = clock::milliseconds() + AHEAD_MILLISECONDS;

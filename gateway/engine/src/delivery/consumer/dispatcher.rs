@@ -25,6 +25,11 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 /// than comparing their series.
 const FAST_RESPONSE: Duration = Duration::from_millis(10);
 
+/// A queue's requests in flight may decompress to this fraction (1/n) of the memory budget, or to
+/// the minimum below. Records that are small on disk can be a thousand times larger in memory.
+const MEMORY_DIVISOR: u64 = 8;
+const IN_FLIGHT_BYTES_MIN: u64 = 8 << 20;
+
 /// Why the send loop ended.
 pub(super) enum DispatchEnd {
     /// The consumer was stopped, and all requests have finished.
@@ -153,10 +158,13 @@ impl<'a> RequestDispatcher<'a> {
     /// Starts the ready request, if it is its turn.
     fn start_ready(&mut self, is_serial: bool) {
         let sender = &self.consumer.context;
+        let budget = self.consumer.ctx.services().memory().limit();
+        let bytes_max = (budget / MEMORY_DIVISOR).max(IN_FLIGHT_BYTES_MIN);
         self.is_blocked = false;
         let may_start = |(outgoing, _): &mut (OutgoingRequest, RequestPermit)| {
             let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();
-            if is_serial || !self.in_flight.is_empty() && bytes > sender.link.bytes() {
+            if is_serial || !self.in_flight.is_empty() && bytes > sender.link.bytes().min(bytes_max)
+            {
                 return false;
             }
             outgoing.split_off_suspects(sender);

@@ -105,6 +105,7 @@ fn made_of(request: &[u8], definition: MetricDefinition, looks_around: bool) -> 
         &client,
         NOW,
         &mut |_, _| {},
+        &mut protos::Unmetered,
     )
     .unwrap();
     assert_eq!(protos::count_items(Signal::Metrics, &body), points);

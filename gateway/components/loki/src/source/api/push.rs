@@ -48,7 +48,8 @@ pub(super) struct DecodedPush {
 pub(super) fn weigh_protobuf(body: &[u8]) -> Result<u64, ComponentError> {
     let counts = protos::loki::check(body)?;
     let beside = counts.entries * ENTRY_BYTES + (counts.pairs + counts.streams) * PAIR_BYTES;
-    Ok(body.len() as u64 + beside)
+    // A vector grows by doubling.
+    Ok(body.len() as u64 + 2 * beside)
 }
 
 /// Returns the maximum memory, in bytes, that the streams of a JSON request need.

@@ -7,8 +7,8 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use common::{
-    blocks::http_server::HttpRequestHandler, component_metrics::counter, push_ingest::PushIngest,
-    tenant::TenantBlock,
+    blocks::http_server::HttpRequestHandler, component_metrics::counter, json_size::parsed_size,
+    push_ingest::PushIngest, tenant::TenantBlock,
 };
 use engine::{
     batch::{Batch, BatchContext, LokiPayload, Payload, Refusal, Signal},
@@ -113,7 +113,9 @@ impl PushService {
         let tenant = sender.tenant.clone();
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
-        let (body, share) = read.map_err(refused)?;
+        let (body, mut share) = read.map_err(refused)?;
+        // Attributes and labels are copied again as label pairs.
+        share.reserve(2 * parsed_size(&body)).map_err(refused)?;
         let malformed = |why: String| {
             self.errors.inc();
             refused(Refusal::invalid("malformed", why))
@@ -121,6 +123,7 @@ impl PushService {
         let request = serde_json::from_slice::<PushRequest>(&body);
         let request = request.map_err(|error| malformed(error.to_string()))?;
         let (data, known) = request.read().map_err(malformed)?;
+        share.reserve(2 * parsed_size(&data)).map_err(refused)?;
         let line = {
             let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
             lines

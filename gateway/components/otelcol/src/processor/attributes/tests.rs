@@ -77,7 +77,7 @@ fn logs(records: Vec<LogRecord>) -> ExportLogsServiceRequest {
 fn acted(action: &str, attributes: Vec<KeyValue>, context: &BatchContext) -> Vec<KeyValue> {
     let editor = editor(Signal::Logs, &format!("action {{\n{action}\n}}"));
     let body = logs(vec![record(attributes.clone())]).encode_to_vec();
-    match editor.edit(Signal::Logs, &body, context) {
+    match editor.edit(Signal::Logs, &body, context, &mut protos::Unmetered) {
         None => attributes,
         Some(body) => {
             let mut request = ExportLogsServiceRequest::decode(&body[..]).unwrap();
@@ -304,7 +304,12 @@ fn selected(block: &str, records: &[(&str, LogRecord)]) -> Vec<String> {
     );
     let all = records.iter().map(|(_, record)| record.clone()).collect();
     let body = logs(all).encode_to_vec();
-    let after = editor.edit(Signal::Logs, &body, &BatchContext::default());
+    let after = editor.edit(
+        Signal::Logs,
+        &body,
+        &BatchContext::default(),
+        &mut protos::Unmetered,
+    );
     let request = ExportLogsServiceRequest::decode(&after.unwrap_or(body)[..]).unwrap();
     let after = &request.resource_logs[0].scope_logs[0].log_records;
     let hit = |record: &LogRecord| record.attributes.iter().any(|pair| pair.key == "hit");
@@ -463,7 +468,12 @@ fn spans_are_selected_by_service_name_and_kind() {
              action {{\nkey = \"hit\"\naction = \"insert\"\nvalue = 1\n}}"
         );
         let after = editor(Signal::Traces, &arguments)
-            .edit(Signal::Traces, &body, &BatchContext::default())
+            .edit(
+                Signal::Traces,
+                &body,
+                &BatchContext::default(),
+                &mut protos::Unmetered,
+            )
             .unwrap();
         let after = ExportTraceServiceRequest::decode(&after[..]).unwrap();
         let scopes = after
@@ -522,7 +532,12 @@ fn only_selected_metrics_are_modified() {
     ] {
         let action = "action {\nkey = \"hit\"\naction = \"insert\"\nvalue = 1\n}";
         let after = editor(Signal::Metrics, &format!("{block}\n{action}"))
-            .edit(Signal::Metrics, &body, &BatchContext::default())
+            .edit(
+                Signal::Metrics,
+                &body,
+                &BatchContext::default(),
+                &mut protos::Unmetered,
+            )
             .unwrap();
         let hits = |entry: &[u8]| {
             let points = Metric::decode(entry).unwrap();
@@ -595,11 +610,21 @@ fn unchanged_request_is_not_reencoded() {
     );
     let body = logs(vec![record(vec![text("a", "b")])]).encode_to_vec();
     assert_eq!(
-        editor.edit(Signal::Logs, &body, &BatchContext::default()),
+        editor.edit(
+            Signal::Logs,
+            &body,
+            &BatchContext::default(),
+            &mut protos::Unmetered
+        ),
         None
     );
     assert_eq!(
-        editor.edit(Signal::Traces, &body, &BatchContext::default()),
+        editor.edit(
+            Signal::Traces,
+            &body,
+            &BatchContext::default(),
+            &mut protos::Unmetered
+        ),
         None
     );
 }

@@ -4,7 +4,7 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
-use protos::{Fields, Metric, MetricKind, Resource, Scope, Signal, resources, write};
+use protos::{Fields, MemoryMeter, Metric, MetricKind, Resource, Scope, Signal, resources, write};
 
 /// Field numbers common to all signals: the resource or scope, its children, and its schema URL.
 const IDENTITY: u32 = 1;
@@ -15,8 +15,20 @@ const RESOURCES: u32 = 1;
 const ATTRIBUTES: u32 = 1;
 const POINTS: u32 = 1;
 
+/// Data is held in its group, and three times while the request is encoded.
+const COPIES: usize = 4;
+
+/// The approximate memory of a group's tables.
+const GROUP_BYTES: usize = 512;
+
 /// Moves the attributes `keys` from items to their resources. Returns `None` if nothing changes.
-pub(super) fn regroup(signal: Signal, body: &[u8], keys: &[String]) -> Option<Vec<u8>> {
+pub(super) fn regroup(
+    signal: Signal,
+    body: &[u8],
+    keys: &[String],
+    meter: &mut dyn MemoryMeter,
+) -> Option<Vec<u8>> {
+    meter.charge(COPIES * body.len()).then_some(())?;
     let mut groups = ResourceGroups::default();
     for resource in resources(body) {
         groups.recent.clear();
@@ -26,17 +38,22 @@ pub(super) fn regroup(signal: Signal, body: &[u8], keys: &[String]) -> Option<Ve
                     Signal::Logs => 6,
                     Signal::Traces => 9,
                     Signal::Metrics => {
-                        groups.add_metric(resource, scope, entry, keys);
+                        groups.add_metric(resource, scope, entry, keys, meter)?;
                         continue;
                     }
                 };
                 let (moved, rest) = extract_attributes(entry, attributes, keys);
-                let group = groups.of(resource, moved);
-                write::bytes(&mut group.scope(scope).entries, INNER, &rest);
+                let group = groups.of(resource, moved, meter)?;
+                write::bytes(&mut group.scope(scope, meter)?.entries, INNER, &rest);
             }
         }
     }
     Some(groups.encode()).filter(|regrouped| regrouped != body)
+}
+
+/// Charges a new group that repeats `bytes` of its resource, scope or metric.
+fn charge_group(meter: &mut dyn MemoryMeter, bytes: usize) -> Option<()> {
+    meter.charge(GROUP_BYTES + COPIES * bytes).then_some(())
 }
 
 /// Splits an item into the attributes named by `keys`, in that order, and the rest.
@@ -111,16 +128,28 @@ struct MetricGroup {
 
 impl<'a> ResourceGroups<'a> {
     /// Returns the group for an item of `resource` from which the attributes `moved` were taken.
-    fn of(&mut self, resource: Resource<'a>, moved: Vec<&'a [u8]>) -> &mut ResourceGroup<'a> {
+    fn of(
+        &mut self,
+        resource: Resource<'a>,
+        moved: Vec<&'a [u8]>,
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<&mut ResourceGroup<'a>> {
         let place = match self.recent.get(&moved) {
             Some(place) => *place,
             None => {
+                let groups = self.list.len();
                 let place = self.find(resource, &moved);
+                if place == groups {
+                    charge_group(
+                        meter,
+                        resource.identity().len() + resource.schema_url().len(),
+                    )?;
+                }
                 self.recent.insert(moved, place);
                 place
             }
         };
-        &mut self.list[place]
+        Some(&mut self.list[place])
     }
 
     fn find(&mut self, resource: Resource<'a>, moved: &[&'a [u8]]) -> usize {
@@ -161,7 +190,8 @@ impl<'a> ResourceGroups<'a> {
         scope: Scope<'a>,
         metric: &'a [u8],
         keys: &[String],
-    ) {
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<()> {
         let (mut head, mut found) = (Vec::new(), None);
         for field in Fields::new(metric) {
             match (MetricKind::from_field(field.number), field.value.bytes()) {
@@ -171,8 +201,9 @@ impl<'a> ResourceGroups<'a> {
         }
         let Some((kind, field, data)) = found.filter(|_| Metric::new(metric).count_points() > 0)
         else {
-            let scope = self.of(resource, Vec::new()).scope(scope);
-            return write::bytes(&mut scope.entries, INNER, metric);
+            let scope = self.of(resource, Vec::new(), meter)?.scope(scope, meter)?;
+            write::bytes(&mut scope.entries, INNER, metric);
+            return Some(());
         };
         let mut rest = Vec::new();
         for field in Fields::new(data).filter(|field| field.number != POINTS) {
@@ -181,10 +212,11 @@ impl<'a> ResourceGroups<'a> {
         let key = (field, head, rest);
         for point in messages(data, POINTS) {
             let (moved, point) = extract_attributes(point, kind.attributes(), keys);
-            let scope = self.of(resource, moved).scope(scope);
+            let scope = self.of(resource, moved, meter)?.scope(scope, meter)?;
             let place = match scope.places.get(&key) {
                 Some(place) => *place,
                 None => {
+                    charge_group(meter, key.1.len() + key.2.len())?;
                     scope.metrics.push(MetricGroup {
                         head: key.1.clone(),
                         field,
@@ -197,6 +229,7 @@ impl<'a> ResourceGroups<'a> {
             };
             write::bytes(&mut scope.metrics[place].data, POINTS, &point);
         }
+        Some(())
     }
 
     fn encode(self) -> Vec<u8> {
@@ -219,7 +252,12 @@ impl<'a> ResourceGroups<'a> {
 }
 
 impl<'a> ResourceGroup<'a> {
-    fn scope(&mut self, scope: Scope<'a>) -> &mut ScopeGroup<'a> {
+    fn scope(
+        &mut self,
+        scope: Scope<'a>,
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<&mut ScopeGroup<'a>> {
+        let scopes = self.scopes.len();
         let place = self.places.entry((scope.identity(), scope.schema_url()));
         let place = *place.or_insert_with(|| {
             self.scopes.push(ScopeGroup {
@@ -230,7 +268,10 @@ impl<'a> ResourceGroup<'a> {
             });
             self.scopes.len() - 1
         });
-        &mut self.scopes[place]
+        if place == scopes {
+            charge_group(meter, scope.identity().len() + scope.schema_url().len())?;
+        }
+        Some(&mut self.scopes[place])
     }
 }
 
@@ -266,7 +307,7 @@ mod tests {
         let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
         let request = request.to_string();
         let body = json::to_protobuf(signal, request.as_bytes(), &Budget::default()).unwrap();
-        let regrouped = regroup(signal, &body, &keys).unwrap_or(body);
+        let regrouped = regroup(signal, &body, &keys, &mut protos::Unmetered).unwrap_or(body);
         serde_json::from_str(&json::from_protobuf(signal, &regrouped).unwrap()).unwrap()
     }
 
@@ -364,7 +405,12 @@ mod tests {
         let request = request.to_string();
         let body = json::to_protobuf(Signal::Logs, request.as_bytes(), &Budget::default());
         assert_eq!(
-            regroup(Signal::Logs, &body.unwrap(), &["none".to_owned()]),
+            regroup(
+                Signal::Logs,
+                &body.unwrap(),
+                &["none".to_owned()],
+                &mut protos::Unmetered
+            ),
             None
         );
     }

@@ -8,7 +8,7 @@ use std::{
 use common::kubernetes::watch::join;
 use engine::relabel::PatternError;
 use prometheus_client::metrics::counter::Counter;
-use protos::{AttributeValue, Resource, Signal, edit::edit, resources};
+use protos::{AttributeValue, MemoryMeter, Resource, Signal, edit::edit_metered, resources};
 
 use super::{
     Arguments,
@@ -94,7 +94,12 @@ impl PodEnricher {
         signal: Signal,
         body: &[u8],
         client: Option<IpAddr>,
+        meter: &mut dyn MemoryMeter,
     ) -> Option<Vec<u8>> {
+        let per_resource = size_of::<(PodIdentity, PodEnrichment)>();
+        if !meter.charge(2 * resources(body).count() * per_resource) {
+            return None;
+        }
         let identify = |resource| self.associations.of_resource(resource, client);
         let identities: Vec<_> = resources(body).map(identify).collect();
         // Waiting for a pod is pointless if pods cannot be listed.
@@ -111,7 +116,7 @@ impl PodEnricher {
             .map(|(resource, identity)| self.find(resource, identity))
             .collect();
         let mut next = found.iter();
-        edit(signal, body, |resource| {
+        edit_metered(signal, body, meter, |resource| {
             let Some(found) = next.next() else {
                 return;
             };

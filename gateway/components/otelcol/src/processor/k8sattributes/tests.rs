@@ -57,7 +57,10 @@ impl Fixture {
     async fn pass(&self, attributes: &[(&str, &str)], client: &str) -> String {
         let body = request(attributes);
         let client = client.parse().ok();
-        let after = self.enricher.enrich(Signal::Logs, &body, client).await;
+        let after = self
+            .enricher
+            .enrich(Signal::Logs, &body, client, &mut protos::Unmetered)
+            .await;
         shown(&after.unwrap_or(body))
     }
 }
@@ -464,7 +467,7 @@ async fn existing_attributes_are_not_overwritten() {
     let client = "10.0.0.1".parse().ok();
     let after = fixture
         .enricher
-        .enrich(Signal::Logs, &request(&all), client)
+        .enrich(Signal::Logs, &request(&all), client, &mut protos::Unmetered)
         .await;
     assert_eq!(after, None, "nothing to add");
 }

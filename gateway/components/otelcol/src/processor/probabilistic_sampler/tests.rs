@@ -82,7 +82,12 @@ fn span(row: &Json) -> Json {
         attributes: priority.into_iter().collect(),
         ..Span::default()
     }]);
-    let after = of_row(row).edit(Signal::Traces, &body, &mut Dropped::default());
+    let after = of_row(row).edit(
+        Signal::Traces,
+        &body,
+        &mut Dropped::default(),
+        &mut protos::Unmetered,
+    );
     let mut request = ExportTraceServiceRequest::decode(&after.unwrap_or(body)[..]).unwrap();
     match request.resource_spans.pop() {
         None => Json::Null,
@@ -105,7 +110,12 @@ fn log_record(row: &Json) -> Json {
         attributes: attributes.collect(),
         ..LogRecord::default()
     }]);
-    let after = of_row(row).edit(Signal::Logs, &body, &mut Dropped::default());
+    let after = of_row(row).edit(
+        Signal::Logs,
+        &body,
+        &mut Dropped::default(),
+        &mut protos::Unmetered,
+    );
     let mut request = ExportLogsServiceRequest::decode(&after.unwrap_or(body)[..]).unwrap();
     let Some(mut resource) = request.resource_logs.pop() else {
         return Json::Null;
@@ -164,7 +174,7 @@ fn keeps_the_percentage_and_complete_traces() {
     for mode in ["hash_seed", "proportional", "equalizing"] {
         let mut dropped = Dropped::default();
         let after = sampler(&format!("mode = {mode:?}\nsampling_percentage = 20"))
-            .edit(Signal::Traces, &body, &mut dropped)
+            .edit(Signal::Traces, &body, &mut dropped, &mut protos::Unmetered)
             .unwrap();
         let after = ExportTraceServiceRequest::decode(&after[..]).unwrap();
         let kept = &after.resource_spans[0].scope_spans[0].spans;
@@ -196,7 +206,9 @@ fn dropped_items_are_counted_by_reason() {
     ]);
     let mut dropped = Dropped::default();
     let sampler = sampler("mode = \"proportional\"\nsampling_percentage = 50");
-    let after = sampler.edit(Signal::Traces, &body, &mut dropped).unwrap();
+    let after = sampler
+        .edit(Signal::Traces, &body, &mut dropped, &mut protos::Unmetered)
+        .unwrap();
     assert_eq!(dropped, [1, 1, 1]);
     assert_eq!(protos::count_items(Signal::Traces, &after), 1);
 }

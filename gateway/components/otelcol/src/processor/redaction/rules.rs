@@ -5,8 +5,8 @@ use std::{borrow::Cow, collections::HashSet};
 use common::ArgumentError;
 use engine::relabel::search;
 use protos::{
-    Attribute, AttributeValue, Fields, Signal, Span,
-    edit::{AttributeList, Encoded, Message, edit},
+    Attribute, AttributeValue, Fields, MemoryMeter, Signal, Span,
+    edit::{AttributeList, Encoded, Message, edit_metered},
     write,
 };
 use regex::Regex;
@@ -97,7 +97,12 @@ impl RedactionRules {
     }
 
     /// Returns the redacted request, or `None` if nothing changes.
-    pub(super) fn apply(&self, signal: Signal, body: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn apply(
+        &self,
+        signal: Signal,
+        body: &[u8],
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<Vec<u8>> {
         let mut edited = None;
         for step in [
             RedactionPass::Resources,
@@ -107,14 +112,20 @@ impl RedactionRules {
         ] {
             if step != RedactionPass::PartsOfSpans || signal == Signal::Traces {
                 let before = edited.as_deref().unwrap_or(body);
-                edited = self.run_pass(step, signal, before).or(edited);
+                edited = self.run_pass(step, signal, before, meter).or(edited);
             }
         }
         edited
     }
 
-    fn run_pass(&self, step: RedactionPass, signal: Signal, body: &[u8]) -> Option<Vec<u8>> {
-        edit(signal, body, |resource| match step {
+    fn run_pass(
+        &self,
+        step: RedactionPass,
+        signal: Signal,
+        body: &[u8],
+        meter: &mut dyn MemoryMeter,
+    ) -> Option<Vec<u8>> {
+        edit_metered(signal, body, meter, |resource| match step {
             RedactionPass::Resources => self.attributes(resource),
             _ => resource.each(&mut |scope| match step {
                 RedactionPass::Scopes => self.attributes(scope),

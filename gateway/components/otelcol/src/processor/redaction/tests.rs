@@ -71,7 +71,9 @@ fn redacted(
         }],
     };
     let before = request.encode_to_vec();
-    let after = rules.apply(Signal::Logs, &before).unwrap_or(before);
+    let after = rules
+        .apply(Signal::Logs, &before, &mut protos::Unmetered)
+        .unwrap_or(before);
     let request = ExportLogsServiceRequest::decode(&after[..]).unwrap();
     let record = &request.resource_logs[0].scope_logs[0].log_records[0];
     let body = record.body.clone().unwrap_or_default().encode_to_vec();
@@ -194,9 +196,13 @@ fn summaries_accumulate() {
     };
     let all = vec![text("a", "1"), text("b", "2"), text("c", "3")];
     let before = request(all).encode_to_vec();
-    let between = first.apply(Signal::Traces, &before).unwrap();
+    let between = first
+        .apply(Signal::Traces, &before, &mut protos::Unmetered)
+        .unwrap();
     let second = rules("allowed_keys = [\"c\"]\nsummary = \"debug\"").unwrap();
-    let after = second.apply(Signal::Traces, &between).unwrap();
+    let after = second
+        .apply(Signal::Traces, &between, &mut protos::Unmetered)
+        .unwrap();
     let after = ExportTraceServiceRequest::decode(&after[..]).unwrap();
     let attributes = &after.resource_spans[0]
         .resource
@@ -207,7 +213,14 @@ fn summaries_accumulate() {
         shown(attributes),
         "c=3 redaction.redacted.keys=a,b redaction.redacted.count=2"
     );
-    assert_eq!(second.apply(Signal::Traces, &after.encode_to_vec()), None);
+    assert_eq!(
+        second.apply(
+            Signal::Traces,
+            &after.encode_to_vec(),
+            &mut protos::Unmetered
+        ),
+        None
+    );
 }
 
 #[test]
@@ -249,7 +262,10 @@ fn all_parts_of_a_span_are_redacted() {
     let mut turned = Vec::new();
     protos::write::bytes(&mut turned, 1, &fields.concat());
     for body in [encoded.clone(), turned] {
-        let after = rules("").unwrap().apply(Signal::Traces, &body).unwrap();
+        let after = rules("")
+            .unwrap()
+            .apply(Signal::Traces, &body, &mut protos::Unmetered)
+            .unwrap();
         let is_there = after.windows(6).any(|bytes| bytes == b"secret");
         assert!(!is_there);
         let spans = ExportTraceServiceRequest::decode(&after[..]).unwrap();
@@ -281,7 +297,9 @@ fn sanitized(rules: &RedactionRules, name: &str, kind: i32, attributes: &[(&str,
         }],
     };
     let before = request.encode_to_vec();
-    let after = rules.apply(Signal::Traces, &before).unwrap_or(before);
+    let after = rules
+        .apply(Signal::Traces, &before, &mut protos::Unmetered)
+        .unwrap_or(before);
     let request = ExportTraceServiceRequest::decode(&after[..]).unwrap();
     let span = &request.resource_spans[0].scope_spans[0].spans[0];
     format!("{} | {}", span.name, shown(&span.attributes))

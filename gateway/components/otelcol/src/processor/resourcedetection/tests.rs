@@ -504,7 +504,9 @@ fn detected_attributes_are_added_to_resources() {
     let found = DetectedAttributes::conventional([("host.name", "new"), ("os.type", "linux")]);
     for (replaces, name) in [(true, "new"), (false, "old")] {
         let body = before.encode_to_vec();
-        let after = found.add_to(Signal::Traces, &body, replaces).unwrap();
+        let after = found
+            .add_to(Signal::Traces, &body, replaces, &mut protos::Unmetered)
+            .unwrap();
         let expected = ExportTraceServiceRequest {
             resource_spans: vec![
                 resource(
@@ -526,7 +528,7 @@ fn detected_attributes_are_added_to_resources() {
             expected
         );
         assert_eq!(
-            found.add_to(Signal::Traces, &after, replaces),
+            found.add_to(Signal::Traces, &after, replaces, &mut protos::Unmetered),
             None,
             "nothing to add"
         );

@@ -12,7 +12,12 @@ fn arguments(text: &str) -> Result<Arguments, String> {
 fn transformed(text: &str, signal: Signal, request: &Value) -> Result<Option<Value>, String> {
     let program = TransformProgram::new(&arguments(text)?, "example").unwrap();
     let body = json::to_protobuf(signal, request.to_string().as_bytes(), &Budget::default());
-    let changed = program.apply(signal, &body.unwrap(), &ClientInfo::default());
+    let changed = program.apply(
+        signal,
+        &body.unwrap(),
+        &ClientInfo::default(),
+        &mut protos::Unmetered,
+    );
     let changed = changed.map_err(|failure| failure.to_string())?;
     let read = |body: Vec<u8>| {
         let json = json::from_protobuf(signal, &body).unwrap();

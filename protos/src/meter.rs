@@ -1,0 +1,81 @@
+//! Lets a caller account for memory while a request is edited or converted.
+//!
+//! Output can be thousands of times larger than its input, for example if every item gets a copy of
+//! a resource attribute. Measuring the finished output would be too late.
+
+use crate::Budget;
+use crate::check::check_message;
+use crate::schema::MessageName;
+
+/// Grants or denies memory to a conversion.
+pub trait MemoryMeter: Send {
+    /// Requests `bytes` more. If this returns false, the conversion stops early, and the meter's
+    /// owner must discard its result. All later requests must be denied too.
+    fn charge(&mut self, bytes: usize) -> bool;
+
+    /// Returns memory that was charged and has been freed.
+    fn release(&mut self, bytes: usize);
+}
+
+/// Grants every request.
+#[derive(Clone, Copy, Debug)]
+pub struct Unmetered;
+
+impl MemoryMeter for Unmetered {
+    fn charge(&mut self, _: usize) -> bool {
+        true
+    }
+
+    fn release(&mut self, _: usize) {}
+}
+
+/// The charge for a growing buffer.
+#[derive(Debug, Default)]
+pub struct BufferCharge {
+    length: usize,
+}
+
+impl BufferCharge {
+    /// The charge for each byte. A buffer is copied when it grows, and the allocator keeps the
+    /// smaller buffers for a while.
+    pub const FACTOR: usize = 3;
+
+    /// Raises the charge to cover `length` bytes, and returns whether the meter granted it.
+    pub fn cover(&mut self, length: usize, meter: &mut dyn MemoryMeter) -> bool {
+        let added = length.saturating_sub(self.length);
+        self.length += added;
+        meter.charge(Self::FACTOR * added)
+    }
+
+    /// Returns the charge to the meter.
+    pub fn release(self, meter: &mut dyn MemoryMeter) {
+        meter.release(Self::FACTOR * self.length);
+    }
+}
+
+/// A message of an OTLP request that can be decoded on its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestPart {
+    /// A `Resource`.
+    Resource,
+    /// An `InstrumentationScope`.
+    Scope,
+    /// A `LogRecord`.
+    LogRecord,
+    /// A `Span`.
+    Span,
+}
+
+impl RequestPart {
+    /// An upper bound of the bytes that decoding a valid `message` of this type allocates.
+    pub fn decoded_size(self, message: &[u8]) -> usize {
+        let name = match self {
+            Self::Resource => MessageName::Resource,
+            Self::Scope => MessageName::Scope,
+            Self::LogRecord => MessageName::LogRecord,
+            Self::Span => MessageName::Span,
+        };
+        let counts = check_message(name, message, &Budget::UNLIMITED);
+        counts.map_or(message.len(), |counts| counts.heap_estimate as usize)
+    }
+}
