@@ -1,0 +1,192 @@
+//! Runs a gateway under a memory cap while it receives larger and larger inputs.
+
+use std::time::Duration;
+
+use axum::{Router, body::Body};
+use bytes::Bytes;
+use futures::{StreamExt, future::join_all};
+use http::Method;
+use test_support::{Gateway, free_address, http_request, until};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream, UdpSocket},
+    time::{sleep, timeout},
+};
+
+use crate::pipelines::EXPORTERS;
+
+/// The budget of the short form, which is a quarter of the default.
+const SHORT_BUDGET_MIB: u64 = 64;
+
+/// The tenants that send each input concurrently.
+const TENANTS: [&str; 3] = ["a", "b", "c"];
+
+/// Each input has this many times the elements of the previous one.
+const STEP: usize = 4;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Ends a test that hangs.
+const TIME_LIMIT: Duration = Duration::from_secs(600);
+
+/// How an input reaches the receiver.
+#[derive(Clone, Copy)]
+pub(crate) enum Transport {
+    /// A path and a content type.
+    Http(&'static str, &'static str),
+    /// Like `Http`, for a body that is compressed with gzip.
+    Gzip(&'static str, &'static str),
+    Tcp,
+    /// A burst of identical packets.
+    Udp,
+}
+
+/// Sends `input(1)`, which must be accepted, then larger inputs until they are refused, and finally
+/// `input(count_max)`. The receiver of `pipeline` listens on `PORT`.
+pub(crate) async fn assert_bounded(
+    pipeline: &str,
+    transport: Transport,
+    count_max: usize,
+    input: impl Fn(usize) -> Vec<u8>,
+) {
+    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let long_form = std::env::var("CORTEN_MEMORY_BUDGET_MIB").ok();
+    let budget_mib = long_form
+        .as_ref()
+        .map_or(SHORT_BUDGET_MIB, |mib| mib.parse().unwrap());
+    let config = format!("{pipeline}\n{EXPORTERS}")
+        .replace("PORT", &address.port().to_string())
+        // The same proportion as between the defaults.
+        .replace("BODY_LIMIT", &format!("{}MiB", budget_mib * 20 / 256))
+        .replace("BACKEND", &start_backend().await);
+    let budget = format!("--memory.budget={budget_mib}MiB");
+    let flags = [&*budget, "--stability.level=experimental"];
+    let mut environment = vec![("TOKIO_WORKER_THREADS", "2")];
+    if long_form.is_none() {
+        // The allocator keeps freed memory for a second, which makes the peak depend on timing.
+        environment.push(("MIMALLOC_PURGE_DELAY", "0"));
+    }
+    let gateway = Gateway::start_in(directory.path(), &config, &flags, &environment);
+    let (gateway, address) = (gateway.await.unwrap(), address.to_string());
+    let send = async |count| {
+        let body = Bytes::from(input(count));
+        let sends = TENANTS.map(|tenant| transport.send(&address, tenant, body.clone()));
+        join_all(sends).await.into_iter().min().unwrap()
+    };
+    let (mut count, mut refusal) = (1, None);
+    let load = async {
+        assert_eq!(send(1).await, Ok(()), "{}", gateway.log());
+        gateway
+            .until("/metrics", "\ncorten_queue_items{")
+            .await
+            .unwrap();
+        while count < count_max {
+            count = match refusal {
+                None => (STEP * count).min(count_max),
+                Some(_) => count_max,
+            };
+            let refused = send(count).await.err();
+            refusal = refusal.take().or(refused.map(|error| (count, error)));
+            while !is_drained(&gateway).await {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    };
+    let is_bounded = || peak_mib(&gateway) <= 2 * budget_mib;
+    let cap = async {
+        while is_bounded() {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        ended = timeout(TIME_LIMIT, load) => ended.unwrap(),
+        () = cap => {}
+    }
+    let summary = format!(
+        "{} MiB at {count} elements; first refusal: {refusal:?}",
+        peak_mib(&gateway)
+    );
+    println!(
+        "{}: {summary}",
+        std::thread::current().name().unwrap_or_default()
+    );
+    assert!(is_bounded(), "{summary}");
+    assert!(!gateway.log().contains("panicked"), "{}", gateway.log());
+}
+
+impl Transport {
+    async fn send(self, address: &str, tenant: &str, body: Bytes) -> Result<(), String> {
+        match self {
+            Self::Http(path, kind) | Self::Gzip(path, kind) => {
+                let mut headers = vec![("content-type", kind), ("x-scope-orgid", tenant)];
+                if matches!(self, Self::Gzip(..)) {
+                    headers.push(("content-encoding", "gzip"));
+                }
+                match http_request(address, Method::POST, path, &headers, body).await {
+                    Ok((200..300, _)) => Ok(()),
+                    Ok((status, text)) => Err(format!("{status} {text:.100}")),
+                    // The gateway may close the connection before it has read a refused body.
+                    Err(error) => Err(error.to_string()),
+                }
+            }
+            Self::Tcp => {
+                let mut connection = TcpStream::connect(address).await.unwrap();
+                let exchange = async {
+                    connection.write_all(&body).await?;
+                    connection.shutdown().await?;
+                    connection.read_to_end(&mut Vec::new()).await
+                };
+                exchange.await.map(drop).map_err(|error| error.to_string())
+            }
+            Self::Udp => {
+                let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+                for _ in 0..20 {
+                    socket.send_to(&body, address).await.unwrap();
+                }
+                let port = address.rsplit_once(':').unwrap().1.parse().unwrap();
+                until("the packets are read", async || !has_unread_packets(port)).await;
+                Ok(())
+            }
+        }
+    }
+}
+
+fn has_unread_packets(port: u16) -> bool {
+    let sockets = std::fs::read_to_string("/proc/net/udp").unwrap();
+    sockets.lines().any(|line| {
+        let columns: Vec<_> = line.split_whitespace().collect();
+        columns[1].ends_with(&format!(":{port:04X}")) && !columns[4].ends_with(":00000000")
+    })
+}
+
+/// Starts a backend that accepts any request, and returns its URL.
+async fn start_backend() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let routes = Router::new().fallback(|body: Body| async {
+        let mut frames = body.into_data_stream();
+        while let Some(Ok(_)) = frames.next().await {}
+    });
+    tokio::spawn(async { axum::serve(listener, routes).await });
+    url
+}
+
+async fn is_drained(gateway: &Gateway) -> bool {
+    let (_, page) = gateway.get("/metrics").await.unwrap();
+    let mut queues = page
+        .lines()
+        .filter(|line| line.starts_with("corten_queue_items{"));
+    queues.all(|line| line.rsplit_once(' ').unwrap().1.parse() == Ok(0.0))
+}
+
+/// The peak resident memory without the pages of the executable, which the kernel can reclaim and
+/// which are much larger in an unoptimised build.
+fn peak_mib(gateway: &Gateway) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", gateway.process.id())).unwrap();
+    let kibibytes = |name| {
+        let value = status.lines().find_map(|line| line.strip_prefix(name));
+        let value = value.unwrap_or_else(|| panic!("the gateway exited: {}", gateway.log()));
+        value.trim_end_matches("kB").trim().parse::<u64>().unwrap()
+    };
+    kibibytes("VmHWM:").saturating_sub(kibibytes("RssFile:")) / 1024
+}

@@ -1,0 +1,192 @@
+//! Translators, processors and connectors whose output or state can be much larger than their input.
+
+use crate::{harness::assert_bounded, inputs::*, pipelines::*};
+
+#[tokio::test]
+async fn otlp_to_loki() {
+    let pipeline = otlp_receiver("logs", "otelcol.exporter.loki.test.input")
+        + &forwarding("otelcol.exporter.loki", "", LOKI);
+    assert_bounded(&pipeline, LOGS, COPIES, records).await;
+    assert_bounded(&pipeline, LOGS, TINY, empty_records).await;
+    assert_bounded(&pipeline, LOGS, TINY, empty_attributes).await;
+}
+
+#[tokio::test]
+async fn otlp_to_prometheus() {
+    let pipeline = otlp_receiver("metrics", "otelcol.exporter.prometheus.test.input")
+        + &forwarding("otelcol.exporter.prometheus", "", PROMETHEUS);
+    let input = |count: usize| points(false, count);
+    assert_bounded(&pipeline, METRICS, COPIES, input).await;
+}
+
+#[tokio::test]
+async fn loki_to_otlp() {
+    let pipeline = loki_receiver("otelcol.receiver.loki.test.receiver")
+        + &to_otlp("otelcol.receiver.loki", "", "logs");
+    assert_bounded(&pipeline, LOKI_PUSH, COPIES, stream).await;
+}
+
+#[tokio::test]
+async fn prometheus_to_otlp() {
+    let pipeline = remote_write_receiver("otelcol.receiver.prometheus.test.receiver")
+        + &to_otlp("otelcol.receiver.prometheus", "", "metrics");
+    assert_bounded(&pipeline, REMOTE_WRITE, COPIES, samples).await;
+}
+
+#[tokio::test]
+async fn loki_write_with_labels_that_fill_a_request() {
+    let template = r#"{"streams":[{"stream":{"path":"LONG"},"values":[...]}]}"#;
+    let template = template.replace("LONG", &"LONG".repeat(20));
+    let pipeline = loki_receiver(LOKI);
+    let input = |count: usize| json(&template, r#"["1","x"]"#, count);
+    assert_bounded(&pipeline, LOKI_PUSH, COPIES, input).await;
+}
+
+#[tokio::test]
+async fn loki_process() {
+    let stages = r#"stage.logfmt { mapping = { id = "" } }
+        stage.labels { values = { id = "" } }"#;
+    let pipeline =
+        loki_receiver("loki.process.test.receiver") + &forwarding("loki.process", stages, LOKI);
+    assert_bounded(&pipeline, LOKI_PUSH, COPIES, stream).await;
+    assert_bounded(&pipeline, LOKI_RAW, TINY, short_lines).await;
+}
+
+#[tokio::test]
+async fn attributes() {
+    let action = format!(
+        "action {{\nkey = \"a\"\naction = \"insert\"\nvalue = \"{:01000}\"\n}}",
+        0
+    );
+    let pipeline = through("logs", "otelcol.processor.attributes", &action, "logs");
+    assert_bounded(&pipeline, LOGS, TINY, empty_records).await;
+    assert_bounded(&pipeline, LOGS, TINY, empty_attributes).await;
+}
+
+#[tokio::test]
+async fn transform_logs() {
+    let arguments = r#"log_statements {
+        context    = "log"
+        statements = [`set(attributes["service"], resource.attributes["service.name"])`]
+    }"#;
+    let pipeline = through("logs", "otelcol.processor.transform", arguments, "logs");
+    assert_bounded(&pipeline, LOGS, COPIES, records).await;
+    assert_bounded(&pipeline, LOGS, TINY, empty_attributes).await;
+}
+
+#[tokio::test]
+async fn transform_metrics() {
+    let arguments = r#"metric_statements {
+        context    = "datapoint"
+        statements = [`set(attributes["service"], resource.attributes["service.name"])`]
+    }"#;
+    let pipeline = through(
+        "metrics",
+        "otelcol.processor.transform",
+        arguments,
+        "metrics",
+    );
+    let input = |count: usize| points(false, count);
+    assert_bounded(&pipeline, METRICS, COPIES, input).await;
+}
+
+#[tokio::test]
+async fn group_by_attributes() {
+    let arguments = r#"keys = ["id"]"#;
+    let pipeline = through("logs", "otelcol.processor.groupbyattrs", arguments, "logs");
+    assert_bounded(&pipeline, LOGS, COPIES, records).await;
+}
+
+#[tokio::test]
+async fn redaction() {
+    let arguments = r#"summary = "debug""#;
+    let pipeline = through("logs", "otelcol.processor.redaction", arguments, "logs");
+    assert_bounded(&pipeline, LOGS, TINY, empty_attributes).await;
+}
+
+#[tokio::test]
+async fn span_logs() {
+    let arguments = "spans = true";
+    let pipeline = through("traces", "otelcol.connector.spanlogs", arguments, "logs");
+    assert_bounded(&pipeline, TRACES, COPIES, spans).await;
+}
+
+#[tokio::test]
+async fn count() {
+    let arguments = r#"logs {
+        name = "records"
+        attributes { key = "id" }
+        attributes { key = "service.name" }
+    }"#;
+    let pipeline = through("logs", "otelcol.connector.count", arguments, "metrics");
+    assert_bounded(&pipeline, LOGS, COPIES, records).await;
+}
+
+#[tokio::test]
+async fn span_metrics() {
+    let arguments = r#"metrics_flush_interval = "1s"
+    histogram {
+        explicit { }
+    }"#;
+    let pipeline = through(
+        "traces",
+        "otelcol.connector.spanmetrics",
+        arguments,
+        "metrics",
+    );
+    assert_bounded(&pipeline, TRACES, COPIES / 16, spans).await;
+}
+
+#[tokio::test]
+async fn tail_sampling() {
+    let arguments = r#"decision_wait = "1s"
+    policy {
+        name = "all"
+        type = "always_sample"
+    }"#;
+    let pipeline = through(
+        "traces",
+        "otelcol.processor.tail_sampling",
+        arguments,
+        "traces",
+    );
+    assert_bounded(&pipeline, TRACES, COPIES, spans).await;
+}
+
+#[tokio::test]
+async fn delta_to_cumulative() {
+    let pipeline = through(
+        "metrics",
+        "otelcol.processor.deltatocumulative",
+        "",
+        "metrics",
+    );
+    let input = |count: usize| points(true, count);
+    assert_bounded(&pipeline, METRICS, COPIES, input).await;
+}
+
+#[tokio::test]
+async fn cumulative_to_delta() {
+    let arguments = r#"initial_value = "keep""#;
+    let pipeline = through(
+        "metrics",
+        "otelcol.processor.cumulativetodelta",
+        arguments,
+        "metrics",
+    );
+    let input = |count: usize| points(false, count);
+    assert_bounded(&pipeline, METRICS, COPIES, input).await;
+}
+
+#[tokio::test]
+async fn interval() {
+    let arguments = r#"interval = "1s""#;
+    let pipeline = through(
+        "metrics",
+        "otelcol.processor.interval",
+        arguments,
+        "metrics",
+    );
+    let input = |count: usize| points(false, count);
+    assert_bounded(&pipeline, METRICS, COPIES, input).await;
+}

@@ -1,0 +1,360 @@
+//! Every receiver that clients push to, directly in front of an exporter.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+
+use crate::{
+    harness::{
+        Transport::{Gzip, Http, Tcp, Udp},
+        assert_bounded,
+    },
+    inputs::*,
+    pipelines::*,
+};
+
+/// Sources that fetch their input from a system that the operator chose.
+const PULLING: [&str; 10] = [
+    "loki.source.cloudflare",
+    "loki.source.docker",
+    "loki.source.file",
+    "loki.source.journal",
+    "loki.source.kafka",
+    "loki.source.kubernetes",
+    "loki.source.kubernetes_events",
+    "loki.source.podlogs",
+    "otelcol.receiver.filelog",
+    "otelcol.receiver.kafka",
+];
+
+#[test]
+fn every_receiver_has_a_test_or_pulls_its_input() {
+    let tests = [
+        include_str!("pipelines.rs"),
+        include_str!("processors.rs"),
+        include_str!("receivers.rs"),
+    ]
+    .concat();
+    let names = corten::registry::TABLE
+        .iter()
+        .map(|component| component.name);
+    let receivers = names.filter(|name| name.contains(".receive") || name.contains(".source."));
+    for name in receivers.filter(|name| !PULLING.contains(name)) {
+        assert!(tests.contains(&format!("{name:?}")), "{name} has no test");
+    }
+}
+
+#[tokio::test]
+async fn otlp_http() {
+    let pipeline = otlp_receiver("logs", OTLP);
+    assert_bounded(&pipeline, LOGS, TINY, empty_records).await;
+    let input = |count: usize| {
+        json(
+            r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[...]}]}]}"#,
+            "{}",
+            count,
+        )
+    };
+    assert_bounded(&pipeline, Http("/v1/logs", JSON), TINY, input).await;
+    let input = |count: usize| gzip(&records(1)).repeat(count);
+    assert_bounded(&pipeline, Gzip("/v1/logs", PROTOBUF), COPIES, input).await;
+}
+
+#[tokio::test]
+async fn datadog_logs() {
+    let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "logs");
+    let input = |count: usize| json("[...]", r#"{"message":"x"}"#, count);
+    assert_bounded(&pipeline, Http("/api/v2/logs", JSON), TINY / 4, input).await;
+}
+
+#[tokio::test]
+async fn datadog_series() {
+    let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "metrics");
+    let input = |count: usize| {
+        json(
+            r#"{"series":[{"metric":"m","type":"gauge","tags":["a:LONG"],"points":[...]}]}"#,
+            "[1,1]",
+            count,
+        )
+    };
+    assert_bounded(&pipeline, Http("/api/v1/series", JSON), COPIES, input).await;
+}
+
+#[tokio::test]
+async fn datadog_traces() {
+    let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "traces");
+    let input = |count: usize| {
+        let strings = [sized(b"\x92\x91\xdb", long().len()), long().into()].concat();
+        let span = b"\x9c\0\0\0\x01\x01\0\x01\x01\0\x80\x80\0";
+        [strings, sized(b"\x91\xdd", count), span.repeat(count)].concat()
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/v0.5/traces", "application/msgpack"),
+        COPIES,
+        input,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn fluent_forward() {
+    let pipeline = to_otlp("otelcol.receiver.fluentforward", ENDPOINT, "logs");
+    let input = |count: usize| {
+        let tag = [sized(b"\x92\xdb", long().len()), long().into()].concat();
+        [tag, sized(b"\xdd", count), b"\x92\x01\x80".repeat(count)].concat()
+    };
+    assert_bounded(&pipeline, Tcp, COPIES, input).await;
+}
+
+#[tokio::test]
+async fn influxdb() {
+    let pipeline = to_otlp("otelcol.receiver.influxdb", ENDPOINT, "metrics");
+    let input = |count: usize| json("m,tag=LONG ... 1", "f=1", count);
+    assert_bounded(&pipeline, Http("/write", TEXT), COPIES, input).await;
+    let input = |count: usize| b"m f=1\n".repeat(count);
+    assert_bounded(&pipeline, Http("/write", TEXT), TINY / 2, input).await;
+}
+
+#[tokio::test]
+async fn jaeger() {
+    let protocols = format!("protocols {{\nthrift_http {{ {ENDPOINT} }}\n}}");
+    let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
+    let input = |count: usize| {
+        let process = b"\x0c\0\x01\x0b\0\x01\0\0\0\x01s\0".to_vec();
+        let span = b"\x0a\0\x01trace-id\x0a\0\x03span--id\0";
+        [
+            process,
+            sized(b"\x0f\0\x02\x0c", count),
+            span.repeat(count),
+            vec![0],
+        ]
+        .concat()
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/api/traces", "application/x-thrift"),
+        TINY / 8,
+        input,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn splunk_hec() {
+    let pipeline = to_otlp("otelcol.receiver.splunkhec", ENDPOINT, "logs");
+    assert_bounded(
+        &pipeline,
+        Http("/services/collector/raw", TEXT),
+        TINY,
+        short_lines,
+    )
+    .await;
+    let input = |count: usize| json(r#"{"event":[...]}"#, "{}", count);
+    assert_bounded(&pipeline, Http("/services/collector", JSON), TINY, input).await;
+}
+
+#[tokio::test]
+async fn zipkin() {
+    let pipeline = to_otlp("otelcol.receiver.zipkin", ENDPOINT, "traces");
+    let input = |count: usize| {
+        json(
+            r#"[{"traceId":"0000000000000001","id":"0000000000000001","annotations":[...]}]"#,
+            r#"{"timestamp":1,"value":"x"}"#,
+            count,
+        )
+    };
+    assert_bounded(&pipeline, Http("/api/v2/spans", JSON), TINY / 8, input).await;
+}
+
+#[tokio::test]
+async fn tcplog() {
+    let pipeline = to_otlp("otelcol.receiver.tcplog", LISTEN_ADDRESS, "logs");
+    assert_bounded(&pipeline, Tcp, TINY / 8, short_lines).await;
+}
+
+#[tokio::test]
+async fn otelcol_syslog() {
+    let tcp = format!("tcp {{ {LISTEN_ADDRESS} }}");
+    let pipeline = to_otlp("otelcol.receiver.syslog", &tcp, "logs");
+    let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
+    assert_bounded(&pipeline, Tcp, TINY / 64, input).await;
+}
+
+#[tokio::test]
+async fn loki_syslog() {
+    let listener = r#"listener { address = "127.0.0.1:PORT" }"#;
+    let pipeline = forwarding("loki.source.syslog", listener, LOKI);
+    let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
+    assert_bounded(&pipeline, Tcp, TINY / 64, input).await;
+}
+
+#[tokio::test]
+async fn gelf() {
+    let pipeline = forwarding("loki.source.gelf", LISTEN_ADDRESS, LOKI);
+    let input = |count: usize| {
+        gzip(&json(
+            r#"{"short_message":"x","_list":[...]}"#,
+            r#"{"":0}"#,
+            count,
+        ))
+    };
+    assert_bounded(&pipeline, Udp, 280_000, input).await;
+}
+
+#[tokio::test]
+async fn loki_api() {
+    let pipeline = loki_receiver(LOKI);
+    assert_bounded(&pipeline, LOKI_RAW, TINY, short_lines).await;
+    assert_bounded(
+        &pipeline,
+        Http("/otlp/v1/logs", PROTOBUF),
+        TINY,
+        empty_records,
+    )
+    .await;
+    let input = |count: usize| {
+        json(
+            r#"{"streams":[{"stream":{"a":"b"},"values":[...]}]}"#,
+            r#"["1",""]"#,
+            count,
+        )
+    };
+    assert_bounded(&pipeline, LOKI_PUSH, TINY / 4, input).await;
+    let input = |count: usize| {
+        snappy(&field(
+            1,
+            [field(1, r#"{a="b"}"#), field(2, "").repeat(count)].concat(),
+        ))
+    };
+    assert_bounded(&pipeline, Http("/loki/api/v1/push", PROTOBUF), TINY, input).await;
+}
+
+#[tokio::test]
+async fn firehose() {
+    let pipeline = forwarding("loki.source.awsfirehose", HTTP_BLOCK, LOKI);
+    let input = |count: usize| json(r#"{"records":[...]}"#, r#"{"data":""}"#, count);
+    assert_bounded(
+        &pipeline,
+        Http("/awsfirehose/api/v1/push", JSON),
+        TINY / 2,
+        input,
+    )
+    .await;
+    let input = |count: usize| {
+        let events = gzip(&json(r#"{"logEvents":[...]}"#, "{}", count));
+        json(
+            r#"{"records":[{"data":"..."}]}"#,
+            &STANDARD.encode(events),
+            1,
+        )
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/awsfirehose/api/v1/push", JSON),
+        TINY,
+        input,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn gcplog() {
+    let push = format!("push {{\n{HTTP_BLOCK}\n}}");
+    let pipeline = forwarding("loki.source.gcplog", &push, LOKI);
+    let input = |count: usize| {
+        let pairs: Vec<_> = (0..count).map(|key| format!(r#""{key}":"""#)).collect();
+        let push =
+            r#"{"subscription":"s","message":{"messageId":"1","data":"e30=","attributes":{...}}}"#;
+        json(push, &pairs.join(","), 1)
+    };
+    assert_bounded(&pipeline, Http("/gcp/api/v1/push", JSON), TINY / 4, input).await;
+}
+
+#[tokio::test]
+async fn heroku() {
+    let pipeline = forwarding("loki.source.heroku", HTTP_BLOCK, LOKI);
+    let input = |count: usize| b"16 <1>1 - h a p - x".repeat(count);
+    assert_bounded(
+        &pipeline,
+        Http("/heroku/api/v1/drain", TEXT),
+        TINY / 8,
+        input,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn faro() {
+    let pipeline =
+        to_otlp("faro.receiver", "server { listen_port = PORT }", "logs").replace(OTLP, LOKI);
+    let input = |count: usize| {
+        json(
+            r#"{"meta":{"app":{"name":"LONG"}},"logs":[...]}"#,
+            "{}",
+            count,
+        )
+    };
+    assert_bounded(&pipeline, Http("/collect", JSON), COPIES, input).await;
+    let input = |count: usize| {
+        json(
+            r#"{"exceptions":[{"stacktrace":{"frames":[...]}}]}"#,
+            "{}",
+            count,
+        )
+    };
+    assert_bounded(&pipeline, Http("/collect", JSON), TINY / 4, input).await;
+}
+
+#[tokio::test]
+async fn remote_write_1() {
+    let pipeline = remote_write_receiver(PROMETHEUS);
+    let input = |count: usize| {
+        snappy(&field(
+            1,
+            [pair(1, "__name__", "up"), field(2, "").repeat(count)].concat(),
+        ))
+    };
+    assert_bounded(&pipeline, REMOTE_WRITE, TINY, input).await;
+}
+
+#[tokio::test]
+async fn remote_write_2() {
+    let messages =
+        r#"accepted_remote_write_protobuf_messages = ["io.prometheus.write.v2.Request"]"#;
+    let kind = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
+    let pipeline = forwarding(
+        "prometheus.receive_http",
+        &format!("{HTTP_BLOCK}\n{messages}"),
+        PROMETHEUS,
+    );
+    let input = |count: usize| {
+        let symbols = ["", "__name__", &long()].map(|symbol| field(4, symbol));
+        let series = field(5, [field(1, [1, 2]), field(2, "")].concat());
+        snappy(&[symbols.concat(), series.repeat(count)].concat())
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/api/v1/metrics/write", kind),
+        COPIES,
+        input,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn pyroscope() {
+    let pipeline = forwarding("pyroscope.receive_http", HTTP_BLOCK, PYROSCOPE);
+    let input = |count: usize| {
+        let profile = gzip(&[field(1, ""), field(6, ""), field(6, long())].concat()).repeat(count);
+        field(
+            1,
+            [pair(1, "__name__", "cpu"), field(2, field(1, profile))].concat(),
+        )
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/push.v1.PusherService/Push", "application/proto"),
+        COPIES,
+        input,
+    )
+    .await;
+}
