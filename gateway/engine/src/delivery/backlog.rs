@@ -2,12 +2,18 @@
 //! it can decide about a batch. There is one queue and one worker for each signal and tenant.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use bytes::Bytes;
-use tokio::{sync::Notify, task::JoinSet, time::sleep};
+use futures::TryFutureExt;
+use tokio::{
+    sync::Notify,
+    task::{JoinError, JoinSet},
+    time::{Instant, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -23,6 +29,10 @@ use crate::{
     graph::{ComponentContext, ComponentError},
 };
 
+/// How long a queue must be unused before it is removed. This is much longer than for a destination,
+/// because the worker stops too, and with it any series that it keeps sending.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
 /// A stateful component's pending input. As a [`Consumer`] it accepts OTLP, which is durable once
 /// the source has committed it.
 pub struct InputBacklog {
@@ -30,6 +40,40 @@ pub struct InputBacklog {
     queues: Mutex<HashMap<QueueKey, wal::Queue>>,
     /// Notified when a queue is opened.
     opened: Notify,
+    /// Above this many queues, idle ones are removed.
+    pub(super) crowded_queues: usize,
+}
+
+struct RunningWorker {
+    queue: wal::Queue,
+    stop: CancellationToken,
+    /// Items that the queue had accepted when it was last seen in use, and when that was.
+    last_use: (u64, Instant),
+    /// Whether it was stopped for being idle.
+    is_idle: bool,
+}
+
+impl RunningWorker {
+    fn new(queue: wal::Queue, stop: CancellationToken) -> Self {
+        Self {
+            queue,
+            stop,
+            last_use: (0, Instant::now()),
+            is_idle: false,
+        }
+    }
+
+    fn stop_if_idle(&mut self) {
+        let Ok(stats) = self.queue.stats() else {
+            return;
+        };
+        if stats.records > 0 || stats.accepted != self.last_use.0 {
+            self.last_use = (stats.accepted, Instant::now());
+        } else if self.last_use.1.elapsed() >= IDLE_TIMEOUT {
+            self.is_idle = true;
+            self.stop.cancel();
+        }
+    }
 }
 
 impl InputBacklog {
@@ -40,46 +84,73 @@ impl InputBacklog {
             ctx,
             queues: Mutex::default(),
             opened: Notify::new(),
+            crowded_queues: CROWDED_QUEUES,
         }
     }
 
     /// Starts a worker for each existing and future queue. Returns after `stop` is cancelled and
-    /// all workers have ended.
+    /// all workers have ended. A worker must end when its own token is cancelled, which also happens
+    /// if there are many queues and its queue is idle.
     ///
     /// # Errors
     /// If a queue cannot be opened or a worker fails. The backlog can then be run again.
     pub async fn run<W>(
         &self,
         stop: CancellationToken,
-        work: impl Fn(QueueKey, wal::Queue) -> W,
+        work: impl Fn(QueueKey, wal::Queue, CancellationToken) -> W,
     ) -> Result<(), ComponentError>
     where
         W: Future<Output = Result<(), ComponentError>> + Send + 'static,
     {
         self.open_leftovers().await?;
-        let mut running = HashSet::new();
+        let mut running: HashMap<QueueKey, RunningWorker> = HashMap::new();
         let mut workers = JoinSet::new();
+        let mut next_round = Instant::now() + RESCAN_INTERVAL;
+        let failed = |error: JoinError| ComponentError::from(error).context("a worker failed");
         loop {
-            let queues = self.lock().clone();
-            for (key, queue) in queues {
-                if running.insert(key.clone()) {
-                    workers.spawn(work(key, queue));
+            for (key, queue) in self.lock().iter() {
+                if !running.contains_key(key) {
+                    let worker = RunningWorker::new(queue.clone(), stop.child_token());
+                    let work = work(key.clone(), queue.clone(), worker.stop.clone());
+                    running.insert(key.clone(), worker);
+                    let key = key.clone();
+                    workers.spawn(work.map_ok(|()| key));
                 }
             }
             tokio::select! {
-                () = self.opened.notified() => {}
-                Some(ended) = workers.join_next() => {
-                    ended.map_err(|error| ComponentError::from(error).context("a worker failed"))??;
-                }
+                biased;
                 () = stop.cancelled() => break,
-                // The instance that this one replaced may have opened a queue while it stopped.
-                () = sleep(RESCAN_INTERVAL) => self.open_leftovers().await?,
+                Some(ended) = workers.join_next() => {
+                    let key = ended.map_err(failed)??;
+                    if running.get(&key).is_some_and(|worker| worker.is_idle) {
+                        running.remove(&key);
+                        self.retire(&key).await;
+                    }
+                }
+                () = sleep_until(next_round) => {
+                    next_round = Instant::now() + RESCAN_INTERVAL;
+                    if running.len() > self.crowded_queues {
+                        running.values_mut().for_each(RunningWorker::stop_if_idle);
+                    }
+                    // The instance that this one replaced may have opened a queue while it stopped.
+                    self.open_leftovers().await?;
+                }
+                () = self.opened.notified() => {}
             }
         }
         while let Some(ended) = workers.join_next().await {
-            ended.map_err(|error| ComponentError::from(error).context("a worker failed"))??;
+            ended.map_err(failed)??;
         }
         Ok(())
+    }
+
+    /// Removes a queue that has no worker. If data has arrived in the meantime, the queue stays and
+    /// gets a new worker.
+    async fn retire(&self, key: &QueueKey) {
+        let name = key.queue_name(self.ctx.id(), QueueLocation::First);
+        if self.ctx.services().ledger().retire_queue(&name).await {
+            self.lock().remove(key);
+        }
     }
 
     /// Opens the queues of earlier runs. If there are many, the empty ones are removed instead, so that
@@ -91,7 +162,7 @@ impl InputBacklog {
             (component == &**self.ctx.id()).then_some((key, stats))
         });
         let own: Vec<_> = own.collect();
-        let is_crowded = own.len() > CROWDED_QUEUES;
+        let is_crowded = own.len() > self.crowded_queues;
         for (key, stats) in own {
             if is_crowded && !stats.opened && stats.records == 0 {
                 self.ctx.services().ledger().retire_queue(&stats.name).await;

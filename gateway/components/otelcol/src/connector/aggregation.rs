@@ -125,9 +125,8 @@ impl<A: SpanAggregator> SpanAggregation<A> {
 
     /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), ComponentError> {
-        let work =
-            |key, queue| AggregationWorker::run(self.shared.clone(), key, queue, stop.clone());
-        self.backlog.run(stop.clone(), work).await
+        let work = |key, queue, stop| AggregationWorker::run(self.shared.clone(), key, queue, stop);
+        self.backlog.run(stop, work).await
     }
 }
 

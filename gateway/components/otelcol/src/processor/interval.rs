@@ -168,8 +168,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let work = |key, queue| IntervalWorker::run(self.shared.clone(), key, queue, stop.clone());
-        self.backlog.run(stop.clone(), work).await
+        let work = |key, queue, stop| IntervalWorker::run(self.shared.clone(), key, queue, stop);
+        self.backlog.run(stop, work).await
     }
 }
 

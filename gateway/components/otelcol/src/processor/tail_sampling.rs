@@ -242,8 +242,8 @@ impl graph::Component for Component {
         let door = self.common.sharing.clone().map(Arc::new);
         let tier = self.ctx.services().tier();
         let _open = door.map(|door| tier.register_handler(self.ctx.id(), door));
-        let work = |key, queue| {
-            let (common, stop) = (self.common.clone(), stop.clone());
+        let work = |key, queue, stop| {
+            let common = self.common.clone();
             async move {
                 SamplingWorker::new(common, key, queue, stop)
                     .await?
@@ -251,7 +251,7 @@ impl graph::Component for Component {
                     .await
             }
         };
-        self.backlog.run(stop.clone(), work).await
+        self.backlog.run(stop, work).await
     }
 }
 

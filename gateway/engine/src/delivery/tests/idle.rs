@@ -1,6 +1,7 @@
 //! Tests of the removal of idle tenants' queues.
 
 use super::*;
+use crate::{batch::QueueKey, delivery::InputBacklog};
 
 #[tokio::test(start_paused = true)]
 async fn idle_tenant_queue_is_removed_and_its_counts_are_kept() {
@@ -31,4 +32,79 @@ async fn idle_tenant_queue_is_removed_and_its_counts_are_kept() {
         );
     }
     rig.end().await;
+}
+
+#[test]
+fn parked_queues_deliver_new_data_and_are_removed_when_idle() {
+    clock::run(async {
+        let backend = ScriptedBackend::answering([]);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        clock::wait_for(rig.services.log());
+        rig.run();
+        let tenants: Vec<_> = (0..80).map(|number| format!("t{number}")).collect();
+        for round in 1..=3 {
+            for tenant in &tenants {
+                rig.submit(tenant, logs([round]), 1).await.unwrap();
+                rig.drained(tenant).await;
+            }
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            let metrics = rig.services.metrics().encode().unwrap();
+            let consumers = metrics.matches("\ncorten_queue_concurrency_limit{").count();
+            assert!(consumers <= 64, "{consumers}");
+            if round == 2 {
+                tokio::time::sleep(Duration::from_secs(70 * 60)).await;
+                assert!(rig.services.log().queues().is_empty());
+            }
+        }
+        let accounts = rig.services.ledger().accounts();
+        let complete = accounts.iter().filter(|account| account.delivered == 3);
+        assert_eq!(complete.count(), tenants.len());
+        rig.end().await;
+    });
+}
+
+#[test]
+fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
+    clock::run(async {
+        let rig = DeliveryFixture::new(&ScriptedBackend::answering([]), settings());
+        clock::wait_for(rig.services.log());
+        let mut backlog = InputBacklog::new(rig.ctx.clone());
+        backlog.crowded_queues = 1;
+        let work = |key: QueueKey, queue: wal::Queue, stop: CancellationToken| async move {
+            let mut reader = queue.reader().unwrap();
+            while let Some(entry) = stop.run_until_cancelled(reader.next()).await {
+                if key.tenant.as_str() == "idle" {
+                    queue.ack(entry.unwrap().position, wal::Outcome::Delivered);
+                }
+            }
+            Ok(())
+        };
+        let clients = async {
+            for tenant in ["pending", "idle", "idle"] {
+                let context = BatchContext {
+                    tenant: Tenant::new(tenant).unwrap(),
+                    ..BatchContext::default()
+                };
+                let payload = OtlpPayload::plain(Signal::Logs, 1, logs([0])).into();
+                let intake = Intake::behind_backlog(&rig.ctx);
+                intake
+                    .submit(&backlog, Batch { context, payload })
+                    .await
+                    .unwrap();
+                tokio::time::sleep(Duration::from_secs(20 * 60)).await;
+                let names: Vec<_> = rig
+                    .services
+                    .log()
+                    .queues()
+                    .into_iter()
+                    .map(|queue| queue.name)
+                    .collect();
+                assert_eq!(names, ["otelcol.exporter.otlp.x/logs/pending"]);
+            }
+            rig.stop.cancel();
+        };
+        tokio::join!(backlog.run(rig.stop.clone(), work), clients)
+            .0
+            .unwrap();
+    });
 }

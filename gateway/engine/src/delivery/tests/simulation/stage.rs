@@ -44,8 +44,8 @@ impl Stage {
         self: Arc<Self>,
         stop: CancellationToken,
     ) -> Result<(), crate::graph::ComponentError> {
-        let work = |key, queue| self.clone().work(key, queue, stop.clone());
-        self.backlog.run(stop.clone(), work).await
+        let work = |key, queue, stop| self.clone().work(key, queue, stop);
+        self.backlog.run(stop, work).await
     }
 
     async fn work(
