@@ -2,17 +2,25 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// Queues that can each have one request in flight while slow ones hold all shared permits. It
 /// bounds the memory of request bodies when thousands of tenants retry at once.
 const RESERVED_PERMITS: usize = 64;
+
+/// A request that must be decompressed to more than this size needs an additional permit. Its records
+/// can be tiny, so nothing else limits how many are queued.
+const LARGE_REQUEST_BYTES: u64 = 4 << 20;
+
+/// The number of those permits. One queue may hold half of them.
+const LARGE_PERMITS: usize = 4;
 
 /// The permits of one destination.
 #[derive(Debug)]
 pub(crate) struct DestinationPermits {
     shared: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
+    large: Semaphore,
 }
 
 /// One queue's access to the permits of its destination.
@@ -21,6 +29,7 @@ pub(crate) struct QueuePermits {
     destination: Arc<DestinationPermits>,
     /// Free while the queue has no first request in flight.
     first: Arc<Semaphore>,
+    large: Arc<Semaphore>,
 }
 
 /// Allows one request until it is dropped.
@@ -36,6 +45,7 @@ impl DestinationPermits {
         Arc::new(Self {
             shared: Arc::new(Semaphore::new(requests.max(1))),
             reserved: Arc::new(Semaphore::new(RESERVED_PERMITS)),
+            large: Semaphore::new(LARGE_PERMITS),
         })
     }
 
@@ -43,15 +53,30 @@ impl DestinationPermits {
         QueuePermits {
             destination: self.clone(),
             first: Arc::new(Semaphore::new(1)),
+            large: Arc::new(Semaphore::new(LARGE_PERMITS / 2)),
         }
     }
 }
 
 impl QueuePermits {
+    /// Waits until a request may be decompressed to `bytes`.
+    pub(crate) async fn acquire_decompressed(
+        &self,
+        bytes: u64,
+    ) -> Option<[SemaphorePermit<'_>; 2]> {
+        if bytes <= LARGE_REQUEST_BYTES {
+            return None;
+        }
+        let own = self.large.acquire().await.ok()?;
+        Some([own, self.destination.large.acquire().await.ok()?])
+    }
+
     /// Waits for a shared permit, or for a reserved one if the queue holds none. Each queue has one
     /// waiter and the semaphores are FIFO, so queues take turns.
     pub(crate) async fn acquire(&self) -> RequestPermit {
-        let DestinationPermits { shared, reserved } = &*self.destination;
+        let DestinationPermits {
+            shared, reserved, ..
+        } = &*self.destination;
         let mut first = self.first.clone().try_acquire_owned().ok();
         let reserve = async {
             if first.is_none() {

@@ -191,6 +191,13 @@ impl MergedRequest {
         self.records.push(next);
     }
 
+    /// The uncompressed size of the records that are stored with another compression than `codec`.
+    pub(super) fn decompressed_bytes(&self, codec: Codec) -> u64 {
+        let frames = self.records.iter().map(|record| &record.frame);
+        let others = frames.filter(|frame| ![Codec::Identity, codec].contains(&frame.codec));
+        others.map(|frame| frame.plain_length).sum()
+    }
+
     /// The uncompressed body.
     fn plain(&self) -> Result<Bytes, CodecError> {
         if let [only] = self.records.as_slice() {

@@ -187,7 +187,11 @@ impl QueueConsumer {
         progress.last = Some(request.last());
         progress.since.get_or_insert_with(Instant::now);
         match kind {
-            TaskKind::Send(_permit) => sender.send(request, progress).boxed().await?,
+            TaskKind::Send(_permit) => {
+                let bytes = request.decompressed_bytes(sender.codec);
+                let _large = sender.permits.acquire_decompressed(bytes).await;
+                sender.send(request, progress).boxed().await?;
+            }
             TaskKind::Bisect(interrupt) => {
                 let backoff = (&self.retry, self.ctx.services().shutdown());
                 match sender
