@@ -1,28 +1,24 @@
 //! AWS Signature Version 4 signing. Credentials are looked up in the same order as in the AWS SDKs.
 
-mod keys;
+mod cache;
+mod connector;
+mod error;
 mod profile;
 mod signature;
 mod source;
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::{Duration, SystemTime},
-};
+use std::time::SystemTime;
 
+use aws_credential_types::Credentials;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use engine::boxed;
 use http::{HeaderMap, Uri};
 use syntax::Secret;
 
-use keys::{AwsCredentials, CredentialFetcher};
-
 use crate::ArgumentError;
+use cache::CredentialCache;
 pub use signature::CredentialScope;
 use source::CredentialSource;
-
-/// Credentials are refreshed this long before they expire, or halfway through a shorter lifetime.
-const MARGIN: Duration = Duration::from_secs(300);
 
 /// Signs requests with AWS Signature Version 4. Without `access_key` and `secret_key`, credentials
 /// come from the environment, a profile, or the role of the pod, ECS task or EC2 instance.
@@ -95,30 +91,28 @@ pub fn endpoint(
     region: &str,
     variable: impl Fn(&str) -> Option<String>,
 ) -> String {
+    endpoint_override(name, variable).unwrap_or_else(|| {
+        let china = if region.starts_with("cn-") { ".cn" } else { "" };
+        format!("https://{host}.{region}.amazonaws.com{china}")
+    })
+}
+
+/// Returns the endpoint that the environment sets for the service `name`, such as `S3`.
+fn endpoint_override(name: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     let variable = |name: &str| variable(name).filter(|url| !url.is_empty());
-    let named = variable(&format!("AWS_ENDPOINT_URL_{name}"));
-    named
-        .or_else(|| variable("AWS_ENDPOINT_URL"))
-        .unwrap_or_else(|| {
-            let china = if region.starts_with("cn-") { ".cn" } else { "" };
-            format!("https://{host}.{region}.amazonaws.com{china}")
-        })
+    variable(&format!("AWS_ENDPOINT_URL_{name}")).or_else(|| variable("AWS_ENDPOINT_URL"))
 }
 
 /// Signs requests and caches credentials.
 pub struct Sigv4Signer {
-    source: CredentialSource,
+    source: Box<CredentialSource>,
     scope: CredentialScope,
-    fetcher: CredentialFetcher,
-    /// Cached credentials and their refresh time.
-    kept: Mutex<Option<(AwsCredentials, Option<SystemTime>)>>,
-    /// Lets one request at a time fetch credentials while the others wait for the result.
-    fetch_lock: tokio::sync::Mutex<()>,
+    cache: CredentialCache,
 }
 
 impl std::fmt::Debug for Sigv4Signer {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Sigv4Signer({:?})", self.source)
+        write!(formatter, "Sigv4Signer({:?})", self.scope)
     }
 }
 
@@ -153,9 +147,10 @@ impl Sigv4Signer {
     #[boxed]
     pub async fn sign_get(&self, url: &Uri) -> Result<HeaderMap, String> {
         let now = SystemTime::now();
-        let keys = self.keys(now).await;
-        let keys = keys.map_err(|why| format!("failed to get AWS credentials: {why}"))?;
-        self.scope.sign(&keys, ("GET", url, b""), now)
+        let credentials = self.credentials(now).await?;
+        self.scope
+            .sign(&credentials, ("GET", url, b""), now)
+            .map_err(|error| format!("sigv4: {error}"))
     }
 
     /// The signing region.
@@ -170,7 +165,7 @@ impl Sigv4Signer {
     #[boxed]
     pub async fn find_region(&self) -> Result<String, String> {
         match self.region() {
-            "" => self.fetcher.region().await.map_err(|why| {
+            "" => self.source.instance_region().await.map_err(|why| {
                 format!(
                     "AWS region is unknown: set region, or AWS_REGION in the environment; failed \
                      to get the region from instance metadata: {why}"
@@ -187,9 +182,11 @@ impl Sigv4Signer {
     #[boxed]
     pub async fn token(&self, url: &Uri) -> Result<String, String> {
         let now = SystemTime::now();
-        let keys = self.keys(now).await;
-        let keys = keys.map_err(|why| format!("failed to get AWS credentials: {why}"))?;
-        let signed = self.scope.presign(&keys, url, now);
+        let credentials = self.credentials(now).await?;
+        let signed = self
+            .scope
+            .presign(&credentials, url, now)
+            .map_err(|error| format!("sigv4: {error}"))?;
         Ok(URL_SAFE_NO_PAD.encode(format!("{signed}&User-Agent=corten")))
     }
 
@@ -202,7 +199,8 @@ impl Sigv4Signer {
         }
     }
 
-    /// Creates a signer that may have no region. `variable` looks up environment variables.
+    /// Creates a signer that may have no region. `variable` looks up the environment variables that
+    /// select the credential source. The source itself reads the process's environment.
     ///
     /// # Errors
     /// Fails if the credential settings are invalid.
@@ -211,16 +209,14 @@ impl Sigv4Signer {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, String> {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let (source, region) = source::find(block, &variable)?;
+        let source = CredentialSource::new(block, &variable).map_err(|error| error.to_string())?;
         Ok(Self {
-            source,
-            fetcher: CredentialFetcher::new(&region, block.use_fips_sts_endpoint, &variable),
             scope: CredentialScope {
-                region,
+                region: source.region.clone(),
                 service: block.service_name.clone(),
             },
-            kept: Mutex::default(),
-            fetch_lock: tokio::sync::Mutex::new(()),
+            source: Box::new(source),
+            cache: CredentialCache::default(),
         })
     }
 
@@ -245,38 +241,15 @@ impl Sigv4Signer {
         body: &[u8],
         now: SystemTime,
     ) -> Result<HeaderMap, String> {
-        let keys = self.keys(now).await;
-        let keys = keys.map_err(|why| format!("sigv4: no credentials: {why}"))?;
-        scope.sign(&keys, ("POST", url, body), now)
+        let credentials = self.credentials(now).await?;
+        scope
+            .sign(&credentials, ("POST", url, body), now)
+            .map_err(|error| format!("sigv4: {error}"))
     }
 
-    async fn keys(&self, now: SystemTime) -> Result<AwsCredentials, String> {
-        if let Some(keys) = self.kept(now) {
-            return Ok(keys);
-        }
-        let _turn = self.fetch_lock.lock().await;
-        if let Some(keys) = self.kept(now) {
-            return Ok(keys);
-        }
-        let keys = self.fetcher.fetch(&self.source).await?;
-        let renewal = keys.until.map(|until| {
-            let left = until.duration_since(now).unwrap_or_default();
-            until - MARGIN.min(left / 2)
-        });
-        *self.lock() = Some((keys.clone(), renewal));
-        Ok(keys)
-    }
-
-    fn kept(&self, now: SystemTime) -> Option<AwsCredentials> {
-        let kept = self.lock();
-        let (keys, renewal) = kept.as_ref()?;
-        renewal
-            .is_none_or(|renewal| now < renewal)
-            .then(|| keys.clone())
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(AwsCredentials, Option<SystemTime>)>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn credentials(&self, now: SystemTime) -> Result<Credentials, String> {
+        let credentials = self.cache.get(now, self.source.fetch()).await;
+        credentials.map_err(|error| format!("failed to get AWS credentials: {error}"))
     }
 }
 

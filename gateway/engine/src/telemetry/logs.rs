@@ -186,7 +186,8 @@ fn filter(level: LogLevel) -> EnvFilter {
         LogLevel::Debug => ("debug", "info"),
     };
     let own = OWN.map(|name| format!("{name}={ours}")).join(",");
-    EnvFilter::new(format!("{others},{own}"))
+    // These libraries log every error that they also return, which Corten logs once.
+    EnvFilter::new(format!("{others},{own},aws_config=error,tiberius=off"))
 }
 
 /// Formats a log line.

@@ -1,88 +1,109 @@
-//! Profiles in the shared AWS files, `~/.aws/config` and `~/.aws/credentials`.
+//! Loads the shared AWS files, `~/.aws/config` and `~/.aws/credentials`.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{fs, path::PathBuf};
+
+use aws_config::profile::{self, Profile, ProfileFileLoadError, ProfileSet};
+use aws_runtime::env_config::file::{Builder, EnvConfigFileKind, EnvConfigFiles};
+use futures::FutureExt;
 
 use super::source::Variable;
 
-/// All profiles, merged from both files.
-#[derive(Debug, Default)]
-pub(super) struct AwsProfiles(BTreeMap<String, BTreeMap<String, String>>);
+/// Settings that give a profile credentials of its own.
+const OWN_CREDENTIALS: [&str; 4] = [
+    "aws_access_key_id",
+    "credential_process",
+    "sso_session",
+    "sso_start_url",
+];
 
-/// The settings of one profile.
-pub(super) type Profile = BTreeMap<String, String>;
+/// Settings that specify the credentials with which a profile assumes its role.
+const ROLE_SOURCES: [&str; 3] = [
+    "credential_source",
+    "source_profile",
+    "web_identity_token_file",
+];
 
-impl AwsProfiles {
+/// The contents of both files.
+pub(super) struct SharedFiles {
+    contents: Builder,
+    pub(super) profiles: ProfileSet,
+}
+
+impl SharedFiles {
     /// Reads both files, ignoring missing ones.
-    pub(super) fn read(variable: Variable<'_>) -> Self {
-        let path = |name: &str, usual: &str| {
-            let named = variable(name).map(PathBuf::from);
-            named.or_else(|| Some(PathBuf::from(variable("HOME")?).join(".aws").join(usual)))
-        };
-        let mut profiles = Self::default();
-        for (name, usual) in [
-            ("AWS_CONFIG_FILE", "config"),
+    pub(super) fn read(variable: Variable<'_>) -> Result<Self, ProfileFileLoadError> {
+        let mut contents = EnvConfigFiles::builder();
+        for (name, default) in [
+            ("AWS_CONFIG_FILE", ".aws/config"),
             // Read last, so that it takes precedence.
-            ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
+            ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials"),
         ] {
-            let text = path(name, usual).and_then(|path| std::fs::read_to_string(path).ok());
-            profiles.add(&text.unwrap_or_default());
+            let path = variable(name).map(PathBuf::from);
+            let path = path.or_else(|| Some(PathBuf::from(variable("HOME")?).join(default)));
+            let text = path.and_then(|path| fs::read_to_string(path).ok());
+            let text = normalize(&text.unwrap_or_default());
+            contents = contents.with_contents(EnvConfigFileKind::Config, text);
         }
-        profiles
+        let files = contents.clone().build();
+        let profiles = profile::load(&Default::default(), &Default::default(), &files, None)
+            .now_or_never()
+            .expect("files in memory are parsed without I/O")?;
+        Ok(Self { contents, profiles })
     }
 
-    fn add(&mut self, text: &str) {
-        let mut current = None;
-        for line in text.lines() {
-            // Indented lines are nested service settings, which hold no credentials.
-            let is_nested = line.starts_with([' ', '\t']);
-            let line = line.trim();
-            if let Some(title) = line.strip_prefix('[') {
-                let title = title.split(']').next().unwrap_or_default().trim();
-                let name = match title.split_once(char::is_whitespace) {
-                    Some(("profile", name)) => Some(name),
-                    Some(("sso-session" | "services", _)) => None,
-                    _ => Some(title),
-                };
-                current = name.map(|name| name.trim().trim_matches('"').to_owned());
-                if let Some(name) = &current {
-                    self.0.entry(name.clone()).or_default();
-                }
-            } else if let (Some(name), Some((key, value))) = (&current, line.split_once('='))
-                && !is_nested
-                && !line.starts_with(['#', ';'])
-            {
-                // An inline comment must follow a space.
-                let value = value.split(" #").next().unwrap_or_default();
-                let value = value.split(" ;").next().unwrap_or_default().trim();
-                let profile = self.0.entry(name.clone()).or_default();
-                profile.insert(key.trim().to_ascii_lowercase(), value.to_owned());
+    /// Returns the files with an explicit source in every profile, which only the Rust SDK
+    /// requires. `host_source` applies to profiles without credentials.
+    pub(super) fn with_explicit_sources(self, host_source: &str) -> EnvConfigFiles {
+        let mut additions = String::new();
+        let names = self.profiles.profiles();
+        for profile in names.filter_map(|name| self.profiles.get_profile(name)) {
+            let name = profile.name();
+            if has_any(profile, &ROLE_SOURCES) {
+                continue;
             }
+            additions += &if has_any(profile, &OWN_CREDENTIALS) {
+                format!("[profile {name}]\nsource_profile = {name}\n")
+            } else {
+                format!("[profile {name}]\ncredential_source = {host_source}\n")
+            };
         }
-    }
-
-    /// Returns the profile `name`.
-    pub(super) fn get(&self, name: &str) -> Option<&Profile> {
-        self.0.get(name)
+        self.contents
+            .with_contents(EnvConfigFileKind::Config, additions)
+            .build()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Whether a profile has credentials or a role, as opposed to only settings such as the region.
+pub(super) fn provides_credentials(profile: &Profile) -> bool {
+    has_any(profile, &OWN_CREDENTIALS) || has_any(profile, &["role_arn"])
+}
 
-    #[test]
-    fn merges_profiles_from_both_files() {
-        let mut profiles = AwsProfiles::default();
-        profiles.add(
-            "# mine\n[default]\nregion = eu-west-1 # here\n\n[profile a b]\nrole_arn=arn:x\ns3 =\n  region = no\n\
-             [sso-session x]\nregion = no\n",
-        );
-        profiles.add("[default]\nAWS_Access_Key_Id = k\n[a b]\nregion=r\n");
-        let get = |profile: &str, key: &str| profiles.get(profile)?.get(key).cloned();
-        assert_eq!(get("default", "region").as_deref(), Some("eu-west-1"));
-        assert_eq!(get("default", "aws_access_key_id").as_deref(), Some("k"));
-        assert_eq!(get("a b", "role_arn").as_deref(), Some("arn:x"));
-        assert_eq!(get("a b", "region").as_deref(), Some("r"));
-        assert_eq!(profiles.0.len(), 2);
+fn has_any(profile: &Profile, keys: &[&str]) -> bool {
+    keys.iter()
+        .any(|key| profile.get(key).is_some_and(|value| !value.is_empty()))
+}
+
+/// Rewrites the forms that the SDK's parser rejects or misreads: a byte order mark, indented
+/// comments, stray lines, and profile names that are quoted or lack the `profile` prefix.
+fn normalize(text: &str) -> String {
+    let mut normalized = String::new();
+    for line in text.trim_start_matches('\u{feff}').lines() {
+        let trimmed = line.trim();
+        if let Some((title, _)) = trimmed
+            .strip_prefix('[')
+            .and_then(|rest| rest.split_once(']'))
+        {
+            let title = title.trim().replace('"', "");
+            let prefix = if title.contains(char::is_whitespace) {
+                ""
+            } else {
+                "profile "
+            };
+            normalized += &format!("[{prefix}{title}]");
+        } else if trimmed.contains('=') && !trimmed.starts_with(['#', ';']) {
+            normalized += line;
+        }
+        normalized.push('\n');
     }
+    normalized
 }

@@ -1,301 +1,256 @@
-//! The credential provider chain, in the order of the AWS SDKs.
+//! Selects one of `aws-config`'s credential providers.
+//!
+//! Its default chain has another order than the Go SDK that Alloy uses, where a `profile` argument
+//! precedes the environment, and a web identity token precedes the default profile.
 
-use std::path::PathBuf;
+use std::time::Duration;
 
-use http::Uri;
-use syntax::Secret;
+use aws_config::{
+    BehaviorVersion, Region,
+    ecs::EcsCredentialsProvider,
+    imds::{self, credentials::ImdsCredentialsProvider},
+    profile::ProfileFileCredentialsProvider,
+    provider_config::ProviderConfig,
+    sts::AssumeRoleProvider,
+    web_identity_token::{StaticConfiguration, WebIdentityTokenCredentialsProvider},
+};
+use aws_credential_types::{
+    Credentials,
+    provider::{ProvideCredentials, SharedCredentialsProvider},
+};
+use aws_runtime::env_config::file::EnvConfigFiles;
+use aws_smithy_runtime_api::client::http::SharedHttpClient;
+use tokio::time::timeout;
 
 use super::{
     Sigv4,
-    keys::AwsCredentials,
-    profile::{AwsProfiles, Profile},
+    connector::{local_client, remote_client},
+    endpoint_override,
+    error::AwsError,
+    profile::{SharedFiles, provides_credentials},
 };
 
-/// Maximum length of a `source_profile` chain. A longer one is treated as a cycle.
-const PROFILES_MAX: usize = 8;
+/// Timeout for a whole fetch. The SDK has none for a `credential_process`.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The ECS credentials endpoint, to which the relative URI from the environment is appended.
-const TASK_ENDPOINT: &str = "http://169.254.170.2";
+/// The region of STS if none is configured.
+const DEFAULT_STS_REGION: &str = "us-east-1";
 
-/// The ECS and EKS addresses that, like loopback, may be called without TLS.
-const POD_ENDPOINTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]"];
-
-/// The IPv4 and IPv6 endpoints of the EC2 instance metadata service.
-const MACHINE_ENDPOINTS: [&str; 2] = ["http://169.254.169.254", "http://[fd00:ec2::254]"];
+/// Values of `credential_source` in a profile.
+const CONTAINER: &str = "EcsContainer";
+const INSTANCE: &str = "Ec2InstanceMetadata";
 
 /// Looks up a non-empty environment variable.
 pub(super) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// A source of credentials.
-#[derive(Clone, Debug)]
-pub(super) enum CredentialSource {
-    /// Static credentials.
-    Known(AwsCredentials),
-    /// A `credential_process` command.
-    Program(String),
-    /// The container credentials endpoint of ECS or EKS.
-    Pod(Uri, Option<ContainerToken>),
-    /// The EC2 instance metadata service.
-    Machine(Uri),
-    /// A role assumed with a web identity token file, as on EKS.
-    Identity {
-        role: AssumedRole,
-        token_file: PathBuf,
-    },
-    /// A role assumed with other credentials.
-    Assumed { role: AssumedRole, with: Box<Self> },
+/// The credentials before `role_arn` is assumed.
+enum BaseSource {
+    Static(Credentials),
+    WebIdentity(StaticConfiguration),
+    Profile(String, EnvConfigFiles),
+    Container,
+    Instance,
 }
 
-/// The authorization token for the container credentials endpoint.
-#[derive(Clone, Debug)]
-pub(super) enum ContainerToken {
-    Text(Secret),
-    File(PathBuf),
+/// The credential settings of one signer. Creating it sends no requests.
+pub(super) struct CredentialSource {
+    base: BaseSource,
+    /// Empty if no region is configured.
+    pub(super) region: String,
+    role_arn: String,
+    external_id: String,
+    session_name: String,
+    use_fips: bool,
+    imds_disabled: bool,
+    imds_endpoint: Option<String>,
 }
 
-/// An IAM role to assume.
-#[derive(Clone, Debug)]
-pub(super) struct AssumedRole {
-    pub(super) arn: String,
-    pub(super) external_id: String,
-    /// The role session name, which appears in CloudTrail.
-    pub(super) session: String,
-}
+impl CredentialSource {
+    pub(super) fn new(block: &Sigv4, variable: Variable<'_>) -> Result<Self, AwsError> {
+        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let session_name = variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "corten".to_owned());
+        let imds_disabled = variable("AWS_EC2_METADATA_DISABLED")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"));
 
-impl AssumedRole {
-    fn new(arn: &str, external_id: &str, session: Option<String>) -> Self {
-        Self {
-            arn: arn.to_owned(),
-            external_id: external_id.to_owned(),
-            session: session.unwrap_or_else(|| "corten".to_owned()),
+        // Invalid files are an error only if the credentials can come from them.
+        let files = SharedFiles::read(variable);
+        let requested = given(&block.profile).or_else(|| variable("AWS_PROFILE"));
+        let name = requested.as_deref().unwrap_or("default");
+        let profile = files
+            .as_ref()
+            .ok()
+            .and_then(|files| files.profiles.get_profile(name));
+        if requested.is_some() && files.is_ok() && profile.is_none() {
+            return Err(AwsError::MissingProfile(name.to_owned()));
         }
-    }
-}
+        let region = given(&block.region)
+            .or_else(|| variable("AWS_REGION"))
+            .or_else(|| variable("AWS_DEFAULT_REGION"))
+            .or_else(|| given(profile?.get("region")?));
+        let in_container = variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").is_some()
+            || variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some();
 
-/// Returns the credential source and region for a block. The region is empty if none is configured.
-///
-/// # Errors
-/// Fails if the settings are incomplete or invalid.
-pub(super) fn find(
-    block: &Sigv4,
-    variable: Variable<'_>,
-) -> Result<(CredentialSource, String), String> {
-    let chain = CredentialChain {
-        profiles: AwsProfiles::read(variable),
-        variable,
-    };
-    let name = Some(block.profile.clone()).filter(|name| !name.is_empty());
-    let is_named = name.is_some() || variable("AWS_PROFILE").is_some();
-    let name = name.or_else(|| variable("AWS_PROFILE"));
-    let name = name.unwrap_or_else(|| "default".to_owned());
-    let nothing = Profile::new();
-    let profile = match chain.profiles.get(&name) {
-        Some(profile) => profile,
-        None if is_named => {
-            return Err(format!(
-                "there is no profile {name:?} in the shared AWS files"
-            ));
-        }
-        None => &nothing,
-    };
-    let region = Some(block.region.clone()).filter(|region| !region.is_empty());
-    let region = region
-        .or_else(|| variable("AWS_REGION"))
-        .or_else(|| variable("AWS_DEFAULT_REGION"))
-        .or_else(|| profile.get("region").cloned());
-    let found = match block.own_secret() {
-        Some(secret) => {
-            CredentialSource::Known(AwsCredentials::lasting(&block.access_key, secret.clone()))
-        }
-        None if !block.profile.is_empty() => chain.of_profile(profile, 0)?,
-        None => match chain.of_environment()? {
-            Some(found) => found,
-            None => chain.of_profile(profile, 0)?,
-        },
-    };
-    let region = region.unwrap_or_default();
-    if block.role_arn.is_empty() {
-        return Ok((found, region));
-    }
-    let session = variable("AWS_ROLE_SESSION_NAME");
-    let role = AssumedRole::new(&block.role_arn, &block.external_id, session);
-    let with = Box::new(found);
-    Ok((CredentialSource::Assumed { role, with }, region))
-}
-
-struct CredentialChain<'a> {
-    profiles: AwsProfiles,
-    variable: Variable<'a>,
-}
-
-impl CredentialChain<'_> {
-    fn of_environment(&self) -> Result<Option<CredentialSource>, String> {
-        let variable = self.variable;
-        let (name, secret) = (
-            variable("AWS_ACCESS_KEY_ID"),
-            variable("AWS_SECRET_ACCESS_KEY"),
-        );
-        if let (Some(name), Some(secret)) = (name, secret) {
-            return Ok(Some(CredentialSource::Known(AwsCredentials {
-                session_token: variable("AWS_SESSION_TOKEN").map(Secret::new),
-                ..AwsCredentials::lasting(&name, Secret::new(secret))
-            })));
-        }
-        let Some(token_file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE") else {
-            return Ok(None);
+        let base = if let Some(secret) = block.own_secret() {
+            let key = &block.access_key;
+            BaseSource::Static(Credentials::new(
+                key,
+                secret.expose(),
+                None,
+                None,
+                "arguments",
+            ))
+        } else if block.profile.is_empty()
+            && let Some(source) = environment_source(variable, &session_name)?
+        {
+            source
+        } else if files.is_err() || profile.is_some_and(provides_credentials) {
+            let host_source = if in_container { CONTAINER } else { INSTANCE };
+            BaseSource::Profile(name.to_owned(), files?.with_explicit_sources(host_source))
+        } else if in_container {
+            BaseSource::Container
+        } else if imds_disabled {
+            return Err(AwsError::NoSource);
+        } else {
+            BaseSource::Instance
         };
-        let arn = variable("AWS_ROLE_ARN");
-        let arn = arn.ok_or("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?;
-        Ok(Some(CredentialSource::Identity {
-            role: AssumedRole::new(&arn, "", variable("AWS_ROLE_SESSION_NAME")),
-            token_file: token_file.into(),
-        }))
-    }
-
-    /// Returns a profile's source, falling back to container and instance credentials.
-    fn of_profile(&self, profile: &Profile, depth: usize) -> Result<CredentialSource, String> {
-        let get = |key: &str| profile.get(key).filter(|value| !value.is_empty());
-        let text = |key: &str| get(key).cloned().unwrap_or_default();
-        let role = get("role_arn").map(|arn| {
-            AssumedRole::new(arn, &text("external_id"), get("role_session_name").cloned())
-        });
-        let own = || {
-            let keys = AwsCredentials::lasting(
-                get("aws_access_key_id")?,
-                get("aws_secret_access_key")?.as_str().into(),
-            );
-            Some(CredentialSource::Known(AwsCredentials {
-                session_token: get("aws_session_token").map(|token| token.as_str().into()),
-                ..keys
-            }))
-        };
-        let with = match (
-            get("source_profile"),
-            get("credential_source"),
-            role.is_some(),
-        ) {
-            _ if depth > PROFILES_MAX => {
-                return Err(
-                    "the source_profile settings in the shared AWS files form a cycle".to_owned(),
-                );
-            }
-            (Some(name), _, true) => {
-                let other = self.profiles.get(name);
-                let other = other.ok_or_else(|| {
-                    format!("there is no profile {name:?} in the shared AWS files")
-                })?;
-                // A profile that is its own source has static credentials next to the role.
-                if std::ptr::eq(other, profile) {
-                    own().ok_or_else(|| format!("the profile {name:?} has no credentials"))?
-                } else {
-                    self.of_profile(other, depth + 1)?
-                }
-            }
-            (None, Some(source), true) => match source.as_str() {
-                "Environment" => self
-                    .of_environment()?
-                    .ok_or("there are no credentials in the environment")?,
-                "Ec2InstanceMetadata" => self.of_machine()?,
-                "EcsContainer" => self
-                    .of_pod()?
-                    .ok_or("no container credentials endpoint is set in the environment")?,
-                other => return Err(format!("unknown credential_source {other}")),
-            },
-            _ => match (own(), get("web_identity_token_file"), role.clone()) {
-                (Some(own), _, _) => own,
-                (None, Some(file), Some(role)) => {
-                    let token_file = file.into();
-                    return Ok(CredentialSource::Identity { role, token_file });
-                }
-                _ => match get("credential_process") {
-                    Some(command) => CredentialSource::Program(command.clone()),
-                    None if get("sso_session").or(get("sso_start_url")).is_some() => {
-                        return Err("SSO profiles require an interactive login; set \
-                                 credential_process in the profile instead (aws configure \
-                                 export-credentials)"
-                            .to_owned());
-                    }
-                    None => match self.of_pod()? {
-                        Some(pod) => pod,
-                        None => self.of_machine()?,
-                    },
-                },
-            },
-        };
-        Ok(match role {
-            Some(role) => CredentialSource::Assumed {
-                role,
-                with: Box::new(with),
-            },
-            None => with,
+        Ok(Self {
+            base,
+            region: region.unwrap_or_default(),
+            role_arn: block.role_arn.clone(),
+            external_id: block.external_id.clone(),
+            session_name,
+            // The SDK rejects FIPS in combination with a custom endpoint.
+            use_fips: block.use_fips_sts_endpoint && endpoint_override("STS", variable).is_none(),
+            imds_disabled,
+            imds_endpoint: variable("AWS_EC2_METADATA_SERVICE_ENDPOINT"),
         })
     }
 
-    fn of_pod(&self) -> Result<Option<CredentialSource>, String> {
-        let variable = self.variable;
-        let (text, is_full) = match (
-            variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"),
-            variable("AWS_CONTAINER_CREDENTIALS_FULL_URI"),
-        ) {
-            (Some(path), _) => (format!("{TASK_ENDPOINT}{path}"), false),
-            (None, Some(url)) => (url, true),
-            (None, None) => return Ok(None),
-        };
-        let url: Uri = text
-            .parse()
-            .map_err(|_| "AWS_CONTAINER_CREDENTIALS_FULL_URI is not a valid URL".to_owned())?;
-        let host = url.host().unwrap_or_default();
-        let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
-        let is_near = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
-        if is_full
-            && url.scheme_str() != Some("https")
-            && !is_near
-            && !POD_ENDPOINTS.contains(&host)
-        {
-            return Err(format!(
-                "AWS_CONTAINER_CREDENTIALS_FULL_URI points to {host}, which is not allowed \
-                 without TLS"
-            ));
-        }
-        let proof = variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
-            .map(|path| ContainerToken::File(path.into()))
-            .or_else(|| {
-                Some(ContainerToken::Text(
-                    variable("AWS_CONTAINER_AUTHORIZATION_TOKEN")?.into(),
-                ))
-            });
-        Ok(Some(CredentialSource::Pod(url, proof)))
+    /// Fetches credentials. The providers are recreated each time, because they cache errors.
+    pub(super) async fn fetch(&self) -> Result<Credentials, AwsError> {
+        let fetch = Box::pin(async {
+            let base = self.base_provider()?;
+            let credentials = base.provide_credentials().await.map_err(AwsError::sdk)?;
+            if self.role_arn.is_empty() {
+                return Ok(credentials);
+            }
+            Box::pin(self.assume_role(credentials)).await
+        });
+        timeout(FETCH_TIMEOUT, fetch)
+            .await
+            .map_err(|_| AwsError::Timeout(FETCH_TIMEOUT))?
     }
 
-    fn of_machine(&self) -> Result<CredentialSource, String> {
-        let place = machine(self.variable)?;
-        let place = place.ok_or(
-            "set access_key and secret_key, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in \
-             the environment; instance metadata is disabled by AWS_EC2_METADATA_DISABLED",
-        )?;
-        Ok(CredentialSource::Machine(place))
+    /// Returns the EC2 instance's region.
+    pub(super) async fn instance_region(&self) -> Result<String, AwsError> {
+        if self.imds_disabled {
+            return Err(AwsError::MetadataDisabled);
+        }
+        let client = self.imds_client(&self.config(local_client()?))?;
+        let document = Box::pin(client.get("/latest/dynamic/instance-identity/document")).await;
+        let document = String::from(document.map_err(AwsError::sdk)?);
+        let document: serde_json::Value = serde_json::from_str(&document).unwrap_or_default();
+        let region = document["region"].as_str().filter(|name| !name.is_empty());
+        region.map(str::to_owned).ok_or(AwsError::MissingRegion)
+    }
+
+    fn base_provider(&self) -> Result<SharedCredentialsProvider, AwsError> {
+        Ok(match &self.base {
+            BaseSource::Static(credentials) => SharedCredentialsProvider::new(credentials.clone()),
+            BaseSource::WebIdentity(role) => SharedCredentialsProvider::new(
+                WebIdentityTokenCredentialsProvider::builder()
+                    .configure(&self.config(remote_client()?))
+                    .static_configuration(role.clone())
+                    .build(),
+            ),
+            BaseSource::Profile(name, files) => SharedCredentialsProvider::new(
+                ProfileFileCredentialsProvider::builder()
+                    .configure(&self.config(remote_client()?))
+                    .profile_files(files.clone())
+                    .profile_name(name)
+                    .with_custom_provider(CONTAINER, self.container_provider()?)
+                    .with_custom_provider(INSTANCE, self.instance_provider()?)
+                    .build(),
+            ),
+            BaseSource::Container => SharedCredentialsProvider::new(self.container_provider()?),
+            BaseSource::Instance => SharedCredentialsProvider::new(self.instance_provider()?),
+        })
+    }
+
+    fn container_provider(&self) -> Result<EcsCredentialsProvider, AwsError> {
+        let config = self.config(local_client()?);
+        Ok(EcsCredentialsProvider::builder().configure(&config).build())
+    }
+
+    fn instance_provider(&self) -> Result<ImdsCredentialsProvider, AwsError> {
+        let config = self.config(local_client()?);
+        let builder = ImdsCredentialsProvider::builder().configure(&config);
+        Ok(builder.imds_client(self.imds_client(&config)?).build())
+    }
+
+    fn imds_client(&self, config: &ProviderConfig) -> Result<imds::Client, AwsError> {
+        // Callers retry, and outside EC2 every attempt lasts until its timeout.
+        let mut builder = imds::Client::builder().configure(config).max_attempts(1);
+        if let Some(url) = &self.imds_endpoint {
+            builder = builder
+                .endpoint(url)
+                .map_err(|_| AwsError::MetadataEndpoint)?;
+        }
+        Ok(builder.build())
+    }
+
+    async fn assume_role(&self, base: Credentials) -> Result<Credentials, AwsError> {
+        let loader = aws_config::defaults(BehaviorVersion::latest())
+            .http_client(remote_client()?)
+            .region(self.sts_region())
+            .use_fips(self.use_fips)
+            .credentials_provider(base);
+        let config = Box::pin(loader.load()).await;
+        let mut builder = AssumeRoleProvider::builder(&self.role_arn)
+            .configure(&config)
+            .session_name(&self.session_name);
+        if !self.external_id.is_empty() {
+            builder = builder.external_id(&self.external_id);
+        }
+        let provider = Box::pin(builder.build()).await;
+        provider.provide_credentials().await.map_err(AwsError::sdk)
+    }
+
+    fn config(&self, client: SharedHttpClient) -> ProviderConfig {
+        ProviderConfig::without_region()
+            .with_behavior_version(Some(BehaviorVersion::latest()))
+            .with_http_client(client)
+            .with_region(Some(self.sts_region()))
+            .with_use_fips(Some(self.use_fips))
+    }
+
+    /// The SDK queries instance metadata unless it is given a region.
+    fn sts_region(&self) -> Region {
+        match self.region.as_str() {
+            "" => Region::from_static(DEFAULT_STS_REGION),
+            region => Region::new(region.to_owned()),
+        }
     }
 }
 
-/// Returns the instance metadata endpoint, or `None` if the environment disables it.
-///
-/// # Errors
-/// Fails if the configured endpoint is not a valid URL.
-pub(super) fn machine(variable: Variable<'_>) -> Result<Option<Uri>, String> {
-    let is_off = variable("AWS_EC2_METADATA_DISABLED");
-    if is_off.is_some_and(|word| word.eq_ignore_ascii_case("true")) {
-        return Ok(None);
+/// Returns the keys or the web identity in the environment, with the Go SDK's variable names.
+fn environment_source(
+    variable: Variable<'_>,
+    session_name: &str,
+) -> Result<Option<BaseSource>, AwsError> {
+    let key = variable("AWS_ACCESS_KEY_ID").or_else(|| variable("AWS_ACCESS_KEY"));
+    let secret = variable("AWS_SECRET_ACCESS_KEY").or_else(|| variable("AWS_SECRET_KEY"));
+    if let Some((key, secret)) = key.zip(secret) {
+        let token = variable("AWS_SESSION_TOKEN");
+        let credentials = Credentials::new(key, secret, token, None, "environment");
+        return Ok(Some(BaseSource::Static(credentials)));
     }
-    let [usual, of_ipv6] = MACHINE_ENDPOINTS;
-    let mode = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE");
-    let usual = if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ipv6")) {
-        of_ipv6
-    } else {
-        usual
+    let Some(token_file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE") else {
+        return Ok(None);
     };
-    let named = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
-    let url = named.as_deref().unwrap_or(usual).trim_end_matches('/');
-    let url = url.parse();
-    url.map(Some)
-        .map_err(|_| "AWS_EC2_METADATA_SERVICE_ENDPOINT is not a valid URL".to_owned())
+    Ok(Some(BaseSource::WebIdentity(StaticConfiguration {
+        web_identity_token_file: token_file.into(),
+        role_arn: variable("AWS_ROLE_ARN").ok_or(AwsError::MissingRole)?,
+        session_name: session_name.to_owned(),
+    })))
 }

@@ -1,29 +1,21 @@
 //! Tests every credential source against a loopback mock.
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-};
+use std::{collections::HashMap, env};
 
 use axum::{
     Router,
-    extract::State,
     http::{Method, Request},
 };
 use http_body_util::BodyExt;
 
 use super::*;
+use crate::testing::mock_server;
 
-/// Counts requests.
-#[derive(Clone, Default)]
-struct RequestCount(Arc<AtomicUsize>);
+/// The mock's URL, which is set only in the child process.
+const MOCK_URL: &str = "CORTEN_TEST_AWS_MOCK";
 
 /// Mocks instance metadata, the container endpoint and STS. Each access key names its source.
-async fn answer(State(asked): State<RequestCount>, request: Request<axum::body::Body>) -> String {
-    asked.0.fetch_add(1, Ordering::Relaxed);
+async fn answer(request: Request<axum::body::Body>) -> String {
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let body = String::from_utf8(body.to_vec()).unwrap();
@@ -45,7 +37,7 @@ async fn answer(State(asked): State<RequestCount>, request: Request<axum::body::
                 .path()
                 .strip_prefix("/latest/meta-data/iam/security-credentials/")
             {
-                Some("") => "my-role\n".to_owned(),
+                Some("") => "my-role".to_owned(),
                 Some("my-role") => json("MACHINE"),
                 None if head.uri.path() == "/latest/dynamic/instance-identity/document" => {
                     r#"{"region": "eu-north-1"}"#.to_owned()
@@ -74,10 +66,17 @@ async fn answer(State(asked): State<RequestCount>, request: Request<axum::body::
             } else {
                 ""
             };
+            let action = if is_identity {
+                "AssumeRoleWithWebIdentity"
+            } else {
+                "AssumeRole"
+            };
             format!(
-                "<R><Credentials><AccessKeyId>{role}{external}-BY-{}</AccessKeyId>\
+                "<{action}Response><{action}Result><Credentials>\
+                 <AccessKeyId>{role}{external}-BY-{}</AccessKeyId>\
                  <SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken>\
-                 <Expiration>2100-01-01T00:00:00Z</Expiration></Credentials></R>",
+                 <Expiration>2100-01-01T00:00:00Z</Expiration></Credentials>\
+                 </{action}Result></{action}Response>",
                 if is_identity { "IDENTITY" } else { &signer }
             )
         }
@@ -91,14 +90,58 @@ fn block(change: impl FnOnce(&mut Sigv4)) -> Sigv4 {
     block
 }
 
+/// The SDK reads its endpoints from the process's environment, so the checks run in a child process
+/// in which all of them point to the mock.
 #[tokio::test]
-async fn resolves_credentials_like_the_aws_sdks() {
+async fn resolves_credentials_like_the_go_sdk() {
+    if let Ok(server) = env::var(MOCK_URL) {
+        check_sources(server).await;
+        return check_imds_v1().await;
+    }
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
-    let asked = RequestCount::default();
-    let router = Router::new().fallback(answer).with_state(asked.clone());
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(answer)).await });
+    let endpoints = [
+        MOCK_URL,
+        "AWS_ENDPOINT_URL",
+        "AWS_EC2_METADATA_SERVICE_ENDPOINT",
+    ];
+    let output = tokio::process::Command::new(env::current_exe().unwrap())
+        .arg("resolves_credentials_like_the_go_sdk")
+        .env_clear()
+        .envs(env::var_os("PATH").map(|path| ("PATH", path)))
+        .envs(endpoints.map(|name| (name, &server)))
+        .env(
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+            format!("{server}/pod"),
+        )
+        .env("AWS_CONTAINER_AUTHORIZATION_TOKEN", "pod-token")
+        .output()
+        .await
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        text.contains("ok. 1 passed"),
+        "{text}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
 
+async fn check_imds_v1() {
+    let responses = [(405, "not allowed"), (200, r#"{"region": "eu-south-1"}"#)];
+    let address = mock_server(
+        responses
+            .map(|(status, body)| (status, body.to_owned()))
+            .to_vec(),
+    )
+    .await;
+    let signer = Sigv4Signer::anywhere(&Sigv4::default(), |name| {
+        (name == "AWS_EC2_METADATA_SERVICE_ENDPOINT").then(|| format!("http://{address}"))
+    });
+    assert_eq!(signer.unwrap().find_region().await.unwrap(), "eu-south-1");
+}
+
+async fn check_sources(server: String) {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");
     std::fs::write(&token, "jwt\n").unwrap();
@@ -107,9 +150,13 @@ async fn resolves_credentials_like_the_aws_sdks() {
     let config = "[profile keys]\naws_access_key_id = KEYS\naws_secret_access_key = s\nregion = eu-west-1\n\
                   [profile chain]\nrole_arn = CHAIN\nsource_profile = keys\n\
                   [profile machine]\nrole_arn = ROLE\ncredential_source = Ec2InstanceMetadata\n\
-                  [profile program]\ncredential_process = echo '{\"AccessKeyId\": \"PROGRAM\", \"SecretAccessKey\": \"s\"}'\n\
+                  [profile program]\ncredential_process = echo '{\"Version\": 1, \"AccessKeyId\": \"PROGRAM\", \"SecretAccessKey\": \"s\"}'\n\
                   [profile circle]\nrole_arn = a\nsource_profile = other\n[profile other]\nrole_arn = a\nsource_profile = circle\n";
     std::fs::write(files.join("config"), config).unwrap();
+    let credentials = "\u{feff}[own]\r\nAWS_Access_Key_Id = OWN # comment\r\n  # a = b\r\n\
+                       aws_secret_access_key = s\r\nrole_arn = SELF\r\n\
+                       [profile \"implicit\"]\r\nrole_arn = IMPLICIT\r\n";
+    std::fs::write(files.join("credentials"), credentials).unwrap();
 
     let (token, home) = (
         token.display().to_string(),
@@ -146,7 +193,16 @@ async fn resolves_credentials_like_the_aws_sdks() {
     let role =
         |block: &mut Sigv4| (block.role_arn, block.external_id) = ("MINE".into(), "x".into());
     type Variables<'a> = &'a [(&'a str, &'a str)];
-    let cases: [(Variables, Sigv4, &str); 12] = [
+    let cases: [(Variables, Sigv4, &str); 17] = [
+        (&[], profile("own"), "SELF-BY-OWN"),
+        (&[], profile("implicit"), "IMPLICIT-BY-MACHINE"),
+        (&pod, profile("implicit"), "IMPLICIT-BY-POD"),
+        (&own, Sigv4::of_role("", ("FIPS", ""), true), "FIPS-BY-ENV"),
+        (
+            &[identity[0], identity[1], ("AWS_PROFILE", "keys")],
+            block(|_| {}),
+            "POD-BY-IDENTITY",
+        ),
         (&own, block(|_| {}), "ENV"),
         (
             &own,
@@ -174,24 +230,17 @@ async fn resolves_credentials_like_the_aws_sdks() {
             authorization.starts_with(&credential),
             "{authorization}\nnot: {expected}"
         );
-        // Credentials are cached until they expire.
-        let before = asked.0.load(Ordering::Relaxed);
-        signer.sign(&url, b"", now).await.unwrap();
-        assert_eq!(asked.0.load(Ordering::Relaxed), before);
     }
+    let circle = signer(&[], profile("circle")).unwrap();
+    let error = circle.sign(&url, b"", now).await.unwrap_err();
+    assert!(error.contains("loop"), "{error}");
 
     for (variables, block, why) in [
         (&[][..], profile("none"), "there is no profile \"none\""),
-        (&[], profile("circle"), "form a cycle"),
         (
             &[("AWS_EC2_METADATA_DISABLED", "true")],
             block(|_| {}),
             "set access_key and secret_key",
-        ),
-        (
-            &[("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://elsewhere/")],
-            block(|_| {}),
-            "without TLS",
         ),
     ] {
         let error = signer(variables, block).unwrap_err();

@@ -1,0 +1,50 @@
+//! Errors in getting AWS credentials and signing requests.
+
+use std::{error::Error, iter, time::Duration};
+
+use aws_config::profile::ProfileFileLoadError;
+
+use crate::blocks::http_client::HttpClientError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AwsError {
+    #[error("there is no profile {0:?} in the shared AWS files")]
+    MissingProfile(String),
+    #[error("invalid shared AWS files: {}", with_causes(.0))]
+    ProfileFiles(#[from] ProfileFileLoadError),
+    #[error("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")]
+    MissingRole,
+    #[error(
+        "set access_key and secret_key, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the \
+         environment; instance metadata is disabled by AWS_EC2_METADATA_DISABLED"
+    )]
+    NoSource,
+    #[error("AWS_EC2_METADATA_DISABLED is set")]
+    MetadataDisabled,
+    #[error("AWS_EC2_METADATA_SERVICE_ENDPOINT is not a valid URL")]
+    MetadataEndpoint,
+    #[error("the instance identity document has no region")]
+    MissingRegion,
+    #[error("timed out after {0:?}")]
+    Timeout(Duration),
+    #[error("a credential is not a valid HTTP header value")]
+    InvalidHeader,
+    #[error(transparent)]
+    HttpClient(#[from] HttpClientError),
+    #[error("{}", with_causes(&**.0))]
+    Sdk(Box<dyn Error + Send + Sync>),
+}
+
+impl AwsError {
+    pub(super) fn sdk(error: impl Error + Send + Sync + 'static) -> Self {
+        Self::Sdk(Box::new(error))
+    }
+}
+
+/// The SDK's outer errors are generic, and only their sources name the cause.
+fn with_causes(error: &(dyn Error + 'static)) -> String {
+    let chain = iter::successors(Some(error), |&error| error.source());
+    let mut messages: Vec<_> = chain.map(ToString::to_string).collect();
+    messages.dedup();
+    messages.join(": ")
+}
