@@ -15,6 +15,7 @@
 //! ```
 
 use std::{
+    net::IpAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -28,7 +29,7 @@ use common::{
         http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
         polled_url::polls,
     },
-    sigv4::Sigv4Signer,
+    sigv4::{self, Sigv4Signer},
 };
 use engine::graph::{self, ComponentContext, ComponentError};
 use http::{StatusCode, Uri};
@@ -86,7 +87,8 @@ pub struct ClientBlock {
     /// disable TLS entirely, use an `http://` endpoint.
     #[attr(default = false)]
     disable_ssl: bool,
-    /// A custom endpoint to use instead of AWS, as `https://host:port`.
+    /// A custom endpoint to use instead of AWS, as `https://host:port`. Defaults to
+    /// `AWS_ENDPOINT_URL_S3` or `AWS_ENDPOINT_URL`.
     #[attr(default)]
     endpoint: String,
     /// The access key ID.
@@ -164,18 +166,27 @@ impl Arguments {
     }
 
     /// The URL of the object.
-    fn url(&self, region: &str) -> Result<Uri, ComponentError> {
+    fn url(
+        &self,
+        region: &str,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Uri, ComponentError> {
         let (bucket, file) = self.place()?;
         let file = utf8_percent_encode(file, PATH);
         let client = self.client.as_ref();
         let own = client.map_or("", |client| &client.region);
         let region = if own.is_empty() { region } else { own };
         let endpoint = client.map_or("", |client| &client.endpoint);
-        let endpoint = match endpoint.trim_end_matches('/') {
-            "" => format!("https://s3.{region}.amazonaws.com"),
+        let endpoint = match endpoint {
+            "" => sigv4::endpoint(("S3", "s3"), region, variable),
             endpoint => endpoint.to_owned(),
         };
-        let in_path = client.is_some_and(|client| client.use_path_style);
+        let endpoint = endpoint.trim_end_matches('/');
+        // An IP address has no subdomains.
+        let is_ip = url(endpoint)?
+            .host()
+            .is_some_and(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok());
+        let in_path = is_ip || client.is_some_and(|client| client.use_path_style);
         let address = match endpoint.split_once("://") {
             // A wildcard certificate covers only one label, so bucket names with a dot need path
             // style.
@@ -226,7 +237,7 @@ impl graph::Component for Component {
             ..HttpClientArguments::default()
         });
         Ok(Self {
-            url: arguments.url(signer.region())?,
+            url: arguments.url(signer.region(), |name| std::env::var(name).ok())?,
             signer,
             client: client?,
             arguments,
@@ -309,7 +320,7 @@ mod tests {
     fn address(text: &str) -> Result<String, String> {
         let arguments = decode::<Arguments>(text)?;
         arguments
-            .url("eu-west-1")
+            .url("eu-west-1", |_| None)
             .map(|url| url.to_string())
             .map_err(|error| error.to_string())
     }
@@ -344,6 +355,23 @@ mod tests {
         ] {
             let error = address(bad).unwrap_err();
             assert!(error.contains(part), "{bad}: {error}");
+        }
+    }
+
+    #[test]
+    fn endpoint_depends_on_the_partition_and_the_environment() {
+        let arguments = decode::<Arguments>("path = \"s3://a/b\"").unwrap();
+        for (name, value, expected) in [
+            ("", "", "https://a.s3.cn-north-1.amazonaws.com.cn/b"),
+            ("AWS_ENDPOINT_URL", "https://store/", "https://a.store/b"),
+            (
+                "AWS_ENDPOINT_URL_S3",
+                "http://[::1]:9",
+                "http://[::1]:9/a/b",
+            ),
+        ] {
+            let variable = |wanted: &str| (wanted == name).then(|| value.to_owned());
+            assert_eq!(arguments.url("cn-north-1", variable).unwrap(), expected);
         }
     }
 
