@@ -43,6 +43,9 @@ const RENEWAL_MARGIN: Duration = Duration::from_secs(60);
 /// The token endpoint for credentials that specify none.
 const TOKENS: &str = "https://oauth2.googleapis.com/token";
 
+/// The scope that a token needs to impersonate a service account.
+const CLOUD_PLATFORM_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
+
 /// The kind of token to request.
 #[derive(Debug)]
 pub enum TokenKind {
@@ -89,7 +92,7 @@ pub struct TokenSource {
 
 impl std::fmt::Debug for TokenSource {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Bank({:?})", self.file)
+        write!(formatter, "TokenSource({:?})", self.file)
     }
 }
 
@@ -174,6 +177,21 @@ impl TokenSource {
             DefaultCredentials::File(file) => file,
         };
         match (text(file, "type")?, wanted) {
+            ("impersonated_service_account", TokenKind::Access(scopes)) => {
+                let url = text(file, "service_account_impersonation_url")?;
+                let source_scope = TokenKind::Access(vec![CLOUD_PLATFORM_SCOPE.to_owned()]);
+                let source = self
+                    .of_file(&file["source_credentials"], &source_scope)
+                    .await?;
+                self.impersonate(url, &source, scopes, file.get("delegates"))
+                    .await
+            }
+            _ => self.of_file(file, wanted).await,
+        }
+    }
+
+    async fn of_file(&self, file: &Json, wanted: &TokenKind) -> Result<GoogleToken, GoogleError> {
+        match (text(file, "type")?, wanted) {
             ("service_account", _) => self.of_account(file, wanted).await,
             ("authorized_user", TokenKind::Access(_)) => {
                 let form = [
@@ -235,7 +253,7 @@ impl TokenSource {
             (
                 "scope",
                 match account {
-                    Some(_) => "https://www.googleapis.com/auth/cloud-platform",
+                    Some(_) => CLOUD_PLATFORM_SCOPE,
                     None => &scopes_text,
                 },
             ),
@@ -250,13 +268,28 @@ impl TokenSource {
         let Some(account) = account else {
             return Ok(token);
         };
+        self.impersonate(account, &token, scopes, None).await
+    }
+
+    /// Exchanges a token for one of the service account at the URL `account`.
+    async fn impersonate(
+        &self,
+        account: &str,
+        token: &GoogleToken,
+        scopes: &[String],
+        delegates: Option<&Json>,
+    ) -> Result<GoogleToken, GoogleError> {
         let mut headers = bearer(&token.text)?;
         headers.insert(
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/json"),
         );
         let lifetime = format!("{}s", LIFETIME.as_secs());
-        let body = json!({"scope": scopes, "lifetime": lifetime}).to_string();
+        let mut body = json!({"scope": scopes, "lifetime": lifetime});
+        if let Some(delegates) = delegates {
+            body["delegates"] = delegates.clone();
+        }
+        let body = body.to_string();
         let answer = send_request(&self.client, Method::POST, account, headers, body).await?;
         let answer = parse(account, &answer)?;
         let until = text(&answer, "expireTime")?.parse::<jiff::Timestamp>();
@@ -268,6 +301,12 @@ impl TokenSource {
 
     /// Reads the external identity provider's token.
     async fn subject(&self, source: &Json) -> Result<Secret, GoogleError> {
+        // An AWS source also has a `url`, but that returns a role name and not a token.
+        for (field, kind) in [("environment_id", "AWS"), ("executable", "executable")] {
+            if !source[field].is_null() {
+                return Err(GoogleError::UnsupportedSource(kind));
+            }
+        }
         let content = match (text(source, "file"), text(source, "url")) {
             (Ok(path), _) => read(Path::new(path)).await?,
             (_, Ok(url)) => {
@@ -501,6 +540,40 @@ mod tests {
             GoogleToken::access(&response).unwrap().text.expose(),
             "access"
         );
+    }
+
+    async fn access_token(file: Json) -> Result<GoogleToken, GoogleError> {
+        let source = TokenSource::new(|_| None).unwrap();
+        let wanted = TokenKind::Access(vec!["scope".to_owned()]);
+        source.token(&DefaultCredentials::File(file), &wanted).await
+    }
+
+    #[tokio::test]
+    async fn impersonates_a_service_account() {
+        let responses = [
+            json!({"access_token": "user", "expires_in": 60}),
+            json!({"accessToken": "account", "expireTime": "2100-01-01T00:00:00Z"}),
+        ];
+        let responses = responses.map(|body| (200, body.to_string())).to_vec();
+        let url = format!("http://{}/", crate::testing::mock_server(responses).await);
+        let file = json!({
+            "type": "impersonated_service_account",
+            "service_account_impersonation_url": url,
+            "source_credentials": {
+                "type": "authorized_user", "token_uri": url,
+                "client_id": "a", "client_secret": "b", "refresh_token": "c",
+            },
+        });
+        assert_eq!(access_token(file).await.unwrap().text.expose(), "account");
+    }
+
+    #[tokio::test]
+    async fn aws_and_executable_sources_are_reported_as_unsupported() {
+        for source in [json!({"environment_id": "aws1"}), json!({"executable": {}})] {
+            let file = json!({"type": "external_account", "credential_source": source});
+            let result = access_token(file).await;
+            assert!(matches!(result, Err(GoogleError::UnsupportedSource(_))));
+        }
     }
 
     #[tokio::test]

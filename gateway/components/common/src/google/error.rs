@@ -41,6 +41,9 @@ pub enum GoogleError {
     /// An external account does not say where its token comes from.
     #[error("credential_source has neither a file nor a url")]
     NoCredentialSource,
+    /// An external account gets its token from AWS or from an executable.
+    #[error("{0} credential sources are not supported; use a file or url credential_source")]
+    UnsupportedSource(&'static str),
     /// A service account's key cannot be parsed.
     #[error("invalid private_key: {0}")]
     InvalidKey(#[source] Box<dyn Error + Send + Sync>),
