@@ -38,16 +38,17 @@ pub struct Arguments {
     /// prefix.
     #[attr(default = "localhost:8500")]
     pub server: String,
-    /// Consul ACL token.
+    /// Consul ACL token. Defaults to the contents of the file in `CONSUL_HTTP_TOKEN_FILE`, and then
+    /// to `CONSUL_HTTP_TOKEN`.
     #[attr]
     pub token: Option<Secret>,
     /// Datacenter to query. Defaults to the server's.
     #[attr(default)]
     pub datacenter: String,
-    /// Namespace to query. Consul Enterprise only.
+    /// Namespace to query. Consul Enterprise only. Defaults to `CONSUL_NAMESPACE`.
     #[attr(default)]
     pub namespace: String,
-    /// Admin partition to query. Consul Enterprise only.
+    /// Admin partition to query. Consul Enterprise only. Defaults to `CONSUL_PARTITION`.
     #[attr(default)]
     pub partition: String,
     /// Separator that joins and surrounds the tags in their label.
@@ -99,6 +100,37 @@ impl Arguments {
             .map_err(|why| ArgumentError::new("server", why))
     }
 
+    /// Fills unset arguments from the environment variables of Consul's Go client.
+    fn with_environment(
+        mut self,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, ComponentError> {
+        let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
+        for (value, name) in [
+            (&mut self.namespace, "CONSUL_NAMESPACE"),
+            (&mut self.partition, "CONSUL_PARTITION"),
+        ] {
+            if value.is_empty() {
+                *value = variable(name).unwrap_or_default();
+            }
+        }
+        if self
+            .token
+            .as_ref()
+            .is_none_or(|token| token.expose().is_empty())
+        {
+            let token = match variable("CONSUL_HTTP_TOKEN_FILE") {
+                Some(path) => Some(std::fs::read_to_string(&path).map_err(|error| {
+                    format!("cannot read {path} in CONSUL_HTTP_TOKEN_FILE: {error}")
+                })?),
+                None => variable("CONSUL_HTTP_TOKEN"),
+            };
+            self.token =
+                token.map(|token| Secret::new(token.trim_start_matches('\u{feff}').trim()));
+        }
+        Ok(self)
+    }
+
     /// Like Consul's Go client, accepts a scheme in `server` but never downgrades to HTTP.
     fn url(&self) -> String {
         match self.server.split_once("://") {
@@ -118,7 +150,30 @@ pub struct ConsulDiscovery {
 }
 
 /// The `discovery.consul` component.
-pub type Component = PollingDiscovery<ConsulDiscovery>;
+pub type Component = PollingDiscovery<ConsulWithEnvironment>;
+
+/// Adds defaults from the environment. `ScrapeConfig` resources do not get them, because their
+/// authors could direct Corten's own token to any server.
+#[derive(Debug)]
+pub struct ConsulWithEnvironment(ConsulDiscovery);
+
+impl TargetSource for ConsulWithEnvironment {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = ConsulDiscovery::FAILURES;
+
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
+        let arguments = arguments.with_environment(|name| std::env::var(name).ok())?;
+        ConsulDiscovery::new(arguments).map(Self)
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.0.refresh_interval()
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
+        self.0.targets().await
+    }
+}
 
 impl TargetSource for ConsulDiscovery {
     type Arguments = Arguments;
@@ -273,6 +328,29 @@ mod tests {
     use common::testing::decode;
 
     use super::*;
+
+    #[test]
+    fn arguments_take_precedence_over_the_environment() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "from file\r\n").unwrap();
+        let path = file.path().to_str().unwrap();
+        for (text, token_file, token, namespace) in [
+            ("", "", "CONSUL_HTTP_TOKEN", "CONSUL_NAMESPACE"),
+            ("", path, "from file", "CONSUL_NAMESPACE"),
+            ("token = \"a\"\nnamespace = \"b\"", path, "a", "b"),
+        ] {
+            let variable = |name: &str| match name {
+                "CONSUL_HTTP_TOKEN_FILE" => Some(token_file.to_owned()),
+                name => Some(name.to_owned()),
+            };
+            let arguments = decode::<Arguments>(text)
+                .unwrap()
+                .with_environment(variable)
+                .unwrap();
+            assert_eq!(arguments.token.unwrap().expose(), token);
+            assert_eq!(arguments.namespace, namespace);
+        }
+    }
 
     #[test]
     fn server_may_have_a_scheme_and_a_path_prefix() {
