@@ -211,6 +211,29 @@ async fn vault_requests_use_the_login_token() {
 }
 
 #[tokio::test]
+async fn vault_retries_rate_limits_and_stale_standbys() {
+    let requests = AtomicU64::new(0);
+    let address = serve(move |_| match requests.fetch_add(1, Ordering::SeqCst) {
+        0 => (429, Vec::new(), Vec::new()),
+        1 => (412, Vec::new(), Vec::new()),
+        _ => (200, Vec::new(), br#"{"data":{"data":{"a":"b"}}}"#.to_vec()),
+    });
+    let configuration = format!(
+        "remote.vault \"retried\" {{
+            server = \"http://{address}\"
+            path   = \"kv/loki\"
+            auth.token {{ token = \"t\" }}
+            client_options {{ min_retry_wait = \"1ms\" }}
+        }}
+        test.sink \"retried\" {{ note = convert.nonsensitive(remote.vault.retried.data.a) }}"
+    );
+    let engine = engine();
+    load(&engine, &configuration).await;
+    assert_eq!(seen("test.sink.retried").notes, ["b"]);
+    engine.stop().await;
+}
+
+#[tokio::test]
 async fn vault_token_is_renewed_and_replaced_only_when_denied() {
     let counters: Arc<[AtomicU64; 3]> = Arc::default();
     let served = counters.clone();

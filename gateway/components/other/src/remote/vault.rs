@@ -158,6 +158,11 @@ pub struct Component {
     login_changed: Notify,
 }
 
+/// Vault returns 412 while a standby catches up, and 429 when a rate limit is exceeded.
+fn is_retryable(status: StatusCode) -> bool {
+    status.is_server_error() || matches!(status.as_u16(), 412 | 429)
+}
+
 /// Why a request to Vault failed.
 #[derive(Debug, thiserror::Error)]
 enum RequestError {
@@ -314,9 +319,7 @@ impl Component {
                     return serde_json::from_slice(response.body())
                         .map_err(|_| RequestError::InvalidJson(path.to_owned()));
                 }
-                Ok(response) if response.status().is_server_error() => {
-                    status_error(path, &response)
-                }
+                Ok(response) if is_retryable(response.status()) => status_error(path, &response),
                 Ok(response) => return Err(status_error(path, &response)),
                 Err(error) => RequestError::Transport(error),
             };
