@@ -1,9 +1,13 @@
 //! Parses MongoDB connection strings such as `mongodb://name:password@host:27017/?tls=true`.
+//!
+//! The driver's parser rejects strings that the Go driver accepts, such as those with unknown or
+//! repeated options, `socketTimeoutMS` or `tlsAllowInvalidHostnames`.
 
-use hickory_resolver::{TokioResolver, proto::rr::RData};
+use mongodb::options::{AuthMechanism, ClientOptions, Credential};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use syntax::Secret;
 
-use super::{auth::UserCredentials, error::MongoError};
+use super::error::MongoError;
 use crate::dial::decoded;
 
 /// The default port.
@@ -35,6 +39,37 @@ pub struct ConnectionString {
     pub(super) is_direct: bool,
     /// The TLS options, if TLS is enabled.
     pub tls: Option<TlsOptions>,
+}
+
+/// The credentials of a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct UserCredentials {
+    name: String,
+    password: Secret,
+    /// The authentication database.
+    source: String,
+    /// The mechanism, or `None` to negotiate one.
+    mechanism: Option<String>,
+}
+
+impl UserCredentials {
+    fn for_driver(&self) -> Result<Credential, MongoError> {
+        let mut credential = Credential::default();
+        credential.mechanism = match self.mechanism.as_deref() {
+            None => None,
+            Some("SCRAM-SHA-256") => Some(AuthMechanism::ScramSha256),
+            Some("SCRAM-SHA-1") => Some(AuthMechanism::ScramSha1),
+            Some("MONGODB-X509") => Some(AuthMechanism::MongoDbX509),
+            Some("PLAIN") => Some(AuthMechanism::Plain),
+            Some(other) => return Err(MongoError::UnsupportedMechanism(other.to_owned())),
+        };
+        credential.username = Some(self.name.clone()).filter(|name| !name.is_empty());
+        credential.source = Some(self.source.clone());
+        if credential.mechanism != Some(AuthMechanism::MongoDbX509) {
+            credential.password = Some(self.password.expose().to_owned());
+        }
+        Ok(credential)
+    }
 }
 
 /// TLS options of a connection string.
@@ -136,17 +171,23 @@ impl ConnectionString {
                         source: String::new(),
                         mechanism: None,
                     });
-                    account.mechanism = Some(value);
+                    account.mechanism = Some(value.to_ascii_uppercase());
                 }
                 "directconnection" => self.is_direct = is_set,
                 "tls" | "ssl" => {
                     self.tls = is_set.then(|| self.tls.take().unwrap_or_default());
                 }
-                "tlscafile" => self.tls.get_or_insert_default().ca_file = value,
-                "tlscertificatekeyfile" => {
+                "connect" => self.is_direct = value == "direct",
+                "tlscafile" | "sslcertificateauthorityfile" => {
+                    self.tls.get_or_insert_default().ca_file = value
+                }
+                "tlscertificatekeyfile" | "sslclientcertificatekeyfile" => {
                     self.tls.get_or_insert_default().certificate_file = value;
                 }
-                "tlsinsecure" | "tlsallowinvalidcertificates" | "tlsallowinvalidhostnames"
+                "tlsinsecure"
+                | "sslinsecure"
+                | "tlsallowinvalidcertificates"
+                | "tlsallowinvalidhostnames"
                     if is_set =>
                 {
                     self.tls.get_or_insert_default().is_insecure = true;
@@ -160,53 +201,32 @@ impl ConnectionString {
     ///
     /// # Errors
     /// If the lookup fails or finds no servers.
-    pub(super) async fn servers(
-        &self,
-    ) -> Result<(Vec<String>, Option<UserCredentials>), MongoError> {
-        let mut account = self.account.clone();
+    pub(super) async fn servers(&self) -> Result<(Vec<String>, Option<Credential>), MongoError> {
+        let mut credential = self
+            .account
+            .as_ref()
+            .map(UserCredentials::for_driver)
+            .transpose()?;
         let (true, [host]) = (self.is_service, &self.hosts[..]) else {
-            return Ok((self.hosts.clone(), account));
+            return Ok((self.hosts.clone(), credential));
         };
-        let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-        let resolver = resolver.map_err(|error| MongoError::Resolver(error.into()))?;
-        let found = resolver.srv_lookup(format!("_mongodb._tcp.{host}.")).await;
-        let found = found.map_err(|error| MongoError::SrvLookup {
-            host: host.to_owned(),
-            source: error.into(),
-        })?;
-        let servers = found
-            .answers()
-            .iter()
-            .filter_map(|record| match &record.data {
-                RData::SRV(server) => within(host, &server.target.to_utf8(), server.port),
-                _ => None,
-            });
-        let servers: Vec<String> = servers.collect();
-        if servers.is_empty() {
-            return Err(MongoError::SrvEmpty(host.to_owned()));
+        let source = credential.as_mut().and_then(|it| it.source.as_mut());
+        let source = source.filter(|source| !self.has_source && source.as_str() != "$external");
+        let database = source.as_deref().map_or("", String::as_str);
+        // The driver applies the TXT record's `authSource` only if the URI has a user.
+        let uri = format!(
+            "mongodb+srv://user@{host}/{}",
+            utf8_percent_encode(database, NON_ALPHANUMERIC)
+        );
+        let resolved = ClientOptions::parse(uri).await?;
+        if let Some((source, resolved)) = source.zip(resolved.credential.and_then(|it| it.source)) {
+            *source = resolved;
         }
-        // The TXT record holds options, of which only `authSource` is relevant.
-        if let (Some(account), false) = (&mut account, self.has_source)
-            && let Ok(found) = resolver.txt_lookup(format!("{host}.")).await
-        {
-            let texts = found.answers().iter().map(|record| record.data.to_string());
-            for text in texts {
-                let mut options = text.trim_matches('"').split('&');
-                let source = options.find_map(|option| option.strip_prefix("authSource="));
-                account.source = source.map_or_else(|| account.source.clone(), decoded);
-            }
-        }
-        Ok((servers, account))
+        Ok((
+            resolved.hosts.iter().map(ToString::to_string).collect(),
+            credential,
+        ))
     }
-}
-
-/// Accepts an SRV target only within the host's domain, so that a DNS response cannot direct the
-/// password elsewhere.
-fn within(host: &str, server: &str, port: u16) -> Option<String> {
-    let (_, domain) = host.split_once('.')?;
-    let server = server.trim_end_matches('.');
-    let rest = server.strip_suffix(domain)?;
-    rest.ends_with('.').then(|| format!("{server}:{port}"))
 }
 
 /// Adds the default port to a host, leaving socket paths unchanged.
@@ -247,11 +267,9 @@ mod tests {
         let address = address.unwrap();
         assert_eq!(address.hosts, ["/run/m.sock"]);
         assert_eq!(address.account.unwrap().source, "$external");
-        assert_eq!(
-            within("c.x.example", "a.x.example.", 1).unwrap(),
-            "a.x.example:1"
-        );
-        assert!(within("c.x.example", "a.y.example.", 1).is_none());
+        let address =
+            ConnectionString::parse("mongodb://a/?connect=direct&sslInsecure=true").unwrap();
+        assert!(address.is_direct && address.tls.unwrap().is_insecure);
         for wrong in ["localhost", "mongodb://", "http://a", "mongodb+srv://a,b"] {
             assert!(ConnectionString::parse(wrong).is_err(), "{wrong}");
         }

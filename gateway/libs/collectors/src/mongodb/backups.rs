@@ -2,7 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{ScrapeContext, bson::BsonDocument, bson::BsonValue, error::MongoError};
+use mongodb::bson::{Bson, Document, doc};
+
+use super::{ScrapeContext, error::MongoError, fields::DocumentExt};
 
 /// Seconds without a heartbeat after which an agent counts as lost.
 const SILENCE: f64 = 30.0;
@@ -17,7 +19,7 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
     let Some(config) = config.first() else {
         return Ok(());
     };
-    let is_on = config.at(&["pitr", "enabled"]) == Some(&BsonValue::Bool(true));
+    let is_on = config.at(&["pitr", "enabled"]) == Some(&Bson::Boolean(true));
     let help = "Whether point-in-time recovery is enabled.";
     let name = "pbm_cluster_pitr_backup_enabled";
     look.samples
@@ -66,7 +68,7 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
         }
     }
     for agent in find(look, "pbmAgents").await? {
-        let part = |name| agent.at(&[name, "ok"]) == Some(&BsonValue::Bool(true));
+        let part = |name| agent.at(&[name, "ok"]) == Some(&Bson::Boolean(true));
         let status = match () {
             () if agent.number(&["hb"]) + SILENCE < now => 2.0,
             () if part("pbms") && part("nodes") && part("stors") => 0.0,
@@ -88,18 +90,18 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
 async fn find(
     look: &mut ScrapeContext<'_, '_>,
     collection: &str,
-) -> Result<Vec<BsonDocument>, MongoError> {
-    let find = BsonDocument::default().with("find", collection);
+) -> Result<Vec<Document>, MongoError> {
+    let find = doc! { "find": collection };
     look.server.all("admin", find).await
 }
 
 /// The role of the replica set member that an agent runs on.
-fn role(agent: &BsonDocument) -> &str {
+fn role(agent: &Document) -> &str {
     match agent.text(&["str"]) {
         "PRIMARY" => "P",
         "ARBITER" => "A",
         "SECONDARY" if agent.number(&["delay"]) != 0.0 => "D",
-        "SECONDARY" if agent.get("hdn") == Some(&BsonValue::Bool(true)) => "H",
+        "SECONDARY" if agent.get("hdn") == Some(&Bson::Boolean(true)) => "H",
         "SECONDARY" => "S",
         other => other,
     }

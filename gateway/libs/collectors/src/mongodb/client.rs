@@ -1,12 +1,23 @@
 //! Selects a MongoDB server, authenticates and runs commands.
+//!
+//! Each server gets a direct connection. All metrics of a scrape then come from one member, even if
+//! the addresses that the replica set advertises are unreachable.
 
-use tokio::time::{Instant, timeout};
+use futures::{FutureExt, TryStreamExt};
+use mongodb::{
+    Client,
+    bson::{Bson, Document, Utf8Lossy, doc},
+    error::ErrorKind,
+    event::{EventHandler, sdam::SdamEvent},
+    options::{ClientOptions, Credential, ReadPreference, SelectionCriteria, ServerMonitoringMode},
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout},
+};
 
 use super::{
-    address::ConnectionString,
-    bson::{BsonDocument, BsonValue},
-    error::MongoError,
-    wire::MongoConnection,
+    address::ConnectionString, error::MongoError, fields::DocumentExt, relay::DriverRelay,
 };
 use crate::dial::{Dialer, LIMIT};
 
@@ -16,9 +27,12 @@ const NAME: &str = "mongodb_exporter";
 /// A connected server.
 #[derive(Debug)]
 pub(super) struct ConnectedServer {
-    connection: MongoConnection,
+    client: Client,
+    _relay: DriverRelay,
+    /// Connection errors, which the driver would retry until its timeout.
+    failures: mpsc::Receiver<MongoError>,
     /// Its response to `isMaster`.
-    pub(super) hello: BsonDocument,
+    pub(super) hello: Document,
     /// The deadline for commands.
     end: Instant,
 }
@@ -52,14 +66,10 @@ impl ConnectedServer {
         is_direct: bool,
         end: Instant,
     ) -> Result<Self, MongoError> {
-        let (places, account) = address.servers().await?;
-        let address = ConnectionString {
-            account,
-            ..address.clone()
-        };
+        let (places, credential) = address.servers().await?;
         let (mut other, mut why) = (None, MongoError::NoServers);
         for place in &places {
-            let server = match Self::reach(&address, dialer, place, end).await {
+            let server = match Self::reach(credential.clone(), dialer, place, end).await {
                 Ok(server) if is_direct || server.is_first() => return Ok(server),
                 Ok(server) => server,
                 Err(reason) => {
@@ -70,7 +80,7 @@ impl ConnectedServer {
             // Try the primary that this member reports.
             let primary = server.hello.text(&["primary"]).to_owned();
             if !primary.is_empty()
-                && let Ok(primary) = Self::reach(&address, dialer, &primary, end).await
+                && let Ok(primary) = Self::reach(credential.clone(), dialer, &primary, end).await
                 && primary.is_first()
             {
                 return Ok(primary);
@@ -81,63 +91,86 @@ impl ConnectedServer {
     }
 
     async fn reach(
-        address: &ConnectionString,
+        credential: Option<Credential>,
         dialer: &Dialer,
         place: &str,
         end: Instant,
     ) -> Result<Self, MongoError> {
-        let reached = async {
-            let stream = dialer.dial(place, LIMIT).await?;
-            let mut connection = MongoConnection::new(stream);
-            let hello = hello(address, &mut connection).await?;
-            if let Some(account) = &address.account {
-                let offered = match hello.get("saslSupportedMechs") {
-                    Some(BsonValue::Array(offered)) => &offered[..],
-                    _ => &[],
-                };
-                let offered: Vec<_> = offered.iter().filter_map(BsonValue::text).collect();
-                // An arbiter has no users and accepts a few commands without authentication.
-                if hello.get("arbiterOnly") != Some(&BsonValue::Bool(true)) {
-                    account.sign_in(&offered, &mut connection).await?;
-                }
-            }
-            Ok(Self {
-                connection,
-                hello,
-                end,
-            })
-        };
-        let reached = timeout(LIMIT, reached).await;
-        let reached = reached.unwrap_or(Err(MongoError::Timeout));
+        let reached = Box::pin(Self::connect(credential, dialer, place, end)).await;
         reached.map_err(|source| MongoError::Server {
             address: place.to_owned(),
             source: Box::new(source),
         })
     }
 
+    async fn connect(
+        credential: Option<Credential>,
+        dialer: &Dialer,
+        place: &str,
+        end: Instant,
+    ) -> Result<Self, MongoError> {
+        let (sender, failures) = mpsc::channel(1);
+        let relay = DriverRelay::start(dialer.clone(), place.to_owned(), sender.clone())?;
+        let mut options = ClientOptions::default();
+        options.hosts = vec![relay.address()];
+        options.app_name = Some(NAME.to_owned());
+        options.credential = credential;
+        options.direct_connection = Some(true);
+        options.max_pool_size = Some(1);
+        options.server_selection_timeout = Some(LIMIT * 2);
+        // Streaming would need a third connection.
+        options.server_monitoring_mode = Some(ServerMonitoringMode::Poll);
+        options.sdam_event_handler = Some(EventHandler::callback(move |event| {
+            if let SdamEvent::ServerHeartbeatFailed(event) = event {
+                let _ = sender.try_send(event.failure.into());
+            }
+        }));
+        let mut server = Self {
+            client: Client::with_options(options)?,
+            _relay: relay,
+            failures,
+            hello: Document::new(),
+            end,
+        };
+        server.refresh_hello().await?;
+        Ok(server)
+    }
+
+    /// Runs the `hello` command under its old name, which every server version supports.
+    async fn refresh_hello(&mut self) -> Result<(), MongoError> {
+        let hello = run_command(&self.client, "admin", doc! { "isMaster": 1 });
+        let hello = tokio::select! {
+            biased;
+            Some(error) = self.failures.recv() => return Err(error),
+            hello = timeout(LIMIT, hello) => hello.map_err(|_| MongoError::Timeout)?,
+        };
+        self.hello = hello.map_err(|error| match error {
+            // With a direct connection, selection fails early only for an incompatible version.
+            MongoError::Driver(kind) if matches!(*kind, ErrorKind::ServerSelection { .. }) => {
+                MongoError::UnsupportedVersion
+            }
+            error => error,
+        })?;
+        Ok(())
+    }
+
     /// Reuses the connection for a scrape that ends at `end`. Returns `None` if the server is
     /// unresponsive or its role changed.
-    pub(super) async fn again(
-        mut self,
-        address: &ConnectionString,
-        is_direct: bool,
-        end: Instant,
-    ) -> Option<Self> {
-        let hello = timeout(LIMIT, hello(address, &mut self.connection)).await;
-        self.hello = hello.ok()?.ok()?;
+    pub(super) async fn again(mut self, is_direct: bool, end: Instant) -> Option<Self> {
+        self.refresh_hello().await.ok()?;
         self.end = end;
         (is_direct || self.is_first()).then_some(self)
     }
 
     /// Whether this is the preferred server: a primary, a router or a standalone server.
     fn is_first(&self) -> bool {
-        let is_primary = self.hello.get("ismaster") == Some(&BsonValue::Bool(true));
+        let is_primary = self.hello.get("ismaster") == Some(&Bson::Boolean(true));
         is_primary || self.role() == ServerRole::Mongos
     }
 
     pub(super) fn role(&self) -> ServerRole {
         match self.hello.get("arbiterOnly") {
-            Some(BsonValue::Bool(true)) => ServerRole::Arbiter,
+            Some(Bson::Boolean(true)) => ServerRole::Arbiter,
             _ if self.hello.text(&["msg"]) == "isdbgrid" => ServerRole::Mongos,
             _ => ServerRole::Mongod,
         }
@@ -147,58 +180,58 @@ impl ConnectedServer {
     /// closed.
     ///
     /// # Errors
-    /// As [`MongoConnection::run`].
+    /// If the connection fails or the server rejects the command.
     pub(super) async fn run(
-        &mut self,
+        &self,
         database: &str,
-        command: BsonDocument,
-    ) -> Result<BsonDocument, MongoError> {
-        let command = command.with("maxTimeMS", self.left()?);
-        self.connection.run(database, command).await
+        mut command: Document,
+    ) -> Result<Document, MongoError> {
+        command.insert("maxTimeMS", self.left()?);
+        run_command(&self.client, database, command).await
     }
 
     /// Runs a cursor command and returns all of its documents.
     ///
     /// # Errors
-    /// As [`MongoConnection::run`].
+    /// If the connection fails or the server rejects the command.
     pub(super) async fn all(
-        &mut self,
+        &self,
         database: &str,
-        command: BsonDocument,
-    ) -> Result<Vec<BsonDocument>, MongoError> {
-        let command = command.with("maxTimeMS", self.left()?);
-        self.connection.all(database, command).await
+        mut command: Document,
+    ) -> Result<Vec<Document>, MongoError> {
+        command.insert("maxTimeMS", self.left()?);
+        let database = self.client.database(database);
+        let cursor = database
+            .run_cursor_command(command)
+            .selection_criteria(any_member())
+            .await?;
+        Ok(cursor.try_collect().await?)
     }
 
     /// Runs an aggregation pipeline.
     ///
     /// # Errors
-    /// As [`MongoConnection::run`].
+    /// If the connection fails or the server rejects the command.
     pub(super) async fn aggregate(
-        &mut self,
+        &self,
         (database, collection): (&str, &str),
-        steps: Vec<BsonValue>,
-    ) -> Result<Vec<BsonDocument>, MongoError> {
-        let command = BsonDocument::default()
-            .with("aggregate", collection)
-            .with("pipeline", steps)
-            .with("cursor", BsonDocument::default());
+        steps: Vec<Bson>,
+    ) -> Result<Vec<Document>, MongoError> {
+        let command = doc! { "aggregate": collection, "pipeline": steps, "cursor": {} };
         self.all(database, command).await
     }
 
     /// Counts the documents of a collection that match `filter`.
     ///
     /// # Errors
-    /// As [`MongoConnection::run`].
+    /// If the connection fails or the server rejects the command.
     pub(super) async fn count(
-        &mut self,
+        &self,
         place: (&str, &str),
-        filter: BsonDocument,
+        filter: Document,
     ) -> Result<f64, MongoError> {
-        let one = BsonDocument::default().with("$sum", 1);
-        let group = BsonDocument::default()
-            .with("_id", BsonValue::Other)
-            .with("n", one);
+        let one = doc! { "$sum": 1 };
+        let group = doc! { "_id": Bson::Null, "n": one };
         let steps = vec![step("$match", filter), step("$group", group)];
         let found = self.aggregate(place, steps).await?;
         Ok(found.first().map_or(0.0, |found| found.number(&["n"])))
@@ -215,30 +248,27 @@ impl ConnectedServer {
 }
 
 /// Builds an aggregation stage.
-pub(super) fn step(name: &str, what: impl Into<BsonValue>) -> BsonValue {
-    BsonDocument::default().with(name, what).into()
+pub(super) fn step(name: &str, what: impl Into<Bson>) -> Bson {
+    doc! { name: what.into() }.into()
 }
 
-/// Runs the `hello` command under its old name, which every server version supports.
-async fn hello(
-    address: &ConnectionString,
-    connection: &mut MongoConnection,
-) -> Result<BsonDocument, MongoError> {
-    let name = |name: &str| BsonDocument::default().with("name", name);
-    let driver = name("corten").with("version", env!("CARGO_PKG_VERSION"));
-    let system = BsonDocument::default().with("type", std::env::consts::OS);
-    let client = BsonDocument::default()
-        .with("application", name(NAME))
-        .with("driver", driver)
-        .with("os", system);
-    let mut command = BsonDocument::default().with("isMaster", 1);
-    // Client metadata may be sent only once per connection.
-    if connection.is_new() {
-        command = command.with("client", client);
-        if let Some(account) = &address.account {
-            let name = format!("{}.{}", account.source, account.name);
-            command = command.with("saslSupportedMechs", name);
-        }
-    }
-    connection.run("admin", command).await
+/// Secondaries, and routers with a shard that has no primary, reject the default read preference.
+fn any_member() -> SelectionCriteria {
+    ReadPreference::PrimaryPreferred { options: None }.into()
+}
+
+async fn run_command(
+    client: &Client,
+    database: &str,
+    command: Document,
+) -> Result<Document, MongoError> {
+    let database = client.database(database);
+    let command = database
+        .run_command(command)
+        .selection_criteria(any_member());
+    let response = command.as_raw().boxed().await?;
+    // The server can truncate the queries in `currentOp` in the middle of a character.
+    let response =
+        Utf8Lossy::<Document>::try_from(response).map_err(mongodb::error::Error::from)?;
+    Ok(response.0)
 }

@@ -1,13 +1,15 @@
 //! Size and usage metrics of databases, collections and indexes.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
+
+use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::{
     ScrapeContext,
-    bson::{BsonDocument, BsonValue},
     client::step,
     command,
     error::MongoError,
+    fields::{BsonExt, DocumentExt},
 };
 
 /// System databases, whose collections are skipped.
@@ -18,11 +20,9 @@ const PROFILED: Duration = Duration::from_secs(30);
 
 /// Lists the databases that the user can access.
 async fn names(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<String>, MongoError> {
-    let command = command("listDatabases")
-        .with("nameOnly", true)
-        .with("authorizedDatabases", true);
+    let command = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": true };
     let answer = look.server.run("admin", command).await?;
-    let found = answer.documents(&["databases"]);
+    let found = answer.documents(&["databases"]).into_iter();
     Ok(found.map(|it| it.text(&["name"]).to_owned()).collect())
 }
 
@@ -33,12 +33,14 @@ async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<(String, String)>, 
         if OWN.contains(&&*database) {
             continue;
         }
-        let kinds = vec!["collection".into(), "timeseries".into()];
-        let kinds = BsonDocument::default().with("$in", kinds);
-        let command = command("listCollections")
-            .with("filter", BsonDocument::default().with("type", kinds))
-            .with("nameOnly", true)
-            .with("authorizedCollections", true);
+        let kinds = vec!["collection", "timeseries"];
+        let kinds = doc! { "$in": kinds };
+        let command = doc! {
+            "listCollections": 1,
+            "filter": { "type": kinds },
+            "nameOnly": true,
+            "authorizedCollections": true,
+        };
         let found = look.server.all(&database, command).await?;
         let found = found.iter().map(|it| it.text(&["name"]).to_owned());
         let found = found.filter(|name| !name.starts_with("system."));
@@ -51,9 +53,9 @@ async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<(String, String)>, 
 pub(super) async fn databases(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let mut failed = None;
     for database in names(look).await? {
-        let mut command = command("dbStats").with("scale", 1);
+        let mut command = doc! { "dbStats": 1, "scale": 1 };
         if look.options.free_storage {
-            command = command.with("freeStorage", 1);
+            command.insert("freeStorage", 1);
         }
         match look.server.run(&database, command).await {
             Ok(stats) => {
@@ -73,18 +75,14 @@ pub(super) async fn databases(look: &mut ScrapeContext<'_, '_>) -> Result<(), Mo
 
 /// Writes the size and latency of each collection.
 pub(super) async fn sizes(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let latency = BsonDocument::default().with("histograms", false);
-    let what = BsonDocument::default()
-        .with("latencyStats", latency)
-        .with("storageStats", BsonDocument::default().with("scale", 1));
+    let latency = doc! { "histograms": false };
+    let what = doc! { "latencyStats": latency, "storageStats": { "scale": 1 } };
     // These fields have hundreds of values per collection and index.
-    let without = BsonDocument::default()
-        .with("storageStats.wiredTiger", 0)
-        .with("storageStats.indexDetails", 0);
+    let without = doc! { "storageStats.wiredTiger": 0, "storageStats.indexDetails": 0 };
     let steps = vec![step("$collStats", what), step("$project", without)];
     each(look, &steps, |look, labels, found| {
         let mut labels = look.labels_with(&labels);
-        if let Some(shard) = found.get("shard").and_then(BsonValue::text) {
+        if let Some(shard) = found.get("shard").and_then(Bson::as_str) {
             labels.push(("shard", shard.to_owned()));
         }
         look.samples.new_document("collstats", found, &labels);
@@ -94,12 +92,12 @@ pub(super) async fn sizes(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoE
 
 /// Writes index usage.
 pub(super) async fn indexes(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let steps = vec![step("$indexStats", BsonDocument::default())];
+    let steps = vec![step("$indexStats", Document::new())];
     each(look, &steps, |look, labels, found| {
-        let uses = BsonDocument::default().with("ops", found.number(&["accesses", "ops"]));
-        let mut shown = BsonDocument::default().with("accesses", uses);
-        if let Some(is_building) = found.get("building").and_then(BsonValue::number) {
-            shown = shown.with("building", is_building);
+        let uses = doc! { "ops": found.number(&["accesses", "ops"]) };
+        let mut shown = doc! { "accesses": uses };
+        if let Some(is_building) = found.get("building").and_then(Bson::number) {
+            shown.insert("building", is_building);
         }
         let [database, collection] = labels;
         let key = ("key_name", found.text(&["name"]));
@@ -112,8 +110,8 @@ pub(super) async fn indexes(look: &mut ScrapeContext<'_, '_>) -> Result<(), Mong
 /// Runs an aggregation on each collection and writes the results.
 async fn each(
     look: &mut ScrapeContext<'_, '_>,
-    steps: &[BsonValue],
-    show: impl Fn(&mut ScrapeContext<'_, '_>, [(&'static str, &str); 2], &BsonDocument),
+    steps: &[Bson],
+    show: impl Fn(&mut ScrapeContext<'_, '_>, [(&'static str, &str); 2], &Document),
 ) -> Result<(), MongoError> {
     let mut failed = None;
     for (database, collection) in all(look).await? {
@@ -139,10 +137,10 @@ async fn each(
 /// Writes the time spent on each collection.
 pub(super) async fn top(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let answer = look.server.run("admin", command("top")).await?;
-    let totals = answer.get("totals").and_then(BsonValue::document);
-    for (place, used) in totals.into_iter().flat_map(BsonDocument::iter) {
+    let totals = answer.get("totals").and_then(Bson::as_document);
+    for (place, used) in totals.into_iter().flat_map(Document::iter) {
         // Skip the `note` field.
-        let Some(used) = used.document() else {
+        let Some(used) = used.as_document() else {
             continue;
         };
         let (database, collection) = place.split_once('.').unwrap_or((place, ""));
@@ -154,16 +152,14 @@ pub(super) async fn top(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
 
 /// Writes the number of profiled slow operations in each database.
 pub(super) async fn profile(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let since = since.unwrap_or_default().saturating_sub(PROFILED);
-    let since = BsonValue::Date(i64::try_from(since.as_millis()).unwrap_or_default());
+    let since = DateTime::from_system_time(SystemTime::now() - PROFILED);
     for database in names(look).await? {
-        let recent = BsonDocument::default().with("$gte", since.clone());
-        let recent = BsonDocument::default().with("ts", recent);
+        let recent = doc! { "$gte": since };
+        let recent = doc! { "ts": recent };
         let place = (&*database, "system.profile");
         let count = look.server.count(place, recent).await?;
         let labels = look.labels_with(&[("database", &database)]);
-        let count = BsonDocument::default().with("count", count);
+        let count = doc! { "count": count };
         look.samples.document("profile_slow_query", &count, &labels);
     }
     Ok(())

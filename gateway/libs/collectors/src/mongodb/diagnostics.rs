@@ -2,12 +2,14 @@
 
 use std::ops::Add;
 
+use mongodb::bson::{Bson, Document, doc};
+
 use super::{
     ScrapeContext,
-    bson::{BsonDocument, BsonValue},
     client::ServerRole,
     command,
     error::MongoError,
+    fields::{BsonExt, DocumentExt},
     replicas,
     samples::FlattenedSample,
     shards,
@@ -79,13 +81,13 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
         Ok(mut answer) => Ok(data(&mut answer)),
         Err(why) => {
             let status = look.server.run("admin", command("serverStatus")).await;
-            let status = status.map(|status| BsonDocument::default().with("serverStatus", status));
+            let status = status.map(|status| doc! { "serverStatus": status });
             status.map_err(|_| why)
         }
     };
     // Arbiters reject both commands.
     let told = match (told, role) {
-        (Err(_), ServerRole::Arbiter) => Ok(BsonDocument::default()),
+        (Err(_), ServerRole::Arbiter) => Ok(Document::new()),
         (told, _) => told,
     };
     if let Ok(told) = &told {
@@ -103,23 +105,43 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
 }
 
 /// Extracts the data from a `getDiagnosticData` response.
-fn data(answer: &mut BsonDocument) -> BsonDocument {
-    let data = answer.at(&["data"]).and_then(BsonValue::document).cloned();
-    let data = data.unwrap_or_default();
+fn data(answer: &mut Document) -> Document {
+    let Some(Bson::Document(data)) = answer.remove("data") else {
+        return Document::new();
+    };
+    if !data.contains_key("common") {
+        return data;
+    }
     // Since version 8, the data is split into sections.
-    match data.get("common") {
-        Some(_) => data.flattened(),
-        None => data,
+    let mut merged = Document::new();
+    for (_, section) in data {
+        if let Bson::Document(section) = section {
+            merge(&mut merged, section);
+        }
+    }
+    merged
+}
+
+/// Adds the fields that `target` lacks, at any depth.
+fn merge(target: &mut Document, source: Document) {
+    for (name, value) in source {
+        match (target.get_mut(&name), value) {
+            (Some(Bson::Document(target)), Bson::Document(source)) => merge(target, source),
+            (Some(_), _) => {}
+            (None, value) => {
+                target.insert(name, value);
+            }
+        }
     }
 }
 
-async fn counts(look: &mut ScrapeContext<'_, '_>, told: &BsonDocument) {
+async fn counts(look: &mut ScrapeContext<'_, '_>, told: &Document) {
     let labels = look.labels.clone();
     look.samples.document("", told, &labels);
     let status = |path: &[&str]| told.at(&[&["serverStatus"], path].concat());
     for (metric, resource, mode, place) in LOCKS {
         let found = status(&["locks", resource, place, mode]);
-        if let Some(value) = found.and_then(BsonValue::number) {
+        if let Some(value) = found.and_then(Bson::number) {
             look.samples.write(FlattenedSample {
                 name: format!("mongodb_ss_locks_{metric}"),
                 help: format!("serverStatus.locks, {metric}"),
@@ -146,7 +168,7 @@ async fn counts(look: &mut ScrapeContext<'_, '_>, told: &BsonDocument) {
     if look.server.role() == ServerRole::Mongos {
         return;
     }
-    if let Some(engine) = status(&["storageEngine", "name"]).and_then(BsonValue::text) {
+    if let Some(engine) = status(&["storageEngine", "name"]).and_then(Bson::as_str) {
         let labels = vec![("engine", engine.to_owned())];
         let help = "Storage engine of the server.";
         look.samples
@@ -185,9 +207,7 @@ async fn version(look: &mut ScrapeContext<'_, '_>) {
         return;
     };
     let is_enterprise = match built.get("modules") {
-        Some(BsonValue::Array(modules)) => {
-            modules.first().and_then(BsonValue::text) == Some("enterprise")
-        }
+        Some(Bson::Array(modules)) => modules.first().and_then(Bson::as_str) == Some("enterprise"),
         _ => false,
     };
     let labels = vec![
@@ -220,7 +240,7 @@ async fn version(look: &mut ScrapeContext<'_, '_>) {
 
 /// Writes the feature compatibility version.
 pub(super) async fn compatibility(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let command = command("getParameter").with("featureCompatibilityVersion", 1);
+    let command = doc! { "getParameter": 1, "featureCompatibilityVersion": 1 };
     let answer = look.server.run("admin", command).await?;
     let version = answer.text(&["featureCompatibilityVersion", "version"]);
     if let Ok(number) = version.parse() {
@@ -236,17 +256,13 @@ pub(super) async fn compatibility(look: &mut ScrapeContext<'_, '_>) -> Result<()
 pub(super) async fn operations(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let slow = look.options.slow_operations.unwrap_or_default();
     let slow = i64::try_from(slow.as_micros()).unwrap_or(i64::MAX);
-    let is = |name: &str, value: BsonValue| BsonDocument::default().with(name, value);
-    let own = is("$regex", "^admin.*|^local.*".into());
-    let command = BsonDocument::default()
-        .with("currentOp", true)
-        .with("active", true)
-        .with(
-            "microsecs_running",
-            is("$exists", true.into()).with("$gte", slow),
-        )
-        .with("op", is("$ne", "".into()))
-        .with("ns", is("$ne", "".into()).with("$not", own));
+    let command = doc! {
+        "currentOp": true,
+        "active": true,
+        "microsecs_running": { "$exists": true, "$gte": slow },
+        "op": { "$ne": "" },
+        "ns": { "$ne": "", "$not": { "$regex": "^admin.*|^local.*" } },
+    };
     let answer = look.server.run("admin", command).await?;
     for operation in answer.documents(&["inprog"]) {
         let text = |name: &str| operation.text(&[name]).to_owned();
@@ -254,11 +270,8 @@ pub(super) async fn operations(look: &mut ScrapeContext<'_, '_>) -> Result<(), M
         let (database, collection) = place.split_once('.').unwrap_or((&place, ""));
         let id = match operation.get("opid") {
             // In a sharded cluster, the ID is a string prefixed with the shard name.
-            Some(BsonValue::Text(id)) => id.clone(),
-            id => id
-                .and_then(BsonValue::number)
-                .unwrap_or_default()
-                .to_string(),
+            Some(Bson::String(id)) => id.clone(),
+            id => id.and_then(Bson::number).unwrap_or_default().to_string(),
         };
         let more = [
             ("opid", &*id),

@@ -1,23 +1,18 @@
 //! Errors of the MongoDB client.
 
-use std::{io, num::TryFromIntError};
+use std::io;
 
-use crate::{
-    BoxError,
-    dial::{DialError, LIMIT},
-};
+use mongodb::error::ErrorKind;
+
+use crate::dial::{DialError, LIMIT};
 
 /// Connecting to a server or running a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MongoError {
-    #[error("failed to create a DNS resolver: {0}")]
-    Resolver(#[source] BoxError),
-    #[error("SRV lookup for {host} failed: {source}")]
-    SrvLookup { host: String, source: BoxError },
-    #[error("SRV lookup for {0} returned no servers in the same domain")]
-    SrvEmpty(String),
     #[error("no servers to connect to")]
     NoServers,
+    #[error("unsupported server version: MongoDB 4.4 or later is required")]
+    UnsupportedVersion,
     #[error(transparent)]
     Dial(#[from] DialError),
     #[error("timed out after {LIMIT:?}")]
@@ -27,11 +22,7 @@ pub(super) enum MongoError {
     #[error("connection failed: {0}")]
     Io(#[from] io::Error),
     #[error(transparent)]
-    RequestTooLarge(TryFromIntError),
-    #[error("the server does not use the MongoDB wire protocol")]
-    Protocol,
-    #[error("invalid BSON in the response")]
-    Bson,
+    Driver(Box<ErrorKind>),
     /// The server returned an error. `code_name` is empty if it named none.
     #[error("{}", with_code_name(message, code_name))]
     Command { code_name: String, message: String },
@@ -40,20 +31,25 @@ pub(super) enum MongoError {
                  MONGODB-X509 or PLAIN"
     )]
     UnsupportedMechanism(String),
-    #[error("the password contains characters that SCRAM does not allow")]
-    ScramPassword,
-    #[error("invalid SCRAM challenge")]
-    ScramChallenge,
-    #[error("invalid SCRAM server signature")]
-    ScramSignature,
-    #[error("the server did not complete authentication")]
-    AuthenticationIncomplete,
     /// An error in one database or collection.
     #[error("{name}: {source}")]
     Namespace { name: String, source: Box<Self> },
     /// An error while connecting to one server.
     #[error("{}", with_address(address, source))]
     Server { address: String, source: Box<Self> },
+}
+
+impl From<mongodb::error::Error> for MongoError {
+    /// Keeps only the kind, because the whole error prints the raw response.
+    fn from(error: mongodb::error::Error) -> Self {
+        match *error.kind {
+            ErrorKind::Command(error) => Self::Command {
+                code_name: error.code_name,
+                message: error.message,
+            },
+            kind => Self::Driver(Box::new(kind)),
+        }
+    }
 }
 
 /// Prefixes a message with the server's address, unless it already names it.

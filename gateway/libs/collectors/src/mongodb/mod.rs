@@ -1,29 +1,26 @@
 //! Collects MongoDB metrics, named as in `mongodb_exporter`.
-//!
-//! Only about a dozen commands are needed, so this module implements the wire protocol. The
-//! official driver would add a second TLS library. One connection is reused across collections.
 
 mod address;
-mod auth;
 mod backups;
-mod bson;
 mod client;
 mod collections;
 mod diagnostics;
 mod error;
+mod fields;
 mod legacy;
 mod names;
+mod relay;
 mod replicas;
 mod samples;
 mod shards;
 #[cfg(test)]
 mod tests;
-mod wire;
 
 pub use address::{AddressError, ConnectionString, TlsOptions};
 
 use std::time::Duration;
 
+use mongodb::bson::{Document, doc};
 use protos::prometheus::exposition::Exposition;
 use tokio::{
     sync::Mutex,
@@ -32,7 +29,6 @@ use tokio::{
 
 use self::error::MongoError;
 use crate::{dial::Dialer, log_once::LogOnce, page::ExpositionWriter};
-use bson::BsonDocument;
 use client::{ConnectedServer, ServerRole};
 use samples::{Labels, SampleWriter};
 
@@ -86,7 +82,7 @@ pub struct MongoDb {
 
 /// The state of one collection.
 struct ScrapeContext<'a, 'b> {
-    server: &'a mut ConnectedServer,
+    server: &'a ConnectedServer,
     samples: SampleWriter<'a, 'b>,
     /// Cluster and replica set labels, used on almost all metrics.
     labels: Labels,
@@ -125,11 +121,11 @@ impl MongoDb {
         let is_up = f64::from(u8::from(server.is_ok()));
         samples.gauge("up", "Whether the server is reachable.", labels, is_up);
         took("general", begun, &mut samples);
-        let Ok(mut server) = server else {
+        let Ok(server) = server else {
             return;
         };
         let mut look = ScrapeContext {
-            server: &mut server,
+            server: &server,
             samples,
             labels: Labels::new(),
             options: self.options,
@@ -153,7 +149,7 @@ impl MongoDb {
     ) -> Result<ConnectedServer, MongoError> {
         let is_direct = self.options.is_direct;
         if let Some(server) = kept
-            && let Some(server) = server.again(&self.address, is_direct, end).await
+            && let Some(server) = server.again(is_direct, end).await
         {
             return Ok(server);
         }
@@ -246,6 +242,6 @@ fn took(part: &str, begun: Instant, samples: &mut SampleWriter) {
 }
 
 /// Builds a command without arguments.
-fn command(name: &str) -> BsonDocument {
-    BsonDocument::default().with(name, 1)
+fn command(name: &str) -> Document {
+    doc! { name: 1 }
 }

@@ -1,11 +1,13 @@
 //! Replica set metrics.
 
+use mongodb::bson::{Bson, Document, doc};
+
 use super::{
     ScrapeContext,
-    bson::{BsonDocument, BsonValue},
     client::{ConnectedServer, ServerRole},
     command,
     error::MongoError,
+    fields::{BsonExt, DocumentExt},
     samples::Labels,
 };
 
@@ -16,7 +18,7 @@ const UNKNOWN: f64 = 6.0;
 const ARBITER: f64 = 7.0;
 
 /// Builds the labels that identify a server's cluster and replica set.
-pub(super) async fn place(server: &mut ConnectedServer) -> Labels {
+pub(super) async fn place(server: &ConnectedServer) -> Labels {
     let options = server.run("admin", command("getCmdLineOpts")).await;
     let options = options.unwrap_or_default();
     let role = match options.at(&["parsed", "sharding", "configDB"]) {
@@ -38,18 +40,14 @@ pub(super) async fn place(server: &mut ConnectedServer) -> Labels {
 }
 
 /// Returns the ID of the server's sharded cluster, or else of its replica set.
-async fn cluster(server: &mut ConnectedServer, config: &BsonDocument) -> String {
-    let shard = BsonDocument::default().with("_id", "shardIdentity");
+async fn cluster(server: &ConnectedServer, config: &Document) -> String {
+    let shard = doc! { "_id": "shardIdentity" };
     for (place, filter) in [
-        (("config", "version"), BsonDocument::default()),
+        (("config", "version"), Document::new()),
         (("admin", "system.version"), shard),
     ] {
         let (database, collection) = place;
-        let find = BsonDocument::default()
-            .with("find", collection)
-            .with("filter", filter)
-            .with("limit", 1)
-            .with("singleBatch", true);
+        let find = doc! { "find": collection, "filter": filter, "limit": 1, "singleBatch": true };
         let found = server.all(database, find).await.unwrap_or_default();
         if let Some(found) = found.first() {
             // A missing ID is reported as all zeros.
@@ -59,11 +57,8 @@ async fn cluster(server: &mut ConnectedServer, config: &BsonDocument) -> String 
     id(config.at(&["config", "settings", "replicaSetId"])).unwrap_or_default()
 }
 
-fn id(value: Option<&BsonValue>) -> Option<String> {
-    match value {
-        Some(BsonValue::Id(id)) => Some(id.iter().map(|byte| format!("{byte:02x}")).collect()),
-        _ => None,
-    }
+fn id(value: Option<&Bson>) -> Option<String> {
+    Some(value?.as_object_id()?.to_hex())
 }
 
 /// Whether an error only means that the server is not in a replica set.
@@ -89,7 +84,7 @@ pub(super) async fn config(look: &mut ScrapeContext<'_, '_>) -> Result<(), Mongo
     match look.server.run("admin", command("replSetGetConfig")).await {
         Ok(answer) => {
             let labels = look.labels.clone();
-            let config = answer.get("config").and_then(BsonValue::document);
+            let config = answer.get("config").and_then(Bson::as_document);
             let config = config.cloned().unwrap_or_default();
             look.samples.document("rs_cfg", &config, &labels);
             Ok(())
@@ -105,7 +100,7 @@ pub(super) fn arbiter(look: &mut ScrapeContext<'_, '_>) {
     let hello = &look.server.hello;
     let set = vec![("set", hello.text(&["setName"]).to_owned())];
     let count = |name| match hello.get(name) {
-        Some(BsonValue::Array(members)) => members.len(),
+        Some(Bson::Array(members)) => members.len(),
         _ => 0,
     };
     let members = (count("hosts") + count("arbiters")) as f64;
@@ -122,29 +117,30 @@ const STATE_AND_NUMBER: (&str, &str) = (
 );
 
 /// Writes the legacy metrics for replica set state and the oplog window.
-pub(super) async fn state(look: &mut ScrapeContext<'_, '_>, told: &BsonDocument) {
+pub(super) async fn state(look: &mut ScrapeContext<'_, '_>, told: &Document) {
     let own = look.server.run("admin", command("replSetGetStatus")).await;
     let own = own.unwrap_or_default();
-    let state = own.get("myState").and_then(BsonValue::number);
+    let state = own.get("myState").and_then(Bson::number);
     let set = vec![("set", own.text(&["set"]).to_owned())];
     let (help, number) = STATE_AND_NUMBER;
     let name = "mongod_replset_my_state";
     look.samples
         .gauge(name, help, set, state.unwrap_or(UNKNOWN));
 
-    if let Some(status) = told.get("replSetGetStatus").and_then(BsonValue::document) {
+    if let Some(status) = told.get("replSetGetStatus").and_then(Bson::as_document) {
         members(look, status, number);
     }
     for (order, name, help) in [
         (-1, "head", "Unix time of the newest oplog entry."),
         (1, "tail", "Unix time of the oldest oplog entry."),
     ] {
-        let find = BsonDocument::default()
-            .with("find", "oplog.rs")
-            .with("sort", BsonDocument::default().with("$natural", order))
-            .with("projection", BsonDocument::default().with("ts", 1))
-            .with("limit", 1)
-            .with("singleBatch", true);
+        let find = doc! {
+            "find": "oplog.rs",
+            "sort": { "$natural": order },
+            "projection": { "ts": 1 },
+            "limit": 1,
+            "singleBatch": true,
+        };
         let found = look.server.all("local", find).await.unwrap_or_default();
         if let Some(change) = found.first() {
             let name = format!("mongod_replset_oplog_{name}_timestamp");
@@ -154,9 +150,9 @@ pub(super) async fn state(look: &mut ScrapeContext<'_, '_>, told: &BsonDocument)
     }
 }
 
-fn members(look: &mut ScrapeContext<'_, '_>, status: &BsonDocument, help: &str) {
+fn members(look: &mut ScrapeContext<'_, '_>, status: &Document, help: &str) {
     let set = status.text(&["set"]);
-    let members: Vec<_> = status.documents(&["members"]).collect();
+    let members = status.documents(&["members"]);
     let mut gauge = |name: &str, help: &str, labels: &Labels, value: f64| {
         let name = format!("mongod_replset_{name}");
         look.samples.gauge(&name, help, labels.clone(), value);
@@ -164,16 +160,16 @@ fn members(look: &mut ScrapeContext<'_, '_>, status: &BsonDocument, help: &str) 
     let count = members.len() as f64;
     let of_set = vec![("set", set.to_owned())];
     gauge("number_of_members", help, &of_set, count);
-    let state = |member: &BsonDocument| member.text(&["stateStr"]).to_owned();
+    let state = |member: &Document| member.text(&["stateStr"]).to_owned();
     // Returns a Unix time, or `None` if the member never reported it.
-    let seconds = |member: &BsonDocument, name: &str| {
+    let seconds = |member: &Document, name: &str| {
         let at = (member.get(name)?.number()? / 1e3).floor();
         (at != 0.0).then_some(at)
     };
     let primary = members.iter().find(|member| state(member) == "PRIMARY");
     let newest = primary.and_then(|primary| seconds(primary, "optimeDate"));
     for member in &members {
-        let is_self = member.get("self") == Some(&BsonValue::Bool(true));
+        let is_self = member.get("self") == Some(&Bson::Boolean(true));
         let labels = vec![
             ("name", member.text(&["name"]).to_owned()),
             ("state", state(member)),
@@ -195,7 +191,7 @@ fn members(look: &mut ScrapeContext<'_, '_>, status: &BsonDocument, help: &str) 
             let lag = (newest - own).abs();
             gauge("member_replication_lag", help, &labels, lag);
         }
-        if let Some(ping) = member.get("pingMs").and_then(BsonValue::number) {
+        if let Some(ping) = member.get("pingMs").and_then(Bson::number) {
             let help = "Round-trip time to the member, in milliseconds.";
             gauge("member_ping_ms", help, &labels, ping);
         }

@@ -2,12 +2,10 @@
 
 use std::collections::HashSet;
 
+use mongodb::bson::{Bson, Document};
 use protos::prometheus::MetricKind;
 
-use super::{
-    bson::{BsonDocument, BsonValue},
-    legacy, names,
-};
+use super::{fields::BsonExt, legacy, names};
 use crate::page::ExpositionWriter;
 
 /// Labels with static names.
@@ -52,7 +50,7 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
     }
 
     /// Writes all numeric fields of a document. `place` is its path, and can be empty.
-    pub(super) fn document(&mut self, place: &str, document: &BsonDocument, labels: &Labels) {
+    pub(super) fn document(&mut self, place: &str, document: &Document, labels: &Labels) {
         let place = match place {
             "" => String::new(),
             place => format!("{place}."),
@@ -61,20 +59,20 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
     }
 
     /// Like [`Self::document`], for metrics that have no legacy names.
-    pub(super) fn new_document(&mut self, place: &str, document: &BsonDocument, labels: &Labels) {
+    pub(super) fn new_document(&mut self, place: &str, document: &Document, labels: &Labels) {
         self.all(&format!("{place}."), document, labels, false);
     }
 
-    fn all(&mut self, place: &str, document: &BsonDocument, labels: &Labels, has_old_names: bool) {
+    fn all(&mut self, place: &str, document: &Document, labels: &Labels, has_old_names: bool) {
         let group = names::grouped_by(place);
         for (name, value) in document.iter().filter(|(name, _)| *name != "histograms") {
             let mut own = labels.clone();
             own.extend(group.map(|label| (label, name.to_owned())));
             let next = format!("{place}{}.", group.unwrap_or(name));
             match value {
-                BsonValue::Document(inner) => self.all(&next, inner, &own, has_old_names),
-                BsonValue::Array(values) => {
-                    for member in values.iter().filter_map(BsonValue::document) {
+                Bson::Document(inner) => self.all(&next, inner, &own, has_old_names),
+                Bson::Array(values) => {
+                    for member in values.iter().filter_map(Bson::as_document) {
                         let own = with_member(&own, member);
                         self.all(&next, member, &own, has_old_names);
                     }
@@ -140,13 +138,13 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
 }
 
 /// Adds the name and state of a replica set member to `labels`.
-fn with_member(labels: &Labels, member: &BsonDocument) -> Labels {
+fn with_member(labels: &Labels, member: &Document) -> Labels {
     let mut labels = labels.clone();
-    let name = ["host", "name"].map(|name| member.get(name).and_then(BsonValue::text));
+    let name = ["host", "name"].map(|name| member.get(name).and_then(Bson::as_str));
     if let Some(name) = name.into_iter().flatten().next() {
         labels.push(("member_idx", name.to_owned()));
     }
-    if let Some(state) = member.get("stateStr").and_then(BsonValue::text) {
+    if let Some(state) = member.get("stateStr").and_then(Bson::as_str) {
         labels.push(("member_state", state.to_owned()));
     }
     labels

@@ -1,28 +1,24 @@
 //! Sharding metrics, collected from mongos.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
-use super::{
-    ScrapeContext,
-    bson::{BsonDocument, BsonValue},
-    client::step,
-    command,
-    error::MongoError,
-};
+use mongodb::bson::{Bson, DateTime, Document, doc};
+
+use super::{ScrapeContext, client::step, command, error::MongoError, fields::DocumentExt};
 
 /// Time window for counting changelog events.
 const CHANGES: Duration = Duration::from_secs(600);
 
-fn count_by(key: impl Into<BsonValue>) -> BsonValue {
-    let one = BsonDocument::default().with("$sum", 1);
-    let group = BsonDocument::default().with("_id", key).with("count", one);
+fn count_by(key: impl Into<Bson>) -> Bson {
+    let one = doc! { "$sum": 1 };
+    let group = doc! { "_id": key.into(), "count": one };
     step("$group", group)
 }
 
 /// Writes the chunk distribution.
 pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let chunks = ("config", "chunks");
-    let all = look.server.count(chunks, BsonDocument::default()).await?;
+    let all = look.server.count(chunks, Document::new()).await?;
     let help = "Number of chunks in the cluster.";
     look.samples
         .gauge("mongos_sharding_chunks_total", help, Vec::new(), all);
@@ -35,14 +31,12 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
             .gauge(name, help, labels, found.number(&["count"]));
     }
 
-    let find = BsonDocument::default()
-        .with("find", "collections")
-        .with("filter", BsonDocument::default());
+    let find = doc! { "find": "collections", "filter": {} };
     for collection in look.server.all("config", find).await? {
         // Since version 5, chunks refer to their collection by UUID.
         let key = match (collection.get("timestamp"), collection.get("uuid")) {
-            (Some(_), Some(id)) => BsonDocument::default().with("uuid", id.clone()),
-            _ => BsonDocument::default().with("ns", collection.text(&["_id"])),
+            (Some(_), Some(id)) => doc! { "uuid": id.clone() },
+            _ => doc! { "ns": collection.text(&["_id"]) },
         };
         let place = collection.text(&["_id"]);
         let (database, name) = place.split_once('.').unwrap_or((place, ""));
@@ -53,7 +47,7 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
                 ("collection", name.to_owned()),
                 ("shard", found.text(&["_id"]).to_owned()),
             ];
-            let count = BsonDocument::default().with("count", found.number(&["count"]));
+            let count = doc! { "count": found.number(&["count"]) };
             look.samples
                 .document("shards collection chunks", &count, &labels);
         }
@@ -63,7 +57,7 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
 
 /// Writes the legacy sharding metrics that the user is permitted to read.
 pub(super) async fn summary(look: &mut ScrapeContext<'_, '_>) {
-    let is = |name: &str, value: bool| BsonDocument::default().with(name, value);
+    let is = |name: &str, value: bool| doc! { name: value };
     let kind = |kind: &str| vec![("type", kind.to_owned())];
     for (name, help, labels, collection, filter) in [
         (
@@ -86,14 +80,14 @@ pub(super) async fn summary(look: &mut ScrapeContext<'_, '_>) {
             Vec::new(),
             "collections",
             // Since version 5, dropped collections are not listed at all.
-            BsonDocument::default().with("dropped", BsonDocument::default().with("$ne", true)),
+            doc! { "dropped": { "$ne": true } },
         ),
         (
             "shards_total",
             "Shards.",
             Vec::new(),
             "shards",
-            BsonDocument::default(),
+            Document::new(),
         ),
         (
             "shards_draining_total",
@@ -114,7 +108,7 @@ pub(super) async fn summary(look: &mut ScrapeContext<'_, '_>) {
         look.samples
             .gauge("mongos_sharding_balancer_enabled", help, Vec::new(), is_on);
         // Upstream reports 1 while the balancer is idle, and alerts rely on that.
-        let rests = balancer.get("inBalancerRound") != Some(&BsonValue::Bool(true));
+        let rests = balancer.get("inBalancerRound") != Some(&Bson::Boolean(true));
         let help = "0 during a balancer round, otherwise 1.";
         let name = "mongos_sharding_chunks_is_balancer_running";
         look.samples
@@ -125,17 +119,10 @@ pub(super) async fn summary(look: &mut ScrapeContext<'_, '_>) {
 }
 
 async fn changes(look: &mut ScrapeContext<'_, '_>) {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let since = since.unwrap_or_default().saturating_sub(CHANGES);
-    let since = BsonValue::Date(i64::try_from(since.as_millis()).unwrap_or_default());
-    let recent = BsonDocument::default().with("$gt", since);
-    let key = BsonDocument::default()
-        .with("event", "$what")
-        .with("note", "$details.note");
-    let steps = vec![
-        step("$match", BsonDocument::default().with("time", recent)),
-        count_by(key),
-    ];
+    let since = DateTime::from_system_time(SystemTime::now() - CHANGES);
+    let recent = doc! { "$gt": since };
+    let key = doc! { "event": "$what", "note": "$details.note" };
+    let steps = vec![step("$match", doc! { "time": recent }), count_by(key)];
     let found = look.server.aggregate(("config", "changelog"), steps).await;
     for change in found.unwrap_or_default() {
         let event = match change.text(&["_id", "note"]) {
@@ -154,15 +141,15 @@ async fn changes(look: &mut ScrapeContext<'_, '_>) {
 
 /// Writes the size of each database on each shard.
 async fn databases(look: &mut ScrapeContext<'_, '_>) {
-    let listed = command("listDatabases").with("nameOnly", true);
+    let listed = doc! { "listDatabases": 1, "nameOnly": true };
     let listed = look.server.run("admin", listed).await.unwrap_or_default();
     for database in listed.documents(&["databases"]) {
-        let command = command("dbStats").with("scale", 1);
+        let command = doc! { "dbStats": 1, "scale": 1 };
         let stats = look.server.run(database.text(&["name"]), command).await;
         let stats = stats.unwrap_or_default();
-        let shards = stats.get("raw").and_then(BsonValue::document);
-        for (shard, stats) in shards.into_iter().flat_map(BsonDocument::iter) {
-            let Some(stats) = stats.document() else {
+        let shards = stats.get("raw").and_then(Bson::as_document);
+        for (shard, stats) in shards.into_iter().flat_map(Document::iter) {
+            let Some(stats) = stats.as_document() else {
                 continue;
             };
             let shard = shard.split('/').next().unwrap_or_default();

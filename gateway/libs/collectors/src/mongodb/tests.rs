@@ -9,21 +9,17 @@ use std::{
     time::Duration,
 };
 
+use mongodb::bson::{Bson, DateTime, Document, Timestamp, doc, oid::ObjectId};
 use protos::prometheus::exposition::Exposition;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::{
-    ConnectionString, MongoDb, MongoDbOptions,
-    bson::{BsonDocument, BsonValue},
+    ConnectionString, MongoDb, MongoDbOptions, client::ConnectedServer, fields::DocumentExt,
 };
 use crate::dial::{DialFuture, Dialer, Stream};
 
 /// Returns a mock server's response, given the command's name and document.
-type Answers = Arc<dyn Fn(&str, &BsonDocument) -> Option<BsonDocument> + Send + Sync>;
-
-fn empty() -> BsonDocument {
-    BsonDocument::default()
-}
+type Answers = Arc<dyn Fn(&str, &Document) -> Option<Document> + Send + Sync>;
 
 /// Responds to commands until the client disconnects.
 async fn serve(mut stream: DuplexStream, answers: Answers) {
@@ -32,22 +28,32 @@ async fn serve(mut stream: DuplexStream, answers: Answers) {
         let length = i32::from_le_bytes(head[..4].try_into().unwrap());
         let mut body = vec![0; usize::try_from(length).unwrap() - head.len()];
         stream.read_exact(&mut body).await.unwrap();
-        let asked = BsonDocument::decode(&body).unwrap();
+        let asked = Document::from_reader(&body[..]).unwrap();
         let name = asked.iter().next().unwrap().0.to_owned();
-        let answer = answers(&name, &asked).map(|answer| answer.with("ok", 1.0));
-        let answer = answer.unwrap_or_else(|| {
-            let why = empty().with("ok", 0.0).with("errmsg", "not here");
-            why.with("codeName", "CommandNotFound")
-        });
-        let body = answer.encode();
+        let mut answer = doc! { "ok": 1.0 };
+        if name == "isMaster" {
+            answer.extend(doc! { "minWireVersion": 0, "maxWireVersion": 21 });
+            answer.extend(doc! { "maxBsonObjectSize": 1 << 24, "maxMessageSizeBytes": 1 << 25 });
+        }
+        answer.extend(answers(&name, &asked).unwrap_or_else(
+            || doc! { "ok": 0.0, "code": 59, "codeName": "CommandNotFound", "errmsg": "not here" },
+        ));
+        // The response refers to the request's ID.
+        head.copy_within(4..8, 8);
+        let body = answer.to_vec().unwrap();
         let length = i32::try_from(head.len() + body.len()).unwrap();
         head[..4].copy_from_slice(&length.to_le_bytes());
-        stream.write_all(&head).await.unwrap();
-        stream.write_all(&body).await.unwrap();
+        if stream
+            .write_all(&[&head[..], &body].concat())
+            .await
+            .is_err()
+        {
+            break;
+        }
     }
 }
 
-/// Returns a dialer for mock servers by address, and a counter of connections.
+/// Returns a dialer for mock servers by address, and a counter of connections to `a:1`.
 fn dialer(servers: &[(&str, Answers)]) -> (Dialer, Arc<AtomicUsize>) {
     let servers: BTreeMap<String, Answers> = servers
         .iter()
@@ -57,7 +63,7 @@ fn dialer(servers: &[(&str, Answers)]) -> (Dialer, Arc<AtomicUsize>) {
     let count = made.clone();
     let dialer = Dialer::new(move |place| -> DialFuture {
         let answers = servers.get(place).cloned();
-        count.fetch_add(1, Ordering::Relaxed);
+        count.fetch_add(usize::from(place == "a:1"), Ordering::Relaxed);
         Box::pin(async move {
             let answers = answers.ok_or_else(|| "connection refused".to_owned())?;
             let (server, client) = duplex(1 << 12);
@@ -85,7 +91,7 @@ fn options() -> MongoDbOptions {
         shards: true,
         compatibility: true,
         backups: true,
-        limit: Duration::from_secs(5),
+        limit: Duration::from_secs(60),
     }
 }
 
@@ -95,80 +101,72 @@ async fn shown(mongo: &MongoDb) -> String {
     page.finish()
 }
 
-fn cursor(found: Vec<BsonValue>) -> BsonDocument {
-    let cursor = empty().with("id", 0_i64).with("ns", "x.y");
-    empty().with("cursor", cursor.with("firstBatch", found))
+fn cursor(found: Vec<Bson>) -> Document {
+    doc! { "cursor": { "id": 0_i64, "ns": "x.y", "firstBatch": found } }
 }
 
-fn member(name: &str, state: &str, at: i64) -> BsonValue {
-    let member = empty().with("name", name).with("stateStr", state);
-    let member = member.with("optimeDate", BsonValue::Date(at * 1000));
-    member.with("self", state == "PRIMARY").into()
+fn member(name: &str, state: &str, at: i64) -> Bson {
+    let at = DateTime::from_millis(at * 1000);
+    doc! { "name": name, "stateStr": state, "optimeDate": at, "self": state == "PRIMARY" }.into()
 }
 
 /// A primary with one database, `shop`.
-fn primary(name: &str, asked: &BsonDocument) -> Option<BsonDocument> {
+fn primary(name: &str, asked: &Document) -> Option<Document> {
     let status = || {
         let members = vec![member("a", "PRIMARY", 100), member("b", "SECONDARY", 90)];
-        empty()
-            .with("set", "rs0")
-            .with("myState", 1)
-            .with("members", members)
+        doc! { "set": "rs0", "myState": 1, "members": members }
     };
     Some(match name {
-        "isMaster" => empty().with("ismaster", true).with("setName", "rs0"),
-        "getCmdLineOpts" => empty().with("parsed", empty()),
+        "isMaster" => doc! { "ismaster": true, "setName": "rs0" },
+        "getCmdLineOpts" => doc! { "parsed": {} },
         "replSetGetConfig" => {
-            let settings = empty().with("replicaSetId", [0xab; 12]);
-            let config = empty().with("_id", "rs0").with("version", 3);
-            empty().with("config", config.with("settings", settings))
+            let settings = doc! { "replicaSetId": ObjectId::from_bytes([0xab; 12]) };
+            let config = doc! { "_id": "rs0", "version": 3, "settings": settings };
+            doc! { "config": config }
         }
         "replSetGetStatus" => status(),
         "getDiagnosticData" => {
-            let counted = empty().with("insert", 4_i64).with("query", 9_i64);
-            let latency = empty().with("reads", empty().with("ops", 7_i64));
-            let cache = empty().with("bytes read into cache", 55);
-            let status = empty()
-                .with("uptime", 12.5)
-                .with("opcounters", counted)
-                .with("opLatencies", latency)
-                .with("mem", empty().with("resident", 80).with("bits", 64))
-                .with("storageEngine", empty().with("name", "wiredTiger"))
-                .with("wiredTiger", empty().with("cache", cache));
-            let common = empty().with("start", BsonValue::Date(1000));
-            let common = common.with("serverStatus", status);
+            let counted = doc! { "insert": 4_i64, "query": 9_i64 };
+            let latency = doc! { "reads": { "ops": 7_i64 } };
+            let cache = doc! { "bytes read into cache": 55 };
+            let status = doc! {
+                "uptime": 12.5,
+                "opcounters": counted,
+                "opLatencies": latency,
+                "mem": { "resident": 80, "bits": 64 },
+                "storageEngine": { "name": "wiredTiger" },
+                "wiredTiger": { "cache": cache },
+            };
+            let common = doc! { "start": DateTime::from_millis(1000), "serverStatus": status };
             // The format since version 8.
-            let router = empty().with("connPoolStats", empty());
-            empty().with(
-                "data",
-                empty().with("common", common).with("router", router),
-            )
+            let router = doc! { "connPoolStats": {} };
+            doc! { "data": { "common": common, "router": router } }
         }
-        "buildInfo" => empty().with("version", "8.0.1"),
+        "buildInfo" => doc! { "version": "8.0.1" },
         "getParameter" => {
-            let version = empty().with("version", "8.0");
-            empty().with("featureCompatibilityVersion", version)
+            let version = doc! { "version": "8.0" };
+            doc! { "featureCompatibilityVersion": version }
         }
         "listDatabases" => {
-            let names = ["admin", "shop"].map(|name| empty().with("name", name).into());
-            empty().with("databases", names.to_vec())
+            let names = ["admin", "shop"].map(|name| doc! { "name": name });
+            doc! { "databases": names.to_vec() }
         }
-        "dbStats" => empty().with("dataSize", 1000.0).with("db", "x"),
+        "dbStats" => doc! { "dataSize": 1000.0, "db": "x" },
         "listCollections" => cursor(vec![
-            empty().with("name", "things.of.all").into(),
-            empty().with("name", "system.views").into(),
+            doc! { "name": "things.of.all" }.into(),
+            doc! { "name": "system.views" }.into(),
         ]),
         "aggregate" => match asked.text(&["aggregate"]) {
             "things.of.all" => {
-                let steps: Vec<_> = asked.documents(&["pipeline"]).collect();
+                let steps = asked.documents(&["pipeline"]);
                 match steps[0].get("$indexStats") {
                     Some(_) => {
-                        let uses = empty().with("ops", 3_i64);
-                        let index = empty().with("name", "_id_").with("accesses", uses);
+                        let uses = doc! { "ops": 3_i64 };
+                        let index = doc! { "name": "_id_", "accesses": uses };
                         cursor(vec![index.into()])
                     }
                     None => {
-                        let sizes = empty().with("storageStats", empty().with("count", 6));
+                        let sizes = doc! { "storageStats": { "count": 6 } };
                         cursor(vec![sizes.into()])
                     }
                 }
@@ -176,20 +174,24 @@ fn primary(name: &str, asked: &BsonDocument) -> Option<BsonDocument> {
             _ => cursor(Vec::new()),
         },
         "top" => {
-            let used = empty().with("total", empty().with("time", 40).with("count", 2));
-            let totals = empty().with("note", "all times in microseconds");
-            empty().with("totals", totals.with("shop.things", used))
+            let used = doc! { "total": { "time": 40, "count": 2 } };
+            let totals = doc! { "note": "all times in microseconds", "shop.things": used };
+            doc! { "totals": totals }
         }
         "currentOp" => {
-            let operation = empty().with("opid", 5).with("op", "query");
-            let operation = operation.with("ns", "shop.things").with("desc", "conn1");
-            let operation = operation.with("microsecs_running", 70_000_000_i64);
-            empty().with("inprog", vec![operation.into()])
+            let operation = doc! {
+                "opid": 5,
+                "op": "query",
+                "ns": "shop.things",
+                "desc": "conn1",
+                "microsecs_running": 70_000_000_i64,
+            };
+            doc! { "inprog": vec![operation] }
         }
         // Only the oplog has entries.
-        "find" if asked.text(&["find"]) == "oplog.rs" => {
-            cursor(vec![empty().with("ts", BsonValue::Timestamp(1234)).into()])
-        }
+        "find" if asked.text(&["find"]) == "oplog.rs" => cursor(vec![
+            doc! { "ts": Timestamp { time: 1234, increment: 0 } }.into(),
+        ]),
         "find" => cursor(Vec::new()),
         _ => return None,
     })
@@ -197,8 +199,8 @@ fn primary(name: &str, asked: &BsonDocument) -> Option<BsonDocument> {
 
 #[tokio::test]
 async fn primary_metrics_match_mongodb_exporter() {
-    let secondary = |name: &str, _: &BsonDocument| {
-        let hello = empty().with("ismaster", false).with("primary", "a:1");
+    let secondary = |name: &str, _: &Document| {
+        let hello = doc! { "ismaster": false, "primary": "a:1" };
         (name == "isMaster").then_some(hello)
     };
     let (dialer, made) = dialer(&[("b:1", Arc::new(secondary)), ("a:1", Arc::new(primary))]);
@@ -206,6 +208,7 @@ async fn primary_metrics_match_mongodb_exporter() {
     let mongo = MongoDb::new(address, dialer, options());
     let own = format!("cl_id=\"{}\",cl_role=\"\"", "ab".repeat(12));
     let set = "rs_nm=\"rs0\",rs_state=\"1\"";
+    let mut first_count = None;
     for _ in 0..2 {
         let text = shown(&mongo).await;
         for line in [
@@ -247,16 +250,17 @@ async fn primary_metrics_match_mongodb_exporter() {
             let line = format!("\nmongodb_{line}\n");
             assert!(text.contains(&line), "{line} is missing in {text}");
         }
-        // One failed connection, then the secondary, then the primary, which is reused.
-        assert_eq!(made.load(Ordering::Relaxed), 3);
+        // The second scrape reuses the connections.
+        let count = made.load(Ordering::Relaxed);
+        assert_eq!(*first_count.get_or_insert(count), count);
     }
 }
 
 #[tokio::test]
 async fn falls_back_to_server_status() {
-    let answers = |name: &str, _: &BsonDocument| match name {
-        "isMaster" => Some(empty().with("ismaster", true)),
-        "serverStatus" => Some(empty().with("uptime", 3)),
+    let answers = |name: &str, _: &Document| match name {
+        "isMaster" => Some(doc! { "ismaster": true }),
+        "serverStatus" => Some(doc! { "uptime": 3 }),
         _ => None,
     };
     let (dialer, _) = dialer(&[("a:27017", Arc::new(answers))]);
@@ -269,12 +273,25 @@ async fn falls_back_to_server_status() {
 #[tokio::test]
 async fn unreachable_server_or_failed_login_is_down() {
     let answers =
-        |name: &str, _: &BsonDocument| (name == "isMaster").then(|| empty().with("ismaster", true));
+        |name: &str, _: &Document| (name == "isMaster").then(|| doc! { "ismaster": true });
     let (dialer, _) = dialer(&[("a:27017", Arc::new(answers))]);
     for place in ["mongodb://b", "mongodb://me:secret@a"] {
         let address = ConnectionString::parse(place).unwrap();
         let text = shown(&MongoDb::new(address, dialer.clone(), options())).await;
         let line = "\nmongodb_up{cluster_role=\"\"} 0\n";
         assert!(text.contains(line), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn connection_errors_name_the_server_and_the_cause() {
+    let old = |_: &str, _: &Document| Some(doc! { "ismaster": true, "maxWireVersion": 8 });
+    let (dialer, _) = dialer(&[("old:1", Arc::new(old))]);
+    for (host, cause) in [("gone:1", "connection refused"), ("old:1", "4.4 or later")] {
+        let address = ConnectionString::parse(&format!("mongodb://{host}")).unwrap();
+        let found =
+            ConnectedServer::find(&address, &dialer, false, tokio::time::Instant::now()).await;
+        let error = found.unwrap_err().to_string();
+        assert!(error.starts_with(host) && error.contains(cause), "{error}");
     }
 }
