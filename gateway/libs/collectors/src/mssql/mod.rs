@@ -1,25 +1,19 @@
 //! Collects Microsoft SQL Server metrics, named as in Alloy's `sql_exporter` configuration, and the
 //! results of custom queries.
-//!
-//! This module implements the TDS protocol, because the available client crate would add a second
-//! TLS library.
 
 mod connection;
-mod packets;
 mod queries;
 mod source;
 #[cfg(test)]
 mod tests;
-mod tokens;
 mod values;
 
 pub use queries::{QueriesError, QuerySet};
-pub use source::{DataSource, EncryptionMode, SourceError};
+pub use source::{DataSource, SourceError};
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use protos::prometheus::exposition::Exposition;
-use rustls::ClientConfig;
 use tokio::time::Instant;
 
 use crate::{
@@ -43,8 +37,6 @@ pub struct SqlServerOptions {
     pub source: DataSource,
     /// Opens connections.
     pub dialer: Dialer,
-    /// TLS settings, unless encryption is disabled.
-    pub tls: Option<Arc<ClientConfig>>,
     /// Maximum time to reuse a connection. 0 means no limit.
     pub lifetime: Duration,
     /// Value of the `target` label of `up` and `scrape_duration_seconds`. If empty, they are
@@ -72,7 +64,6 @@ impl SqlServer {
         let login = LoginSettings {
             source: options.source,
             dialer: options.dialer,
-            tls: options.tls,
             lifetime: options.lifetime,
         };
         Self {

@@ -52,19 +52,19 @@ pub struct DataSource {
     pub(super) application: String,
     pub(super) is_read_only: bool,
     /// The encryption mode.
-    pub encryption: EncryptionMode,
+    pub(super) encryption: EncryptionMode,
     /// Whether to skip verification of the server certificate.
-    pub trusts_all: bool,
+    pub(super) trusts_all: bool,
     /// Path to the CA certificates to verify the server with.
-    pub certificate_file: String,
+    pub(super) certificate_file: String,
     /// Name to verify the certificate against, if not the host.
     pub(super) server_name: String,
 }
 
 /// The encryption mode of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EncryptionMode {
-    /// Never use TLS.
+pub(super) enum EncryptionMode {
+    /// Use TLS only if the server requires it.
     Never,
     /// Use TLS if the server supports it.
     Preferred,
@@ -108,11 +108,23 @@ impl DataSource {
             certificate_file: String::new(),
             server_name: String::new(),
         };
+        // An explicit value overrides the default that `encrypt` implies, in either order.
+        let mut trusts_all = None;
         for parameter in parameters.split('&').filter(|text| !text.is_empty()) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             let plain = |text: &str| decoded(&text.replace('+', " "));
-            source.set(&plain(name).to_lowercase(), plain(value))?;
+            match &*plain(name).to_lowercase() {
+                "trustservercertificate" => {
+                    trusts_all = Some(matches!(&*plain(value).to_lowercase(), "true" | "1" | "t"));
+                }
+                name => source.set(name, plain(value))?,
+            }
         }
+        let is_optional = matches!(
+            source.encryption,
+            EncryptionMode::Never | EncryptionMode::Preferred
+        );
+        source.trusts_all = trusts_all.unwrap_or(is_optional);
         if source.host.is_empty() {
             return Err(SourceError::NoHost);
         }
@@ -152,10 +164,6 @@ impl DataSource {
                         return Err(SourceError::Encrypt);
                     }
                 };
-                self.trusts_all &= self.encryption == EncryptionMode::Preferred;
-            }
-            "trustservercertificate" => {
-                self.trusts_all = matches!(&*value.to_lowercase(), "true" | "1" | "t");
             }
             "certificate" => self.certificate_file = value,
             "hostnameincertificate" => self.server_name = value,
