@@ -23,7 +23,9 @@ pub static TABLE: &[Definition] = &[
     exporter::<exporter::github::GitHubSource>("prometheus.exporter.github"),
     exporter::<exporter::kafka::KafkaSource>("prometheus.exporter.kafka"),
     exporter::<exporter::memcached::MemcachedSource>("prometheus.exporter.memcached"),
+    #[cfg(feature = "mongodb")]
     exporter::<exporter::mongodb::MongoDbSource>("prometheus.exporter.mongodb"),
+    #[cfg(feature = "mssql")]
     exporter::<exporter::mssql::SqlServerSource>("prometheus.exporter.mssql"),
     #[cfg(feature = "mysql")]
     exporter::<exporter::mysql::MysqlSource>("prometheus.exporter.mysql"),

@@ -16,8 +16,10 @@ mod glob;
 pub mod kafka;
 mod log_once;
 pub mod memcached;
+#[cfg(feature = "mongodb")]
 pub mod mongodb;
 mod mounts;
+#[cfg(feature = "mssql")]
 pub mod mssql;
 #[cfg(feature = "mysql")]
 pub mod mysql;

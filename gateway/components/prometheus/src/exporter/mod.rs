@@ -12,7 +12,9 @@ pub mod elasticsearch;
 pub mod github;
 pub mod kafka;
 pub mod memcached;
+#[cfg(feature = "mongodb")]
 pub mod mongodb;
+#[cfg(feature = "mssql")]
 pub mod mssql;
 #[cfg(feature = "mysql")]
 pub mod mysql;
