@@ -67,6 +67,10 @@ tier-prometheus: tested
 syslog: tested
 	gateway/tests/syslog/run $(TESTED)
 
+.PHONY: clients
+clients: tested
+	gateway/tests/clients/run $(TESTED) $(CARGO_TARGET_DIR)/tools
+
 exporters: tested
 	original=$$(.ci/gotool $(CARGO_TARGET_DIR)/tools node_exporter github.com/prometheus/node_exporter@v1.10.2); \
 	gateway/tests/exporters_compare/run $(TESTED) $$original
