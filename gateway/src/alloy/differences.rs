@@ -5,6 +5,8 @@
 const KAFKA_PARTITIONS: &str =
     "records with the same key stay together, but in another partition than Alloy chooses";
 const OPERATOR_RESOURCES: &str = "an empty `replacement` or `separator` in a resource takes effect, as in the Prometheus operator";
+const GOOGLE_SOURCES: &str =
+    "Google credentials with an AWS or executable `credential_source` are not supported";
 
 /// Differences by component name, sorted.
 const DIFFERENCES: &[(&str, &str)] = &[
@@ -12,6 +14,12 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "database_observability.postgres",
         "`query_fingerprint` values differ from Alloy's",
     ),
+    (
+        "discovery.consul",
+        "Consul is polled instead of watched, and `server` cannot be a Unix socket",
+    ),
+    ("loki.source.gcplog", GOOGLE_SOURCES),
+    ("otelcol.auth.google", GOOGLE_SOURCES),
     ("otelcol.exporter.kafka", KAFKA_PARTITIONS),
     (
         "otelcol.exporter.prometheus",
@@ -38,6 +46,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
          `global` as their resource",
     ),
     (
+        "prometheus.exporter.consul",
+        "of Consul's environment variables, only `CONSUL_HTTP_TOKEN` and `CONSUL_HTTP_TOKEN_FILE` \
+         are read",
+    ),
+    (
         "prometheus.exporter.github",
         "repositories selected through `organizations` or `users` have no watchers, pull requests \
          or releases",
@@ -49,11 +62,13 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "prometheus.exporter.mongodb",
-        "AWS, Kerberos and OIDC authentication are not supported",
+        "servers before 4.4 and AWS, Kerberos and OIDC authentication are not supported; URI \
+         options apply only to authentication, TLS and direct connections",
     ),
     (
         "prometheus.exporter.mssql",
-        "Windows and Entra authentication are not supported",
+        "Windows and Entra authentication and `failoverpartner` are not supported; `certificate` \
+         adds to the system's CAs, and `encrypt=false` does not verify the server",
     ),
     (
         "prometheus.exporter.oracledb",
@@ -80,6 +95,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "pyroscope.java",
         "async-profiler is not embedded in the binary: install it, or use the container image",
+    ),
+    (
+        "remote.vault",
+        "`VAULT_AGENT_ADDR`, `VAULT_HEADERS`, `VAULT_RATE_LIMIT` and `VAULT_SRV_LOOKUP` are not read",
     ),
 ];
 
