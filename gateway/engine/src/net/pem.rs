@@ -59,7 +59,10 @@ pub(super) struct FileStamp {
 
 impl PemSource {
     /// Returns the text, with each line trimmed.
-    fn read(&self) -> Result<String, PemError> {
+    ///
+    /// # Errors
+    /// If the file cannot be read or is in DER format.
+    pub fn read(&self) -> Result<String, PemError> {
         let text = match self {
             Self::File(path) => std::fs::read(path).map_err(|source| PemError::Read {
                 path: path.clone(),

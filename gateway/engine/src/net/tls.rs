@@ -201,6 +201,16 @@ impl ClientTls {
         }
     }
 
+    /// The settings, for a client that does not use rustls.
+    pub fn settings(&self) -> &TlsSettings {
+        &self.settings
+    }
+
+    /// Whether verification of the server certificate is disabled.
+    pub fn skips_verification(&self) -> bool {
+        self.skip_verify
+    }
+
     /// The configuration for a new connection.
     ///
     /// # Errors
