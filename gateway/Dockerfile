@@ -2,9 +2,9 @@
 # The default target is the gateway; `--target load` is the load generator.
 
 FROM rust:1.95-bookworm AS build
-# RocksDB is compiled from source, and libclang generates its bindings.
+# RocksDB is compiled from source, and libclang generates its bindings. OpenSSL, for librdkafka, needs Perl.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends clang libclang-dev \
+    && apt-get install --yes --no-install-recommends clang libclang-dev perl \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
