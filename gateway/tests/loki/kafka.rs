@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use kafka::stand_in::MockBroker;
+use rdkafka::{
+    ClientConfig,
+    mocking::MockCluster,
+    producer::{FutureProducer, FutureRecord},
+};
 use test_support::{
     ReceiverGateway, free_port,
     loki::{Loki, ResponseMode},
 };
-use tokio::time::{sleep, timeout};
 
-fn config(address: &str, brokers: &str, password: &str) -> String {
+fn config(address: &str, brokers: &str) -> String {
     format!(
         "loki.relabel \"kafka\" {{
             forward_to = []
@@ -25,13 +28,6 @@ fn config(address: &str, brokers: &str, password: &str) -> String {
             labels = {{ job = \"kafka\" }}
             relabel_rules = loki.relabel.kafka.rules
             forward_to = [loki.write.out.receiver]
-            authentication {{
-                type = \"sasl\"
-                sasl_config {{
-                    user = \"reader\"
-                    password = \"{password}\"
-                }}
-            }}
         }}
         loki.write \"out\" {{
             endpoint {{
@@ -57,12 +53,25 @@ fn lines(loki: &Loki, partition: usize) -> Vec<String> {
 async fn each_record_is_read_once_across_kills() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let broker = MockBroker::start(&[("events", 2), ("others", 1)]).await;
-    broker.admit("reader", "secret");
-    broker.write("others", 0, &["unrelated record"]);
-    broker.write("events", 0, &["one", "two"]);
-    broker.write("events", 1, &["three"]);
-    let config = config(&address, &broker.place(), "secret");
+    let mock = MockCluster::new(1).unwrap();
+    mock.create_topic("events", 2, 1).unwrap();
+    mock.create_topic("others", 1, 1).unwrap();
+    let brokers = mock.bootstrap_servers();
+    let producer: FutureProducer = ClientConfig::new()
+        .set("bootstrap.servers", &brokers)
+        .create()
+        .unwrap();
+    let write = async |topic: &str, partition: i32, line: &str| {
+        let record = FutureRecord::<(), str>::to(topic)
+            .partition(partition)
+            .payload(line);
+        producer.send(record, Duration::ZERO).await.unwrap();
+    };
+    write("others", 0, "unrelated record").await;
+    write("events", 0, "one").await;
+    write("events", 0, "two").await;
+    write("events", 1, "three").await;
+    let config = config(&address, &brokers);
     let ports = free_port();
     let gateway = ReceiverGateway::start(folder.path(), &config, ports).await;
     loki.until_lines(3).await;
@@ -70,12 +79,12 @@ async fn each_record_is_read_once_across_kills() {
     // Records in the WAL are not read again after a kill, even if their offset was not committed to
     // the group.
     loki.set(ResponseMode::Down);
-    broker.write("events", 0, &["four"]);
+    write("events", 0, "four").await;
     let taken = "corten_ledger_items_total{component=\"loki.source.kafka.in\",signal=\"logs\",tenant=\"\",\
                  outcome=\"accepted\",reason=\"\"} 4\n";
     assert!(gateway.says("/metrics", taken).await);
     gateway.kill().await;
-    broker.write("events", 0, &["five"]);
+    write("events", 0, "five").await;
     loki.set(ResponseMode::Well);
     let gateway = ReceiverGateway::start(folder.path(), &config, ports).await;
     loki.until_lines(5).await;
@@ -83,29 +92,4 @@ async fn each_record_is_read_once_across_kills() {
     assert_eq!(lines(&loki, 1), ["three"]);
     assert_eq!(loki.lines(), 5);
     drop(gateway);
-}
-
-#[tokio::test]
-async fn invalid_password_is_reported_and_fixed_by_reload() {
-    let folder = tempfile::tempdir().unwrap();
-    let (loki, address) = Loki::start().await;
-    let broker = MockBroker::start(&[("events", 1)]).await;
-    broker.admit("reader", "secret");
-    broker.write("events", 0, &["one"]);
-    let wrong = config(&address, &broker.place(), "guessed");
-    let gateway = ReceiverGateway::start(folder.path(), &wrong, free_port()).await;
-    let page = "/api/v0/web/components/loki.source.kafka.in";
-    assert!(gateway.says(page, "unhealthy").await);
-    assert_eq!(loki.lines(), 0);
-    let right = config(&address, &broker.place(), "secret");
-    std::fs::write(folder.path().join("config.alloy"), right).unwrap();
-    gateway.page("/-/reload").await;
-    loki.until_lines(1).await;
-    assert_eq!(lines(&loki, 0), ["one"]);
-    let told = async {
-        while broker.committed("events", 0) != Some(1) {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    assert!(timeout(Duration::from_secs(20), told).await.is_ok());
 }

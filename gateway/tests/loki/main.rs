@@ -7,6 +7,7 @@ mod docker;
 mod filelog;
 mod files;
 mod k8sattributes;
+#[cfg(feature = "kafka")]
 mod kafka;
 mod kubernetes;
 mod process;

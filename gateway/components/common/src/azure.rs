@@ -2,11 +2,9 @@
 
 use std::{
     io,
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use ::kafka::sasl::TokenProvider;
 use bytes::Bytes;
 use engine::{
     boxed,
@@ -240,20 +238,6 @@ impl AzureTokenSource {
             },
         }
     }
-}
-
-/// Returns a Kafka token provider that uses the identity from the environment.
-///
-/// # Errors
-/// Fails if the HTTP client cannot be created.
-pub fn tokens(scopes: &[String]) -> Result<TokenProvider, HttpClientError> {
-    let tenant = String::new();
-    let bank = AzureTokenSource::new(AzureIdentity::Environment { tenant }, AUTHORITY, scopes)?;
-    let bank = Arc::new(bank);
-    Ok(TokenProvider::new(move |_| {
-        let bank = bank.clone();
-        Box::pin(async move { Ok(bank.token().await?.text) })
-    }))
 }
 
 fn encode(text: &str) -> String {

@@ -18,6 +18,7 @@ pub mod handler;
 pub mod hmac;
 pub mod identity;
 pub mod json_size;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod kubernetes;
 pub mod labels;

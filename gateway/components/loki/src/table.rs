@@ -23,6 +23,7 @@ pub static TABLE: &[Definition] = &[
     component::<source::gelf::Component>("loki.source.gelf"),
     component::<source::heroku::Component>("loki.source.heroku"),
     component::<source::journal::Component>("loki.source.journal"),
+    #[cfg(feature = "kafka")]
     component::<source::kafka::Component>("loki.source.kafka"),
     component::<source::kubernetes::Component>("loki.source.kubernetes"),
     component::<source::kubernetes_events::Component>("loki.source.kubernetes_events"),

@@ -1,14 +1,20 @@
 //! Connection blocks shared by `otelcol.exporter.kafka` and `otelcol.receiver.kafka`.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use common::{
-    ArgumentError,
-    kafka::{KafkaConnectionConfig, with_password},
+    ArgumentError, ArgumentWarning,
+    kafka::{tls_provider, with_password},
     sigv4::Sigv4Signer,
 };
 use engine::graph::ComponentError;
-use kafka::sasl::{SaslMechanism, TokenProvider};
+use kafka::{
+    ClusterSettings,
+    sasl::{SaslMechanism, TokenProvider},
+};
 use syntax::Secret;
 
 use super::exporter::blocks::ClientTlsBlock;
@@ -166,6 +172,9 @@ impl AuthenticationBlock {
 /// The SASL mechanism name for Amazon MSK IAM authentication.
 const AWS: &str = "AWS_MSK_IAM_OAUTHBEARER";
 
+/// Shorter than the signature is valid, because temporary credentials can expire first.
+const AWS_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
+
 impl SaslBlock {
     fn check(&self) -> Result<(), String> {
         match (&*self.mechanism, &self.aws_msk) {
@@ -191,9 +200,14 @@ impl SaslBlock {
         let url: http::Uri = url
             .parse()
             .map_err(|_| format!("{region:?} is not a valid AWS region"))?;
-        Ok(SaslMechanism::Token(TokenProvider::new(move |_| {
+        Ok(SaslMechanism::Token(TokenProvider::new(move || {
             let (signer, url) = (signer.clone(), url.clone());
-            Box::pin(async move { Ok(signer.token(&url).await?) })
+            Box::pin(async move {
+                Ok((
+                    signer.token(&url).await?,
+                    SystemTime::now() + AWS_TOKEN_LIFETIME,
+                ))
+            })
         })))
     }
 }
@@ -208,14 +222,33 @@ pub(super) fn access(
     authentication: &AuthenticationBlock,
     tls: Option<&ClientTlsBlock>,
     idle_timeout: Duration,
-) -> Result<KafkaConnectionConfig, ComponentError> {
+) -> Result<ClusterSettings, ComponentError> {
     let tls = tls.or(authentication.tls.as_ref());
     let tls = tls.filter(|tls| !tls.insecure);
-    let tls = tls.map(|tls| Ok::<_, ComponentError>((tls.client(&[])?, tls.server_name())));
-    Ok(KafkaConnectionConfig {
+    let tls =
+        tls.map(|tls| Ok::<_, ComponentError>(tls_provider(tls.client(&[])?, &tls.server_name)));
+    Ok(ClusterSettings {
         tls: tls.transpose()?,
         sasl: authentication.sasl()?,
         idle_timeout,
-        ..KafkaConnectionConfig::new(brokers, client_id)
+        ..ClusterSettings::new(brokers, client_id)
+    })
+}
+
+/// Returns warnings for the TLS settings that the Kafka client cannot apply.
+pub(super) fn tls_warnings(
+    authentication: &AuthenticationBlock,
+    tls: Option<&ClientTlsBlock>,
+) -> Vec<ArgumentWarning> {
+    let block = if tls.is_some() {
+        "tls"
+    } else {
+        "authentication"
+    };
+    let tls = tls
+        .or(authentication.tls.as_ref())
+        .filter(|tls| !tls.insecure);
+    tls.map_or_else(Vec::new, |tls| {
+        common::kafka::tls_warnings(block, &tls.server_name, &tls.min_version, &tls.max_version)
     })
 }

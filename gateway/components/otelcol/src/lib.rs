@@ -6,6 +6,7 @@ pub mod debug_metrics;
 mod decoded;
 pub mod exporter;
 pub mod extension;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod logfmt;
 pub mod output;

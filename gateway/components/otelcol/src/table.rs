@@ -31,6 +31,7 @@ pub static TABLE: &[Definition] = &[
     component::<connector::spanlogs::Component>("otelcol.connector.spanlogs").runs_in_tests(),
     component::<connector::spanmetrics::Component>("otelcol.connector.spanmetrics").runs_in_tests(),
     component::<exporter::debug::Component>("otelcol.exporter.debug"),
+    #[cfg(feature = "kafka")]
     component::<exporter::kafka::Component>("otelcol.exporter.kafka"),
     component::<exporter::loadbalancing::Component>("otelcol.exporter.loadbalancing"),
     component::<exporter::loki::Component>("otelcol.exporter.loki").runs_in_tests(),
@@ -98,6 +99,7 @@ pub static TABLE: &[Definition] = &[
     .patient(),
     component::<receiver::influxdb::Component>("otelcol.receiver.influxdb").patient(),
     component::<receiver::jaeger::Component>("otelcol.receiver.jaeger").patient(),
+    #[cfg(feature = "kafka")]
     component::<receiver::kafka::Component>("otelcol.receiver.kafka").patient(),
     component::<receiver::loki::Component>("otelcol.receiver.loki").runs_in_tests(),
     component::<receiver::otlp::Component>("otelcol.receiver.otlp").patient(),

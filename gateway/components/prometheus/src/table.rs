@@ -21,6 +21,7 @@ pub static TABLE: &[Definition] = &[
     exporter::<exporter::dnsmasq::DnsmasqSource>("prometheus.exporter.dnsmasq"),
     exporter::<exporter::elasticsearch::ElasticsearchSource>("prometheus.exporter.elasticsearch"),
     exporter::<exporter::github::GitHubSource>("prometheus.exporter.github"),
+    #[cfg(feature = "kafka")]
     exporter::<exporter::kafka::KafkaSource>("prometheus.exporter.kafka"),
     exporter::<exporter::memcached::MemcachedSource>("prometheus.exporter.memcached"),
     #[cfg(feature = "mongodb")]

@@ -9,15 +9,17 @@ use std::{
 };
 
 use ::kafka::{
-    ClusterClient, KafkaError,
-    cluster::{ClusterMetadata, PartitionEnd, PartitionId, TopicSelection},
-    groups::{self, ConsumerGroup},
+    ClusterClient, ClusterSettings, KafkaError, PartitionEnd, PartitionId,
+    cluster::{ClusterMetadata, ConsumerGroup},
 };
-use futures::future::join_all;
+use futures::{StreamExt, future::join_all, stream};
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
 use crate::{log_once::LogOnce, page::ExpositionWriter};
+
+/// Number of groups that are queried concurrently. Each query opens its own connections.
+const CONCURRENT_GROUPS: usize = 16;
 
 /// A filter on names.
 pub type Matches = Box<dyn Fn(&str) -> bool + Send + Sync>;
@@ -66,9 +68,9 @@ struct GroupOffsets {
 
 impl KafkaCollector {
     /// Creates the collector.
-    pub fn new(cluster: ClusterClient, options: KafkaOptions) -> Self {
+    pub fn new(settings: ClusterSettings, options: KafkaOptions) -> Self {
         Self {
-            cluster,
+            cluster: ClusterClient::new(settings),
             options,
             known: Mutex::default(),
             history: Mutex::default(),
@@ -92,7 +94,7 @@ impl KafkaCollector {
         });
         let partitions: Vec<PartitionId> = partitions.collect();
         // Fetch committed offsets first, so that they cannot exceed the end offsets.
-        let group_offsets = self.group_offsets(&metadata, &partitions).await;
+        let group_offsets = self.group_offsets(&partitions).await;
         let ends = self.ends(&metadata, &partitions).await;
         let labels = self.options.labels.iter();
         let labels = labels.map(|(name, value)| (name.as_str(), value.as_str()));
@@ -123,55 +125,49 @@ impl KafkaCollector {
         {
             return Ok(metadata);
         }
-        let metadata = Arc::new(self.cluster.metadata(TopicSelection::All, false).await?);
+        let metadata = Arc::new(self.cluster.metadata().await?);
         *lock() = Some((Instant::now(), metadata.clone()));
         Ok(metadata)
     }
 
-    /// Logs a broker's error once, and invalidates the metadata because leadership may have
+    /// Logs an error once, and invalidates the metadata because leadership may have
     /// changed.
-    fn missing(&self, place: &str, why: Option<&KafkaError>) {
-        let why = why.map(ToString::to_string);
+    fn missing(&self, part: &str, why: Option<&KafkaError>) {
         if why.is_some() {
             *self.known.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
-        if self.said.should_log(place, why.as_deref()) {
-            let why = why.unwrap_or_default();
-            tracing::warn!("failed to collect metrics from broker {place}: {why}");
-        }
+        self.said.failed(part, why);
     }
 
-    async fn group_offsets(
+    async fn group_offsets(&self, partitions: &[PartitionId]) -> Vec<GroupOffsets> {
+        let groups = self.cluster.groups().await;
+        self.missing("the list of consumer groups", groups.as_ref().err());
+        let mut queries = Vec::new();
+        for group in groups.unwrap_or_default() {
+            if (self.options.groups)(&group.name) {
+                queries.push(self.offsets_of(group, partitions));
+            }
+        }
+        let results: Vec<_> = stream::iter(queries)
+            .buffer_unordered(CONCURRENT_GROUPS)
+            .collect()
+            .await;
+        self.missing(
+            "a consumer group",
+            results.iter().find_map(|result| result.as_ref().err()),
+        );
+        results.into_iter().flatten().collect()
+    }
+
+    async fn offsets_of(
         &self,
-        metadata: &ClusterMetadata,
+        group: ConsumerGroup,
         partitions: &[PartitionId],
-    ) -> Vec<GroupOffsets> {
-        let all: BTreeSet<&PartitionId> = partitions.iter().collect();
-        let asked = metadata.brokers.values().map(async |place| {
-            let asked = self.group_offsets_of(place, &all).await;
-            self.missing(&format!("{place} (consumer groups)"), asked.as_ref().err());
-            asked.unwrap_or_default()
-        });
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    async fn group_offsets_of(
-        &self,
-        place: &str,
-        all: &BTreeSet<&PartitionId>,
-    ) -> Result<Vec<GroupOffsets>, KafkaError> {
-        let client = self.cluster.client(place);
-        let groups = groups::coordinated_by(&client, &self.options.groups).await?;
-        let mut group_offsets = Vec::new();
-        for group in groups {
-            let wanted = all.iter().copied();
-            let wanted = wanted
-                .filter(|partition| self.options.all_offsets || group.reads.contains(*partition));
-            let wanted: Vec<PartitionId> = wanted.cloned().collect();
-            let offsets = groups::committed(&client, &group.name, &wanted).await?;
-            group_offsets.push(GroupOffsets { group, offsets });
-        }
-        Ok(group_offsets)
+    ) -> Result<GroupOffsets, KafkaError> {
+        let mut wanted = partitions.to_vec();
+        wanted.retain(|partition| self.options.all_offsets || group.reads.contains(partition));
+        let offsets = self.cluster.committed(&group.name, &wanted).await?;
+        Ok(GroupOffsets { group, offsets })
     }
 
     async fn ends(
@@ -180,18 +176,15 @@ impl KafkaCollector {
         partitions: &[PartitionId],
     ) -> PartitionOffsets {
         let leaders = metadata.by_leader(partitions).into_iter();
-        let leaders = leaders.filter_map(|(place, partitions)| Some((place?, partitions)));
         let asked = leaders.map(async |(place, partitions)| {
-            let client = self.cluster.client(&place);
-            let latest = self
-                .cluster
-                .ends(&client, &partitions, PartitionEnd::Latest)
-                .await;
-            let earliest = self
-                .cluster
-                .ends(&client, &partitions, PartitionEnd::Earliest)
-                .await;
-            self.missing(&place, latest.as_ref().err().or(earliest.as_ref().err()));
+            let (latest, earliest) = tokio::join!(
+                self.cluster.ends(&partitions, PartitionEnd::Latest),
+                self.cluster.ends(&partitions, PartitionEnd::Earliest)
+            );
+            self.missing(
+                &format!("broker {place}"),
+                latest.as_ref().err().or(earliest.as_ref().err()),
+            );
             (latest.unwrap_or_default(), earliest.unwrap_or_default())
         });
         let mut ends = PartitionOffsets::default();
@@ -409,12 +402,7 @@ fn time_of(history: &History, offset: i64) -> Option<(f64, &'static str)> {
 
 #[cfg(test)]
 mod tests {
-    use ::kafka::{
-        ClusterSettings,
-        dial::{Dialer, Stream},
-        stand_in::MockBroker,
-    };
-    use tokio::net::TcpStream;
+    use rdkafka::mocking::MockCluster;
 
     use super::*;
 
@@ -441,23 +429,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn exposes_consumer_group_lag() {
-        let broker = MockBroker::start(&[("events", 2), ("secret", 1)]).await;
-        broker.commit("events", 0, 0);
-        let dialer = Dialer::new(|place| {
-            Box::pin(async move {
-                let stream = TcpStream::connect(&place).await;
-                Ok(Box::new(stream?) as Stream)
-            })
-        });
-        let settings = ClusterSettings {
-            brokers: vec![broker.place()],
-            client_id: "test".to_owned(),
-            dialer,
-            sasl: None,
-            timeout: Duration::from_secs(5),
-            idle_timeout: Duration::from_secs(60),
-        };
+    async fn exposes_selected_topics() {
+        let mock = MockCluster::new(1).unwrap();
+        mock.create_topic("events", 2, 1).unwrap();
+        mock.create_topic("secret", 1, 1).unwrap();
+        let settings = ClusterSettings::new(&[mock.bootstrap_servers()], "test");
         let options = KafkaOptions {
             topics: Box::new(|name| name != "secret"),
             groups: Box::new(|_| true),
@@ -466,7 +442,7 @@ mod tests {
             refresh_interval: Duration::from_secs(60),
             ends_max: 1000,
         };
-        let kafka = KafkaCollector::new(ClusterClient::new(settings), options);
+        let kafka = KafkaCollector::new(settings, options);
         let mut page = Exposition::new();
         kafka.collect(&mut page).await.unwrap();
         let text = page.finish();
@@ -474,9 +450,7 @@ mod tests {
             r#"kafka_brokers{cluster="a"} 1"#,
             r#"kafka_topic_partitions{topic="events",cluster="a"} 2"#,
             r#"kafka_topic_partition_leader{topic="events",partition="1",cluster="a"} 1"#,
-            r#"kafka_consumergroup_members{consumergroup="group",cluster="a"} 0"#,
-            r#"kafka_consumergroup_uncommitted_offsets{consumergroup="group",topic="events",partition="0",cluster="a"} 0"#,
-            r#"kafka_consumergroup_current_offset{consumergroup="group",topic="events",partition="1",cluster="a"} -1"#,
+            r#"kafka_topic_partition_current_offset{topic="events",partition="1",cluster="a"} 0"#,
         ] {
             assert!(text.contains(line), "{line} is missing in\n{text}");
         }

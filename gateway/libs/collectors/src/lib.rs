@@ -13,6 +13,7 @@ pub mod elasticsearch;
 mod files;
 pub mod github;
 mod glob;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 mod log_once;
 pub mod memcached;

@@ -1,65 +1,38 @@
-//! Cluster metadata: brokers, partition leaders and group coordinators.
+//! Queries a cluster's topics, offsets and consumer groups.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use kafka_protocol::{
-    ResponseError,
-    messages::{
-        FindCoordinatorRequest, GroupId, ListOffsetsRequest, MetadataRequest, MetadataResponse,
-        TopicName,
-        list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
-        metadata_request::MetadataRequestTopic,
-    },
-    protocol::{Request, StrBytes},
+use bytes::Buf;
+use rdkafka::{
+    Offset,
+    consumer::{BaseConsumer, Consumer},
+    error::KafkaResult,
+    metadata::Metadata,
 };
 
-use tokio::time::sleep;
+use crate::{
+    ClusterSettings, ErrorCode, KafkaError, PartitionEnd, PartitionId,
+    context::CallbackContext,
+    detached::{self, DetachedDrop},
+    lock,
+    partition::{offsets, to_list},
+    tls::TlsOptions,
+};
 
-use crate::{KafkaError, boxed, dial::Dialer, sasl::SaslMechanism, wire::BrokerClient};
-
-/// Number of attempts to find a group coordinator.
-const ATTEMPTS: u32 = 20;
-
-/// The backoff between those attempts.
-const BACKOFF: Duration = Duration::from_millis(250);
-
-/// Connection settings for a cluster.
-#[derive(Clone, Debug)]
-pub struct ClusterSettings {
-    /// Bootstrap brokers as `host:port`.
-    pub brokers: Vec<String>,
-    /// The client ID, used in the brokers' logs and quotas.
-    pub client_id: String,
-    /// Opens connections.
-    pub dialer: Dialer,
-    /// SASL credentials, if required.
-    pub sasl: Option<SaslMechanism>,
-    /// Timeout for connecting and for each response.
-    pub timeout: Duration,
-    /// A connection idle for longer is not reused. Brokers close idle connections after ten
-    /// minutes.
-    pub idle_timeout: Duration,
-}
-
-/// A partition of a topic.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PartitionId {
-    /// The topic.
-    pub topic: Arc<str>,
-    /// The partition number.
-    pub number: i32,
-}
+/// How often a client's polling thread checks whether the client is still in use.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A cluster's metadata.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterMetadata {
     /// Broker addresses by ID.
     pub brokers: BTreeMap<i32, String>,
-    /// The requested topics that exist.
+    /// The topics that the client is authorized to see.
     pub topics: BTreeMap<Arc<str>, Vec<PartitionReplicas>>,
 }
 
@@ -76,241 +49,223 @@ pub struct PartitionReplicas {
     pub in_sync: Vec<i32>,
 }
 
-/// An end of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PartitionEnd {
-    /// The oldest retained record.
-    Earliest,
-    /// The offset after the newest record.
-    Latest,
-}
-
-/// Selects topics for a metadata request.
-#[derive(Clone, Copy, Debug)]
-pub enum TopicSelection<'a> {
-    /// All topics that the client is authorized to see.
-    All,
-    /// The named topics.
-    Named(&'a [String]),
+/// A consumer group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerGroup {
+    /// The group ID.
+    pub name: String,
+    /// The number of members.
+    pub members: usize,
+    /// The partitions currently assigned to its members.
+    pub reads: BTreeSet<PartitionId>,
 }
 
 /// A cluster client that connects on demand.
 #[derive(Debug)]
 pub struct ClusterClient {
-    settings: Arc<ClusterSettings>,
-    clients: Mutex<HashMap<String, Arc<BrokerClient>>>,
-    /// The broker addresses from the last metadata response.
-    known: Mutex<BTreeSet<String>>,
+    settings: ClusterSettings,
+    shared: Mutex<Option<Arc<QueryClient>>>,
 }
 
 impl ClusterClient {
     /// Creates a client without connecting.
     pub fn new(settings: ClusterSettings) -> Self {
         Self {
-            settings: Arc::new(settings),
-            clients: Mutex::default(),
-            known: Mutex::default(),
+            settings,
+            shared: Mutex::default(),
         }
     }
 
-    /// Returns the shared connection to a `host:port`.
-    pub fn client(&self, place: &str) -> Arc<BrokerClient> {
-        let mut clients = lock(&self.clients);
-        if let Some(client) = clients.get(place) {
-            return client.clone();
-        }
-        let client = Arc::new(self.dedicated_client(place));
-        clients.insert(place.to_owned(), client.clone());
-        client
-    }
-
-    /// Returns a dedicated connection, for long-polling requests.
-    pub fn dedicated_client(&self, place: &str) -> BrokerClient {
-        BrokerClient::new(place.to_owned(), self.settings.clone())
-    }
-
-    /// Sends a request to each known broker until one responds.
-    async fn send_to_any<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
-        let known = lock(&self.known).clone();
-        let first = self.settings.brokers.iter().cloned();
-        let mut last = KafkaError::Unreachable("no brokers are configured".to_owned());
-        let mut asked = BTreeSet::new();
-        for place in first.chain(known) {
-            if !asked.insert(place.clone()) {
-                continue;
-            }
-            match self.client(&place).send(request).await {
-                Ok(answer) => return Ok(answer),
-                // Other brokers would reject the credentials too.
-                Err(refused @ KafkaError::Unauthenticated(_)) => return Err(refused),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
-    }
-
-    /// Fetches the metadata of the cluster and of `topics`. With `create`, missing topics are
-    /// created if the cluster allows it.
+    /// Fetches the metadata of the cluster and of all topics.
     ///
     /// # Errors
     /// If no broker responds.
-    pub async fn metadata(
-        &self,
-        topics: TopicSelection<'_>,
-        create: bool,
-    ) -> Result<ClusterMetadata, KafkaError> {
-        let topics = match topics {
-            TopicSelection::All => None,
-            TopicSelection::Named(names) => Some(names.iter().map(|name| topic(name)).collect()),
-        };
-        let request = MetadataRequest::default()
-            .with_topics(topics)
-            .with_allow_auto_topic_creation(create);
-        self.describe(request).await
+    pub async fn metadata(&self) -> Result<ClusterMetadata, KafkaError> {
+        let metadata = self
+            .shared()?
+            .query(|client, timeout| client.fetch_metadata(None, timeout));
+        Ok(ClusterMetadata::read(&metadata.await?))
     }
 
-    #[boxed]
-    async fn describe(&self, request: MetadataRequest) -> Result<ClusterMetadata, KafkaError> {
-        let metadata = ClusterMetadata::read(&self.send_to_any(&request).await?);
-        let places = metadata.brokers.values().cloned().collect();
-        *lock(&self.known) = places;
-        Ok(metadata)
-    }
-
-    /// Returns a dedicated connection to the group's coordinator.
+    /// Fetches the earliest or latest offsets of partitions.
     ///
     /// # Errors
-    /// If no coordinator is available.
-    #[boxed]
-    pub async fn coordinator(&self, group: &GroupId) -> Result<BrokerClient, KafkaError> {
-        let request = FindCoordinatorRequest::default().with_key(group.0.clone());
-        let mut attempt = 1;
-        loop {
-            let answer = self.send_to_any(&request).await?;
-            match KafkaError::check(answer.error_code) {
-                Ok(()) => return Ok(self.dedicated_client(&place(&answer.host, answer.port))),
-                // The first group of a cluster must wait for the offsets topic to be created.
-                Err(KafkaError::Answer(answer)) if answer.is_retriable() && attempt < ATTEMPTS => {
-                    sleep(BACKOFF).await;
-                    attempt += 1;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Fetches the earliest or latest offsets of partitions that one broker leads. Partitions that
-    /// it does not know are omitted.
-    ///
-    /// # Errors
-    /// If the broker does not respond.
-    #[boxed]
+    /// If the leader of any partition does not respond.
     pub async fn ends(
         &self,
-        client: &BrokerClient,
         partitions: &[PartitionId],
         end: PartitionEnd,
-    ) -> Result<HashMap<PartitionId, i64>, KafkaError> {
-        let timestamp = match end {
-            PartitionEnd::Earliest => -2,
-            PartitionEnd::Latest => -1,
-        };
-        let topics = by_topic(partitions).into_iter().map(|(name, numbers)| {
-            let partition = |number| {
-                ListOffsetsPartition::default()
-                    .with_partition_index(number)
-                    .with_timestamp(timestamp)
-            };
-            ListOffsetsTopic::default()
-                .with_name(topic_name(&name))
-                .with_partitions(numbers.into_iter().map(partition).collect())
+    ) -> Result<BTreeMap<PartitionId, i64>, KafkaError> {
+        let list = to_list(partitions, |_| end.offset());
+        let list = self
+            .shared()?
+            .query(|client, timeout| client.offsets_for_times(list, timeout));
+        Ok(offsets(&list.await?))
+    }
+
+    /// Lists the consumer groups.
+    ///
+    /// # Errors
+    /// If any broker does not respond.
+    pub async fn groups(&self) -> Result<Vec<ConsumerGroup>, KafkaError> {
+        let groups = self.shared()?.query(|client, timeout| {
+            let list = client.fetch_group_list(None, timeout)?;
+            let groups = list.groups().iter().map(|group| ConsumerGroup {
+                name: group.name().to_owned(),
+                members: group.members().len(),
+                reads: group
+                    .members()
+                    .iter()
+                    .filter_map(|member| decode_assignment(member.assignment()?))
+                    .flatten()
+                    .collect(),
+            });
+            Ok(groups.collect())
         });
-        let request = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_topics(topics.collect());
-        let answer = client.send(&request).await?;
-        let mut ends = HashMap::new();
-        for topic in &answer.topics {
-            let name: Arc<str> = Arc::from(&**topic.name);
-            for partition in &topic.partitions {
-                if KafkaError::check(partition.error_code).is_ok() {
-                    let (topic, number) = (name.clone(), partition.partition_index);
-                    ends.insert(PartitionId { topic, number }, partition.offset);
-                }
-            }
+        groups.await
+    }
+
+    /// Fetches a group's committed offsets, omitting partitions that have none.
+    ///
+    /// # Errors
+    /// If the group's coordinator does not respond.
+    pub async fn committed(
+        &self,
+        group: &str,
+        partitions: &[PartitionId],
+    ) -> Result<BTreeMap<PartitionId, i64>, KafkaError> {
+        if partitions.is_empty() {
+            return Ok(BTreeMap::new());
         }
-        Ok(ends)
+        let list = to_list(partitions, |_| Offset::Invalid);
+        // `rdkafka` only fetches the offsets of a client's own group. This client never joins it.
+        let client = QueryClient::start(&self.settings, Some(group))?;
+        let list = client.query(|client, timeout| client.committed_offsets(list, timeout));
+        Ok(offsets(&list.await?))
+    }
+
+    fn shared(&self) -> Result<Arc<QueryClient>, KafkaError> {
+        let tls = self.settings.current_tls()?;
+        let mut shared = lock(&self.shared);
+        match &*shared {
+            Some(client) if client.tls == tls => Ok(client.clone()),
+            _ => Ok(shared
+                .insert(QueryClient::start(&self.settings, None)?)
+                .clone()),
+        }
+    }
+}
+
+/// A consumer that is only used for queries.
+struct QueryClient {
+    consumer: DetachedDrop<BaseConsumer<CallbackContext<()>>>,
+    tls: Option<Arc<TlsOptions>>,
+    timeout: Duration,
+}
+
+impl QueryClient {
+    fn start(settings: &ClusterSettings, group: Option<&str>) -> Result<Arc<Self>, KafkaError> {
+        let tls = settings.current_tls()?;
+        let mut config = settings.config(tls.as_deref());
+        config
+            .set("enable.auto.commit", "false")
+            .set("isolation.level", "read_uncommitted");
+        if let Some(group) = group {
+            config.set("group.id", group);
+        }
+        let consumer = config.create_with_context(CallbackContext::new(settings, ()))?;
+        let client = Arc::new(Self {
+            consumer: DetachedDrop::new(consumer),
+            tls,
+            timeout: settings.timeout,
+        });
+        // Logs and errors are queued until they are polled.
+        let weak = Arc::downgrade(&client);
+        detached::spawn(move || {
+            while let Some(client) = weak.upgrade() {
+                client.consumer.poll(POLL_INTERVAL);
+            }
+        })?;
+        Ok(client)
+    }
+
+    async fn query<T: Send + 'static>(
+        self: Arc<Self>,
+        query: impl FnOnce(&BaseConsumer<CallbackContext<()>>, Duration) -> KafkaResult<T>
+        + Send
+        + 'static,
+    ) -> Result<T, KafkaError> {
+        detached::run(move || {
+            query(&self.consumer, self.timeout)
+                .map_err(|error| self.consumer.context().with_cause(error))
+        })
+        .await
+    }
+}
+
+impl fmt::Debug for QueryClient {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("QueryClient")
+            .finish_non_exhaustive()
     }
 }
 
 impl ClusterMetadata {
-    fn read(answer: &MetadataResponse) -> Self {
-        let brokers = answer.brokers.iter();
-        let topics = answer.topics.iter().filter_map(|topic| {
-            let is_there = KafkaError::check(topic.error_code).is_ok()
-                || KafkaError::check(topic.error_code)
-                    == Err(KafkaError::Answer(ResponseError::LeaderNotAvailable));
-            let name = topic.name.as_ref().filter(|_| is_there)?;
-            let partitions = topic.partitions.iter().map(|partition| PartitionReplicas {
-                number: partition.partition_index,
-                leader: Some(partition.leader_id.0).filter(|id| *id >= 0),
-                all: partition.replica_nodes.iter().map(|id| id.0).collect(),
-                in_sync: partition.isr_nodes.iter().map(|id| id.0).collect(),
-            });
+    fn read(metadata: &Metadata) -> Self {
+        let brokers = metadata
+            .brokers()
+            .iter()
+            .map(|broker| (broker.id(), address(broker.host(), broker.port())));
+        let topics = metadata.topics().iter().filter(|topic| {
+            matches!(
+                topic.error().map(ErrorCode::from),
+                None | Some(ErrorCode::LeaderNotAvailable)
+            )
+        });
+        let topics = topics.map(|topic| {
+            let partitions = topic
+                .partitions()
+                .iter()
+                .map(|partition| PartitionReplicas {
+                    number: partition.id(),
+                    leader: Some(partition.leader()).filter(|id| *id >= 0),
+                    all: partition.replicas().to_vec(),
+                    in_sync: partition.isr().to_vec(),
+                });
             let mut partitions: Vec<_> = partitions.collect();
             partitions.sort_by_key(|partition| partition.number);
-            Some((Arc::from(&***name), partitions))
+            (topic.name().into(), partitions)
         });
         Self {
-            brokers: brokers
-                .map(|broker| (broker.node_id.0, place(&broker.host, broker.port)))
-                .collect(),
+            brokers: brokers.collect(),
             topics: topics.collect(),
         }
     }
 
-    /// Returns the address of a partition's leader.
-    pub fn leader(&self, partition: &PartitionId) -> Option<&str> {
+    fn leader(&self, partition: &PartitionId) -> Option<&String> {
         let partitions = self.topics.get(&partition.topic)?;
-        let found = partitions
-            .iter()
-            .find(|known| known.number == partition.number)?;
-        Some(self.brokers.get(&found.leader?)?)
+        let index = partitions.binary_search_by_key(&partition.number, |known| known.number);
+        self.brokers.get(&partitions[index.ok()?].leader?)
     }
 
-    /// Groups partitions by leader address, with `None` for those without a leader.
-    pub fn by_leader<'p>(
-        &self,
-        partitions: impl IntoIterator<Item = &'p PartitionId>,
-    ) -> BTreeMap<Option<String>, Vec<PartitionId>> {
-        let mut leaders: BTreeMap<Option<String>, Vec<PartitionId>> = BTreeMap::new();
+    /// Groups partitions by leader address, omitting those without a leader.
+    pub fn by_leader(&self, partitions: &[PartitionId]) -> BTreeMap<String, Vec<PartitionId>> {
+        let mut leaders = BTreeMap::<_, Vec<_>>::new();
         for partition in partitions {
-            let leader = self.leader(partition).map(str::to_owned);
-            leaders.entry(leader).or_default().push(partition.clone());
+            if let Some(leader) = self.leader(partition) {
+                leaders
+                    .entry(leader.clone())
+                    .or_default()
+                    .push(partition.clone());
+            }
         }
         leaders
     }
 }
 
-/// Groups partition numbers by topic.
-pub(crate) fn by_topic(partitions: &[PartitionId]) -> BTreeMap<Arc<str>, Vec<i32>> {
-    let mut topics: BTreeMap<Arc<str>, Vec<i32>> = BTreeMap::new();
-    for PartitionId { topic, number } in partitions {
-        topics.entry(topic.clone()).or_default().push(*number);
-    }
-    topics
-}
-
-pub(crate) fn topic_name(name: &str) -> TopicName {
-    TopicName(StrBytes::from_string(name.to_owned()))
-}
-
-fn topic(name: &str) -> MetadataRequestTopic {
-    MetadataRequestTopic::default().with_name(Some(topic_name(name)))
-}
-
 /// Formats `host:port`, with brackets around an IPv6 address.
-fn place(host: &str, port: i32) -> String {
+fn address(host: &str, port: i32) -> String {
     if host.contains(':') && !host.starts_with('[') {
         format!("[{host}]:{port}")
     } else {
@@ -318,6 +273,37 @@ fn place(host: &str, port: i32) -> String {
     }
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+/// Decodes a member's `ConsumerProtocolAssignment`, which `rdkafka` returns as bytes.
+fn decode_assignment(mut bytes: &[u8]) -> Option<Vec<PartitionId>> {
+    let _version = bytes.try_get_i16().ok()?;
+    let mut partitions = Vec::new();
+    for _ in 0..bytes.try_get_i32().ok()? {
+        let length = usize::from(bytes.try_get_u16().ok()?);
+        let topic: Arc<str> = str::from_utf8(bytes.split_off(..length)?).ok()?.into();
+        for _ in 0..bytes.try_get_i32().ok()? {
+            partitions.push(PartitionId {
+                topic: topic.clone(),
+                number: bytes.try_get_i32().ok()?,
+            });
+        }
+    }
+    Some(partitions)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_only_complete_assignments() {
+        let bytes = b"\0\x03\0\0\0\x01\0\x04logs\0\0\0\x02\0\0\0\x05\0\0\0\x07";
+        let expected = [5, 7].map(|number| PartitionId {
+            topic: "logs".into(),
+            number,
+        });
+        assert_eq!(decode_assignment(bytes).unwrap(), expected);
+        for length in 0..bytes.len() {
+            assert_eq!(decode_assignment(&bytes[..length]), None);
+        }
+    }
 }

@@ -1,44 +1,49 @@
-//! Errors of the Kafka client.
+//! Errors of the Kafka clients.
 
-use kafka_protocol::ResponseError;
+use crate::ErrorCode;
 
-/// An error of a function that the caller supplies, such as a dialer, or of the message codec.
+/// An error of a function that the caller supplies, such as a token provider.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A failed request or an error response.
+/// An error of a broker or of librdkafka.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KafkaError {
-    /// Connecting failed, so nothing was sent.
-    #[error("{0}")]
-    Unreachable(String),
-    /// The connection failed, or the response could not be decoded.
-    #[error("{0}")]
-    Broken(String),
-    /// A permanent failure to read or write the data.
-    #[error("{0}")]
-    Unreadable(String),
-    /// Authentication failed.
-    #[error("{0}")]
-    Unauthenticated(String),
-    /// The broker returned an error code.
-    #[error("Kafka returned {0}")]
-    Answer(#[source] ResponseError),
+#[error("{message}")]
+pub struct KafkaError {
+    /// The kind of error.
+    pub code: ErrorCode,
+    message: String,
 }
 
 impl KafkaError {
-    /// Converts a response's error code.
-    ///
-    /// # Errors
-    /// If the code is not 0.
-    pub(crate) fn check(code: i16) -> Result<(), Self> {
-        match ResponseError::try_from_code(code) {
-            None => Ok(()),
-            Some(error) => Err(Self::Answer(error)),
+    /// Creates an error whose message is complete without the code.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
         }
     }
 
-    /// Whether this is the given broker error.
-    pub fn is(&self, answer: ResponseError) -> bool {
-        *self == Self::Answer(answer)
+    /// Whether a broker could not be reached or did not respond in time.
+    pub fn is_unreachable(&self) -> bool {
+        matches!(
+            self.code,
+            ErrorCode::AllBrokersDown
+                | ErrorCode::BrokerTransportFailure
+                | ErrorCode::MessageTimedOut
+                | ErrorCode::OperationTimedOut
+                | ErrorCode::Resolve
+                | ErrorCode::SSL
+        )
+    }
+}
+
+impl From<rdkafka::error::KafkaError> for KafkaError {
+    fn from(error: rdkafka::error::KafkaError) -> Self {
+        let code = error.rdkafka_error_code().unwrap_or(ErrorCode::Fail);
+        match error {
+            // The full message includes the value, which can be a secret.
+            rdkafka::error::KafkaError::ClientConfig(_, reason, ..) => Self::new(code, reason),
+            error => Self::new(code, error.to_string()),
+        }
     }
 }

@@ -1,32 +1,31 @@
-//! A Kafka client: consumer groups, a producer and cluster metadata.
+//! Adapts librdkafka, through the `rdkafka` crate, to async code.
 //!
-//! - [`cluster`] finds brokers, partition leaders and group coordinators. It keeps one connection
-//!   per broker and reopens it after a failure. Requests on a connection are sequential, after TLS
-//!   and SASL.
-//! - [`consumer`] reads its assigned partitions and commits offsets once the records are processed.
-//! - [`producer`] writes records to the partitions that their keys select.
+//! - [`consumer`] reads as a group member and commits offsets once the records are processed.
+//! - [`producer`] writes records, and resumes a write that is retried.
+//! - [`cluster`] queries topics, offsets and consumer groups.
 //!
-//! Messages are encoded by `kafka-protocol`, which is generated from Kafka's definitions. Protocol
-//! versions are negotiated with each broker, so Kafka 2.1 and later and compatible brokers are
-//! supported.
+//! Nothing connects before its first use. Calls into librdkafka that can block run on detached
+//! threads, so an unresponsive broker never delays a reload or shutdown for long.
 
-pub mod balance;
 pub mod cluster;
-pub mod compression;
 pub mod consumer;
-pub mod dial;
+mod context;
+mod detached;
 mod error;
-pub mod groups;
+mod partition;
 pub mod producer;
-pub mod records;
 pub mod sasl;
-#[cfg(feature = "stand-in")]
-pub mod stand_in;
-mod wire;
+mod settings;
+pub mod tls;
 
-pub use cluster::{ClusterClient, ClusterSettings};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use cluster::ClusterClient;
 pub use error::{BoxError, KafkaError};
-pub use kafka_protocol::{ResponseError, messages::ApiKey};
+pub use partition::{PartitionEnd, PartitionId};
+pub use rdkafka::error::RDKafkaErrorCode as ErrorCode;
+pub use settings::{ClusterSettings, IDLE_TIMEOUT};
 
-// Boxing the public futures compiles them once here instead of in every calling crate.
-use async_recursion::async_recursion as boxed;
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,22 +1,28 @@
 //! Kafka connection settings and helpers shared by components.
 
+mod tls;
+
 use std::{sync::Arc, time::Duration};
 
 use engine::{
     graph::{ComponentContext, ComponentError, Health},
-    net::{dial, listener::has_port, tls::ClientTls},
+    net::listener::has_port,
     relabel::{PatternError, search},
 };
-use http::Uri;
 use kafka::{
-    ClusterClient, ClusterSettings,
-    consumer::TopicSubscription,
-    dial::{Dialer, Stream},
-    sasl::{SaslMechanism, ScramHash},
+    consumer::{AssignmentStrategy, TopicSubscription},
+    sasl::{SaslMechanism, TokenProvider},
 };
 use regex::Regex;
-use tokio::time::sleep;
+pub use tls::{tls_provider, tls_warnings};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+
+use crate::{
+    ArgumentWarning,
+    azure::{AUTHORITY, AzureIdentity, AzureTokenSource},
+    blocks::http_client::HttpClientError,
+};
 
 /// An invalid argument of a Kafka component. The message reads on from the argument's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,17 +47,10 @@ pub enum KafkaArgumentError {
     },
 }
 
-/// Timeout for connecting to a broker and for each response. Matches Alloy's clients.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Idle connections older than this are not reused, because brokers close them after ten minutes.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(540);
-
 /// Minimum and maximum backoff after a failure.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// A reader that runs this long without failing is healthy. Longer than the timeout for an
-/// unreachable broker.
+/// The backoff is reset if a reader has run this long without failing.
 const STEADY: Duration = Duration::from_secs(35);
 
 /// Runs `read` until cancelled, restarting it after each failure. An unreachable cluster makes the
@@ -62,80 +61,19 @@ where
 {
     let mut pause = PAUSES.0;
     loop {
-        let ended = {
-            let mut reading = std::pin::pin!(read());
-            tokio::select! {
-                ended = &mut reading => ended,
-                () = sleep(STEADY) => {
-                    ctx.report(Health::healthy("consuming records"));
-                    pause = PAUSES.0;
-                    reading.await
-                }
-            }
-        };
-        let Err(why) = ended else {
+        let started = Instant::now();
+        let Err(why) = read().await else {
             return;
         };
+        if started.elapsed() >= STEADY {
+            pause = PAUSES.0;
+        }
         tracing::warn!(component = %ctx.id(), retry_in = ?pause, "failed to read from Kafka: {why}");
         ctx.report(Health::unhealthy(why));
         if stop.run_until_cancelled(sleep(pause)).await.is_none() {
             return;
         }
         pause = (pause * 2).min(PAUSES.1);
-    }
-}
-
-/// The connection settings for a cluster.
-#[derive(Debug)]
-pub struct KafkaConnectionConfig {
-    pub brokers: Vec<String>,
-    pub client_id: String,
-    /// The TLS settings, and the server name to verify if it differs from the broker's host.
-    pub tls: Option<(Arc<ClientTls>, Option<String>)>,
-    pub sasl: Option<SaslMechanism>,
-    pub idle_timeout: Duration,
-    /// Timeout for connecting and for each response.
-    pub timeout: Duration,
-}
-
-impl KafkaConnectionConfig {
-    /// Creates settings without TLS or SASL.
-    pub fn new(brokers: &[String], client_id: &str) -> Self {
-        Self {
-            brokers: brokers.to_vec(),
-            client_id: client_id.to_owned(),
-            tls: None,
-            sasl: None,
-            idle_timeout: IDLE_TIMEOUT,
-            timeout: TIMEOUT,
-        }
-    }
-
-    /// Creates a client without connecting.
-    pub fn cluster(self) -> ClusterClient {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let (tls, server_name) = self.tls.unzip();
-        let dialer = Arc::new(dial::Dialer::new(dial::DialSettings {
-            tls,
-            server_name: server_name.flatten(),
-            ..dial::DialSettings::default()
-        }));
-        ClusterClient::new(ClusterSettings {
-            brokers: self.brokers,
-            client_id: self.client_id,
-            dialer: Dialer::new(move |place| {
-                let dialer = dialer.clone();
-                Box::pin(async move {
-                    let uri: Uri = format!("{scheme}://{place}/")
-                        .parse()
-                        .map_err(|_| format!("{place:?} is not a valid host:port"))?;
-                    Ok(Box::new(dialer.dial(&uri, None).await?) as Stream)
-                })
-            }),
-            sasl: self.sasl,
-            timeout: self.timeout,
-            idle_timeout: self.idle_timeout,
-        })
     }
 }
 
@@ -162,18 +100,47 @@ pub fn with_password(
     user: &str,
     password: &str,
 ) -> Result<SaslMechanism, KafkaArgumentError> {
-    let (user, password) = (user.to_owned(), password.to_owned());
-    let hash = match mechanism {
-        "PLAIN" => return Ok(SaslMechanism::Plain { user, password }),
-        "SCRAM-SHA-256" => ScramHash::Sha256,
-        "SCRAM-SHA-512" => ScramHash::Sha512,
-        _ => return Err(KafkaArgumentError::Mechanism(mechanism.to_owned())),
-    };
-    Ok(SaslMechanism::Scram {
-        hash,
-        user,
-        password,
+    let known = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
+        .into_iter()
+        .find(|name| *name == mechanism);
+    Ok(SaslMechanism::Password {
+        mechanism: known.ok_or_else(|| KafkaArgumentError::Mechanism(mechanism.to_owned()))?,
+        user: user.to_owned(),
+        password: password.to_owned(),
     })
+}
+
+/// Returns a token provider that uses the Azure identity from the environment.
+///
+/// # Errors
+/// Fails if the HTTP client cannot be created.
+pub fn azure_tokens(scopes: &[String]) -> Result<TokenProvider, HttpClientError> {
+    let identity = AzureIdentity::Environment {
+        tenant: String::new(),
+    };
+    let source = Arc::new(AzureTokenSource::new(identity, AUTHORITY, scopes)?);
+    Ok(TokenProvider::new(move || {
+        let source = source.clone();
+        Box::pin(async move {
+            let token = source.token().await?;
+            Ok((token.text, token.until))
+        })
+    }))
+}
+
+/// Returns a warning on `argument` if the client cannot offer exactly these strategies.
+pub fn strategy_warning(
+    argument: &'static str,
+    strategies: &[AssignmentStrategy],
+) -> Option<ArgumentWarning> {
+    let supported = AssignmentStrategy::supported(strategies);
+    let names: Vec<_> = supported.iter().map(|strategy| strategy.name()).collect();
+    let why = format!(
+        "is treated as {names:?}: the Kafka client does not support \"sticky\", or \
+         \"cooperative-sticky\" together with other strategies. All members of a group must have a \
+         strategy in common"
+    );
+    (supported != strategies).then_some((argument, why))
 }
 
 /// Compiles a topic list. Names that start with `^` are regular expressions.

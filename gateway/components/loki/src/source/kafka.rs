@@ -27,10 +27,13 @@ use std::{
 };
 
 use common::{
-    ArgumentError, azure,
+    ArgumentError, ArgumentWarning,
     blocks::http_client::TlsConfig,
     component_metrics::counter,
-    kafka::{KafkaConnectionConfig, check_brokers, keep_reading, wanted, with_password},
+    kafka::{
+        azure_tokens, check_brokers, keep_reading, strategy_warning, tls_provider, tls_warnings,
+        wanted, with_password,
+    },
 };
 use engine::{
     batch::{Labels, LokiEntry, LokiPayload},
@@ -38,10 +41,11 @@ use engine::{
     relabel::RelabelRules,
 };
 use kafka::{
-    balance::AssignmentStrategy,
-    cluster::{PartitionEnd, PartitionId},
-    consumer::{self, ConsumerOptions, FetchLimits, RecordHandler},
-    records::{ConsumedRecord, FetchedRecords},
+    ClusterSettings, KafkaError, PartitionEnd, PartitionId,
+    consumer::{
+        self, AssignmentStrategy, ConsumedRecord, ConsumerOptions, FetchLimits, FetchedRecords,
+        RecordHandler,
+    },
     sasl::SaslMechanism,
 };
 use prometheus_client::metrics::counter::Counter;
@@ -57,7 +61,7 @@ use super::{
     source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
 };
 
-/// Maximum fetch size. Each fetch is one WAL commit.
+/// Maximum fetch size.
 const FETCH_BYTES: i32 = 4 << 20;
 
 /// Stored in a position if the group has no committed offset.
@@ -65,7 +69,7 @@ const NONE: u64 = u64::MAX;
 
 /// Arguments of `loki.source.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
     /// Bootstrap brokers, as `host:port`.
     #[attr]
@@ -76,7 +80,8 @@ pub struct Arguments {
     /// Topics to consume. A name that starts with `^` is a regular expression.
     #[attr]
     topics: Vec<String>,
-    /// Partition assignment strategy: `range`, `roundrobin` or `sticky`.
+    /// Partition assignment strategy: `range`, `roundrobin` or `cooperative-sticky`. `sticky` is
+    /// treated as `cooperative-sticky`.
     #[attr(default = "range")]
     assignor: String,
     /// Consumer group ID. Partitions are distributed among the members of the group.
@@ -193,7 +198,7 @@ impl SaslConfig {
         }
         match &self.oauth_config {
             Some(config) if config.token_provider == "azure" => {
-                Ok(azure::tokens(&config.scopes).map(SaslMechanism::Token)?)
+                Ok(azure_tokens(&config.scopes).map(SaslMechanism::Token)?)
             }
             Some(config) => Err(format!(
                 "oauth_config.token_provider {:?} is not supported: use \"azure\"",
@@ -217,17 +222,25 @@ impl Arguments {
             .map_err(|why| ArgumentError::new("assignor", why))
     }
 
+    fn warnings(&self) -> Vec<ArgumentWarning> {
+        let mut warnings = self.authentication.tls().map_or_else(Vec::new, |tls| {
+            tls_warnings("authentication", &tls.server_name, &tls.min_version, "")
+        });
+        if let Ok(strategy) = self.strategy() {
+            warnings.extend(strategy_warning("assignor", &[strategy]));
+        }
+        warnings
+    }
+
     fn strategy(&self) -> Result<AssignmentStrategy, String> {
         let strategy = match self.assignor.as_str() {
             "" => Some(AssignmentStrategy::Range),
             name => AssignmentStrategy::named(name),
         };
-        strategy
-            .filter(|strategy| *strategy != AssignmentStrategy::CooperativeSticky)
-            .ok_or_else(|| {
-                let name = &self.assignor;
-                format!("is {name:?}, expected \"range\", \"roundrobin\" or \"sticky\"")
-            })
+        strategy.ok_or_else(|| {
+            let name = &self.assignor;
+            format!("is {name:?}, expected \"range\", \"roundrobin\" or \"cooperative-sticky\"")
+        })
     }
 
     fn options(&self) -> Result<ConsumerOptions, ComponentError> {
@@ -255,20 +268,20 @@ impl Arguments {
         })
     }
 
-    fn access(&self) -> Result<KafkaConnectionConfig, ComponentError> {
+    fn access(&self) -> Result<ClusterSettings, ComponentError> {
         let authentication = &self.authentication;
         let tls = authentication.tls().map(|tls| {
             let client = tls.client(&[])?;
-            Ok::<_, ComponentError>((client, tls.server_name()))
+            Ok::<_, ComponentError>(tls_provider(client, &tls.server_name))
         });
         let sasl = match authentication.r#type.as_str() {
             "sasl" => Some(authentication.sasl_config.sasl()?),
             _ => None,
         };
-        Ok(KafkaConnectionConfig {
+        Ok(ClusterSettings {
             tls: tls.transpose()?,
             sasl,
-            ..KafkaConnectionConfig::new(&self.brokers, "corten")
+            ..ClusterSettings::new(&self.brokers, "corten")
         })
     }
 }
@@ -308,9 +321,9 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Consumes until cancelled or until the connection to the cluster fails.
+    /// Consumes until cancelled or until the client fails permanently.
     async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
-        let cluster = self.arguments.access()?.cluster();
+        let cluster = self.arguments.access()?;
         let options = self.arguments.options()?;
         let lines = RecordConverter::new(self, &options.group).await?;
         let ended = consumer::run(&cluster, &options, &lines, stop).await;
@@ -461,6 +474,10 @@ impl RecordHandler for RecordConverter {
                 committed
             }
         }
+    }
+
+    fn failed(&self, error: &KafkaError) {
+        self.ctx.report(Health::unhealthy(error.to_string()));
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {

@@ -10,6 +10,7 @@ pub mod gelf;
 mod health;
 pub mod heroku;
 pub mod journal;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod kubernetes;
 pub mod kubernetes_events;

@@ -15,10 +15,7 @@ mod messages;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError, ArgumentWarning,
-    kafka::{IDLE_TIMEOUT, check_brokers},
-};
+use common::{ArgumentError, ArgumentWarning, kafka::check_brokers};
 use engine::{
     batch::{Codec, Consumer, offload},
     delivery::{
@@ -26,13 +23,12 @@ use engine::{
         SendFuture, admit,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle},
-    net::tls::ClientTls,
 };
 use kafka::{
-    KafkaError, ResponseError,
-    compression::{CompressionCodec as Packing, CompressionMethod},
+    ErrorCode, IDLE_TIMEOUT, KafkaError,
     producer::{
-        KeyHasher, Partitioner, Producer as Writer, ProducerMessage, ProducerOptions, RequiredAcks,
+        COMPRESSION_LEVEL_MAX, CompressionMethod, Partitioner, Producer, ProducerOptions,
+        RequiredAcks,
     },
 };
 use messages::{MessageEncoding, RecordEncoder, SignalRoute};
@@ -42,10 +38,10 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{
         DebugMetrics,
-        kafka::{AuthenticationBlock, MetadataBlock, access},
+        kafka::{AuthenticationBlock, MetadataBlock, access, tls_warnings},
         storage::queue_import::QueueImporter,
     },
-    blocks::{ClientTlsBlock, RetryOnFailure, SendingQueue, ready},
+    blocks::{ClientTlsBlock, RetryOnFailure, SendingQueue},
 };
 
 /// Arguments of `otelcol.exporter.kafka`.
@@ -172,7 +168,7 @@ pub struct ProducerBlock {
     /// Maximum size of one write to a broker.
     #[attr(
         default = 104857600,
-        unused = "produce requests are limited by flush_max_messages instead"
+        unused = "produce requests are limited by max_message_bytes instead"
     )]
     max_broker_write_bytes: u64,
     /// Maximum record size before compression. Larger requests are split.
@@ -180,7 +176,7 @@ pub struct ProducerBlock {
     max_message_bytes: u64,
     /// The acknowledgements required for a record to count as delivered: `-1` for all in-sync
     /// replicas, `1` for the partition leader only, or `0` for none. With `1` or `0`, a broker
-    /// failure can lose records. Alloy's default is `1`.
+    /// failure can lose records, and retries can duplicate them. Alloy's default is `1`.
     #[attr(default = -1)]
     required_acks: i64,
     /// Compression settings.
@@ -191,7 +187,8 @@ pub struct ProducerBlock {
 /// Compression settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct CompressionParams {
-    /// The `gzip` or `zstd` compression level. 0 and -1 select the default level.
+    /// The `gzip` or `zstd` compression level. 0 and -1 select the default level. Levels above 12
+    /// are treated as 12.
     #[attr(default = 0)]
     level: i64,
 }
@@ -200,7 +197,7 @@ pub struct CompressionParams {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct RecordPartitioner {
-    /// Chooses the partition with the fewest records in flight.
+    /// Treated as `round_robin`.
     #[attr(default = false)]
     least_backup: bool,
     /// Cycles through the partitions.
@@ -250,10 +247,9 @@ impl RecordPartitioner {
     fn partitioner(&self) -> Partitioner {
         let hasher = self.sticky_key.as_ref().map(|key| key.hasher);
         match hasher {
-            _ if self.round_robin => Partitioner::RoundRobin,
-            _ if self.least_backup => Partitioner::LeastBackup,
-            Some(HasherName::Murmur2) => Partitioner::Key(KeyHasher::Murmur2),
-            _ => Partitioner::Key(KeyHasher::Fnv),
+            _ if self.round_robin || self.least_backup => Partitioner::RoundRobin,
+            Some(HasherName::Murmur2) => Partitioner::Murmur2,
+            _ => Partitioner::Fnv,
         }
     }
 }
@@ -261,11 +257,8 @@ impl RecordPartitioner {
 impl ProducerBlock {
     fn method(&self) -> Result<CompressionMethod, ArgumentError> {
         let codec = match self.compression.as_str() {
-            "" | "none" => Packing::None,
-            "gzip" => Packing::Gzip,
-            "snappy" => Packing::Snappy,
-            "lz4" => Packing::Lz4,
-            "zstd" => Packing::Zstd,
+            "" => "none",
+            codec @ ("none" | "gzip" | "snappy" | "lz4" | "zstd") => codec,
             other => {
                 let why = format!(
                     "{other:?} is not supported; use \"none\", \"gzip\", \"snappy\", \"lz4\" \
@@ -277,8 +270,8 @@ impl ProducerBlock {
         let level = self.compression_params.as_ref().map(|params| params.level);
         let level = level.filter(|level| !matches!(level, -1 | 0));
         let levels = match codec {
-            Packing::Gzip => 1..=9,
-            Packing::Zstd => 1..=22,
+            "gzip" => 1..=9,
+            "zstd" => 1..=22,
             _ => 0..=0,
         };
         let level = match level {
@@ -288,7 +281,10 @@ impl ProducerBlock {
             }
             level => level.and_then(|level| i32::try_from(level).ok()),
         };
-        Ok(CompressionMethod { codec, level })
+        Ok(CompressionMethod {
+            codec: codec.to_owned(),
+            level,
+        })
     }
 
     fn acks(&self) -> Result<RequiredAcks, ArgumentError> {
@@ -335,7 +331,19 @@ impl Arguments {
     }
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
-        let mut found = Vec::new();
+        let mut found = tls_warnings(&self.authentication, self.tls.as_ref());
+        if self.record_partitioner.least_backup {
+            let why = "sets least_backup, which is treated as round_robin";
+            found.push(("record_partitioner", why.to_owned()));
+        }
+        if let Some(level) = self.producer.method().ok().and_then(|method| method.level)
+            && level > COMPRESSION_LEVEL_MAX
+        {
+            let why = format!(
+                "has compression level {level}, which is treated as {COMPRESSION_LEVEL_MAX}"
+            );
+            found.push(("producer", why));
+        }
         if self.producer.required_acks == 0 {
             let why =
                 "has required_acks = 0: records that a broker fails to store are lost silently";
@@ -383,8 +391,8 @@ impl Arguments {
         })
     }
 
-    /// Creates the producer and returns it with its TLS configuration.
-    fn writer(&self) -> Result<(Writer, Option<Arc<ClientTls>>), ComponentError> {
+    /// Creates the producer without connecting.
+    fn writer(&self) -> Result<Producer, ComponentError> {
         let wrong = |error: ArgumentError| format!("producer.{error}");
         let access = access(
             &self.brokers,
@@ -399,20 +407,19 @@ impl Arguments {
         let refresh_interval = self.metadata.as_ref();
         let refresh_interval = refresh_interval.map(|metadata| metadata.refresh_interval);
         let producer = &self.producer;
-        let tls = access.tls.as_ref().map(|(tls, _)| tls.clone());
-        let writer = Writer::new(
-            access.cluster(),
+        Ok(Producer::new(
+            access,
             ProducerOptions {
                 acks: producer.acks().map_err(wrong)?,
                 compression: producer.method().map_err(wrong)?,
                 partitioner: self.record_partitioner.partitioner(),
-                timeout: self.timeout,
+                timeout: super::blocks::limit(self.timeout),
+                bytes_max: usize::try_from(producer.max_message_bytes).unwrap_or(usize::MAX),
                 creates_topics: producer.allow_auto_topic_creation,
                 refresh_interval: refresh_interval.unwrap_or(Duration::from_secs(600)),
                 records_max: usize::try_from(producer.flush_max_messages).unwrap_or(usize::MAX),
             },
-        );
-        Ok((writer, tls))
+        ))
     }
 }
 
@@ -456,15 +463,16 @@ impl graph::Component for Component {
         if let Some(queue) = &mut queue {
             queue.merge_bytes_max = queue.merge_bytes_max.min(bytes_max);
         }
-        let (writer, tls) = arguments.writer()?;
         let cluster = KafkaDestination {
-            writer,
-            tls,
+            writer: arguments.writer()?,
+            has_retry_limit: !arguments.retry_on_failure.max_elapsed_time.is_zero(),
+            has_dynamic_topics: routes.iter().any(|route| {
+                !route.topic_from_attribute.is_empty() || !route.topic_from_metadata.is_empty()
+            }),
             encoder: Arc::new(RecordEncoder {
                 routes,
                 bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
             }),
-            timeout: super::blocks::limit(arguments.timeout),
         };
         admit(&ctx, &cluster)?;
         let settings = DeliverySettings {
@@ -504,10 +512,12 @@ impl graph::Component for Component {
 
 /// The Kafka cluster as a delivery destination.
 struct KafkaDestination {
-    writer: Writer,
-    tls: Option<Arc<ClientTls>>,
+    writer: Producer,
+    /// Whether the data selects the topic.
+    has_dynamic_topics: bool,
+    /// Whether `max_elapsed_time` is set.
+    has_retry_limit: bool,
     encoder: Arc<RecordEncoder>,
-    timeout: Duration,
 }
 
 impl KafkaDestination {
@@ -522,22 +532,14 @@ impl KafkaDestination {
                 return DeliveryVerdict::retry(RetryCause::Busy, None, error.to_string());
             }
         };
-        let written = tokio::time::timeout(self.timeout, self.write(records)).await;
-        match written {
-            Ok(Ok(())) => DeliveryVerdict::Delivered,
-            Ok(Err(error)) => verdict(&error),
-            Err(_) => DeliveryVerdict::Unanswered {
-                after: None,
-                message: format!("request timed out after {:?}", self.timeout),
-            },
+        match self.writer.write(&records).await {
+            Ok(()) => DeliveryVerdict::Delivered,
+            // The limit does not apply while a destination is unready.
+            Err(error) if error.is_unreachable() && self.has_retry_limit => {
+                DeliveryVerdict::retry(RetryCause::Unreachable, None, error.to_string())
+            }
+            Err(error) => verdict(&error, self.has_dynamic_topics),
         }
-    }
-
-    async fn write(&self, records: Vec<(String, Vec<ProducerMessage>)>) -> Result<(), KafkaError> {
-        for (topic, messages) in records {
-            self.writer.write(&topic, messages).await?;
-        }
-        Ok(())
     }
 }
 
@@ -547,40 +549,39 @@ impl Destination for KafkaDestination {
     }
 
     fn ready(&self) -> Result<(), ComponentError> {
-        ready(self.tls.as_ref())
+        Ok(self.writer.ready()?)
     }
 }
 
 /// Maps a Kafka error to a delivery result.
-fn verdict(error: &KafkaError) -> DeliveryVerdict {
+fn verdict(error: &KafkaError, has_dynamic_topics: bool) -> DeliveryVerdict {
     let (after, message) = (None, error.to_string());
-    match error {
-        KafkaError::Unreachable(_) => {
-            DeliveryVerdict::retry(RetryCause::Unreachable, after, message)
+    match error.code {
+        ErrorCode::MessageSizeTooLarge | ErrorCode::MessageBatchTooLarge => {
+            DeliveryVerdict::TooLarge { message }
         }
-        KafkaError::Broken(_) => DeliveryVerdict::Unanswered { after, message },
-        KafkaError::Unreadable(_) => DeliveryVerdict::refused("unreadable", message),
-        KafkaError::Unauthenticated(_) => DeliveryVerdict::Pause { message },
-        KafkaError::Answer(answer) => match answer {
-            ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge => {
-                DeliveryVerdict::TooLarge { message }
-            }
-            ResponseError::TopicAuthorizationFailed
-            | ResponseError::ClusterAuthorizationFailed
-            | ResponseError::SaslAuthenticationFailed => DeliveryVerdict::Pause { message },
-            ResponseError::InvalidTopicException => {
-                DeliveryVerdict::refused("invalid_topic", message)
-            }
-            ResponseError::InvalidRecord | ResponseError::InvalidTimestamp => {
-                DeliveryVerdict::refused("invalid", message)
-            }
-            // One missing topic must not block the others.
-            ResponseError::UnknownTopicOrPartition => DeliveryVerdict::Failed { after, message },
-            answer if answer.is_retriable() => {
-                DeliveryVerdict::retry(RetryCause::Busy, after, message)
-            }
-            _ => DeliveryVerdict::Failed { after, message },
-        },
+        // The records wait for the ACL without blocking other topics or becoming dead letters.
+        ErrorCode::TopicAuthorizationFailed if has_dynamic_topics => {
+            DeliveryVerdict::Throttled { after, message }
+        }
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed
+        | ErrorCode::Authentication
+        | ErrorCode::SaslAuthenticationFailed => DeliveryVerdict::Pause { message },
+        ErrorCode::InvalidTopic => DeliveryVerdict::refused("invalid_topic", message),
+        ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp => {
+            DeliveryVerdict::refused("invalid", message)
+        }
+        // One missing or failing topic must not block the others.
+        ErrorCode::UnknownTopic
+        | ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::PolicyViolation
+        | ErrorCode::InvalidMessage
+        | ErrorCode::Unknown => DeliveryVerdict::Failed { after, message },
+        // After other verdicts, the sender splits a request that keeps failing. Its records are
+        // still in the producer, which only avoids duplicates if the retry has the same records.
+        _ if error.is_unreachable() => DeliveryVerdict::Unready { message },
+        _ => DeliveryVerdict::retry(RetryCause::Busy, after, message),
     }
 }
 
@@ -651,16 +652,45 @@ mod tests {
 
     #[test]
     fn classifies_broker_errors() {
-        let of = |answer| verdict(&KafkaError::Answer(answer));
-        let large = of(ResponseError::MessageTooLarge);
+        let of = |code| verdict(&KafkaError::new(code, ""), false);
+        let large = of(ErrorCode::MessageSizeTooLarge);
         assert!(matches!(large, DeliveryVerdict::TooLarge { .. }));
-        let moved = of(ResponseError::NotLeaderOrFollower);
+        let moved = of(ErrorCode::NotLeaderForPartition);
         assert!(matches!(moved, DeliveryVerdict::Retry { .. }));
-        let denied = of(ResponseError::TopicAuthorizationFailed);
+        let denied = of(ErrorCode::TopicAuthorizationFailed);
         assert!(matches!(denied, DeliveryVerdict::Pause { .. }));
-        let invalid = of(ResponseError::InvalidRecord);
+        let invalid = of(ErrorCode::InvalidRecord);
         assert!(matches!(invalid, DeliveryVerdict::Refused(_)));
-        let broken = verdict(&KafkaError::Broken("connection closed".to_owned()));
-        assert!(matches!(broken, DeliveryVerdict::Unanswered { .. }));
+        let timeout = of(ErrorCode::OperationTimedOut);
+        assert!(matches!(timeout, DeliveryVerdict::Unready { .. }));
+        let one_of_many = verdict(
+            &KafkaError::new(ErrorCode::TopicAuthorizationFailed, ""),
+            true,
+        );
+        assert!(matches!(one_of_many, DeliveryVerdict::Throttled { .. }));
+    }
+
+    #[test]
+    fn warns_about_approximated_settings() {
+        let warnings = |text: &str| {
+            decode::<Arguments>(&format!("protocol_version = \"2.1.0\"\n{text}"))
+                .unwrap()
+                .warnings()
+        };
+        assert_eq!(warnings("tls { }"), []);
+        for (text, part) in [
+            (
+                "record_partitioner {\nleast_backup = true\n}",
+                "round_robin",
+            ),
+            (
+                "producer {\ncompression = \"zstd\"\ncompression_params {\nlevel = 19\n}\n}",
+                "as 12",
+            ),
+            ("tls {\nserver_name = \"a\"\n}", "server name"),
+            ("tls {\nmin_version = \"1.3\"\n}", "TLS version"),
+        ] {
+            assert!(warnings(text)[0].1.contains(part), "{text}");
+        }
     }
 }

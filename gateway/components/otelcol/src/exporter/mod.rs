@@ -2,6 +2,7 @@
 
 pub mod blocks;
 pub mod debug;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod loadbalancing;
 pub mod loki;

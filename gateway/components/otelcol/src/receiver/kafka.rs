@@ -37,8 +37,8 @@ use std::{
 };
 
 use common::{
-    ArgumentError,
-    kafka::{IDLE_TIMEOUT, KafkaConnectionConfig, check_brokers, keep_reading, wanted},
+    ArgumentError, ArgumentWarning,
+    kafka::{check_brokers, keep_reading, strategy_warning, wanted},
 };
 use encoding::RecordEncoding;
 use engine::{
@@ -48,10 +48,11 @@ use engine::{
 use futures::future::{join_all, try_join_all};
 use group::{RecordBatchSplitter, RecordGroup};
 use kafka::{
-    balance::AssignmentStrategy,
-    cluster::{PartitionEnd, PartitionId},
-    consumer::{self, ConsumerOptions, FetchLimits, RecordHandler, TopicSubscription},
-    records::{ConsumedRecord, FetchedRecords},
+    ClusterSettings, IDLE_TIMEOUT, KafkaError, PartitionEnd, PartitionId,
+    consumer::{
+        self, AssignmentStrategy, ConsumedRecord, ConsumerOptions, FetchLimits, FetchedRecords,
+        RecordHandler, TopicSubscription,
+    },
 };
 use protos::{
     Budget, Signal,
@@ -63,7 +64,7 @@ use super::{
     super::{
         DebugMetrics, OutputBlock,
         exporter::blocks::ClientTlsBlock,
-        kafka::{AuthenticationBlock, MetadataBlock, access},
+        kafka::{AuthenticationBlock, MetadataBlock, access, tls_warnings},
     },
     admission::{BodyFormat, INVALID, IncomingRequest, RequestAdmission},
     identity::ClientIdentity,
@@ -77,7 +78,7 @@ const METADATA_BYTES: usize = 256;
 
 /// Arguments of `otelcol.receiver.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
     /// Bootstrap brokers, as `host:port`. The other brokers are discovered through them.
     #[attr]
@@ -103,8 +104,8 @@ pub struct Arguments {
     /// The ID for static group membership, which avoids a rebalance when the process restarts.
     #[attr(default)]
     group_instance_id: String,
-    /// Partition assignment strategies, in order of preference: `range`, `roundrobin`, `sticky`,
-    /// `cooperative-sticky`.
+    /// Partition assignment strategies, in order of preference: `range`, `roundrobin`, or
+    /// `cooperative-sticky` alone. `sticky` alone is treated as `cooperative-sticky`.
     #[attr(default)]
     group_rebalance_strategies: Vec<String>,
     /// A single partition assignment strategy. The default is `range`.
@@ -116,7 +117,7 @@ pub struct Arguments {
     /// Where to start in a partition that has no committed offset: `latest` or `earliest`.
     #[attr(default = "latest")]
     initial_offset: String,
-    /// Maximum bytes per fetch response; 0 means no limit.
+    /// Maximum bytes per fetch response, up to 64 MiB. 0 means 64 MiB.
     #[attr(default = 1048576)]
     max_fetch_size: i32,
     /// How long a broker waits for `min_fetch_size`.
@@ -144,9 +145,11 @@ pub struct Arguments {
     /// The topic for signals whose own block sets none.
     #[attr(default)]
     topic: String,
-    /// Has no effect. Log truncation is detected from offsets, even with brokers that do not
-    /// support leader epochs.
-    #[attr(default = true)]
+    /// Whether to detect log truncation with leader epochs.
+    #[attr(
+        default = true,
+        unused = "leader epochs are used if the broker supports them"
+    )]
     use_leader_epoch: bool,
     /// How to authenticate to the brokers.
     #[block(default)]
@@ -347,6 +350,19 @@ impl Arguments {
         Ok(())
     }
 
+    fn warnings(&self) -> Vec<ArgumentWarning> {
+        let mut warnings = tls_warnings(&self.authentication, self.tls.as_ref());
+        let argument = if self.group_rebalance_strategies.is_empty() {
+            "group_rebalance_strategy"
+        } else {
+            "group_rebalance_strategies"
+        };
+        if let Ok(strategies) = self.strategies() {
+            warnings.extend(strategy_warning(argument, &strategies));
+        }
+        warnings
+    }
+
     fn block(&self, signal: Signal) -> &TopicsBlock {
         match signal {
             Signal::Logs => &self.logs,
@@ -392,7 +408,7 @@ impl Arguments {
         }
     }
 
-    fn access(&self) -> Result<KafkaConnectionConfig, ComponentError> {
+    fn access(&self) -> Result<ClusterSettings, ComponentError> {
         access(
             &self.brokers,
             &self.client_id,
@@ -479,7 +495,7 @@ impl graph::Component for Component {
 impl Component {
     /// Consumes all signals until one of them fails.
     async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
-        let cluster = self.arguments.access()?.cluster();
+        let cluster = self.arguments.access()?;
         let admission = Arc::new(RequestAdmission::new(&self.ctx, &self.arguments.output));
         let all = stop.child_token();
         let members = SIGNALS.into_iter();
@@ -666,6 +682,10 @@ impl RecordHandler for RecordForwarder {
         tracing::info!(%signal, partitions, member, "joined the consumer group");
         let health = Health::healthy("consuming as a member of the group");
         self.ctx.report(health);
+    }
+
+    fn failed(&self, error: &KafkaError) {
+        self.ctx.report(Health::unhealthy(error.to_string()));
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {

@@ -9,6 +9,7 @@ mod http;
 mod http_component;
 pub mod influxdb;
 pub mod jaeger;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 mod lines;
 pub mod loki;

@@ -26,15 +26,16 @@ use std::time::Duration;
 
 use collectors::kafka::{KafkaCollector, KafkaOptions, Matches};
 use common::{
-    ArgumentError,
+    ArgumentError, ArgumentWarning,
     blocks::http_client::TlsConfig,
-    kafka::{KafkaConnectionConfig, check_brokers, with_password},
+    kafka::{check_brokers, tls_provider, tls_warnings, with_password},
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel::search,
     telemetry::ScrapeQuery,
 };
+use kafka::ClusterSettings;
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use syntax::Secret;
@@ -46,7 +47,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Arguments of `prometheus.exporter.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
     /// Allows brokers to create topics that Alloy requests metadata for.
     #[attr(
@@ -131,7 +132,8 @@ pub struct Arguments {
     /// SASL username. Required if `use_sasl` is `true`.
     #[attr(default)]
     sasl_username: String,
-    /// Name to verify broker certificates against. Defaults to each broker's host.
+    /// If set with `ca_file`, the names in broker certificates are not verified. The Kafka client can
+    /// only verify them against each broker's host.
     #[attr(default)]
     tls_server_name: String,
     /// Number of topics that Alloy queries concurrently.
@@ -197,6 +199,10 @@ impl Arguments {
         Ok(())
     }
 
+    fn warnings(&self) -> Vec<ArgumentWarning> {
+        tls_warnings("tls_server_name", &self.tls_server_name, "", "")
+    }
+
     fn password(&self) -> &str {
         self.sasl_password.as_ref().map_or("", Secret::expose)
     }
@@ -212,7 +218,7 @@ impl Arguments {
         }
     }
 
-    fn access(&self) -> Result<KafkaConnectionConfig, ComponentError> {
+    fn access(&self) -> Result<ClusterSettings, ComponentError> {
         let tls = TlsConfig {
             ca_file: self.ca_file.clone(),
             cert_file: self.cert_file.clone(),
@@ -223,17 +229,17 @@ impl Arguments {
         };
         let tls = self.use_tls.then(|| {
             let client = tls.client(&[])?;
-            Ok::<_, ComponentError>((client, tls.server_name()))
+            Ok::<_, ComponentError>(tls_provider(client, &tls.server_name))
         });
         let sasl = self.use_sasl.then(|| {
             let sasl = with_password(self.mechanism()?, &self.sasl_username, self.password())?;
             Ok::<_, ComponentError>(sasl)
         });
-        Ok(KafkaConnectionConfig {
+        Ok(ClusterSettings {
             tls: tls.transpose()?,
             sasl: sasl.transpose()?,
             timeout: TIMEOUT,
-            ..KafkaConnectionConfig::new(&self.kafka_uris, "kafka_exporter")
+            ..ClusterSettings::new(&self.kafka_uris, "kafka_exporter")
         })
     }
 
@@ -291,7 +297,7 @@ impl MetricsSource for KafkaSource {
         };
         Ok(Self {
             instance,
-            kafka: KafkaCollector::new(arguments.access()?.cluster(), options),
+            kafka: KafkaCollector::new(arguments.access()?, options),
         })
     }
 

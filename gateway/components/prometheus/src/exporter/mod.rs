@@ -10,6 +10,7 @@ mod dial;
 pub mod dnsmasq;
 pub mod elasticsearch;
 pub mod github;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod memcached;
 #[cfg(feature = "mongodb")]

@@ -1,337 +1,382 @@
-//! Consumer group membership: joining, assigning partitions as the leader, and leaving.
+//! The blocking loop of a group member: subscribing, polling, rebalancing and committing.
 
 use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        mpsc::{self, RecvTimeoutError},
+    },
     time::Duration,
 };
 
-use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::{
-    ResponseError,
-    messages::{
-        ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, JoinGroupRequest,
-        JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
-        consumer_protocol_assignment::TopicPartition, join_group_request::JoinGroupRequestProtocol,
-        sync_group_request::SyncGroupRequestAssignment,
-    },
-    protocol::{Encodable, Request, StrBytes},
+use rdkafka::{
+    Message, Offset, TopicPartitionList,
+    consumer::{CommitMode, Consumer},
 };
-use tokio::time::sleep;
+use tokio::{sync::mpsc::UnboundedSender, time::Instant};
+use tokio_util::sync::CancellationToken;
 
-use super::{ConsumerOptions, Layout};
+use super::{
+    ConsumedRecord, ConsumerOptions, FetchedRecords,
+    rebalance::{GroupConsumer, Rebalance, RebalanceSlot},
+};
 use crate::{
-    ClusterClient, KafkaError,
-    balance::{self, AssignmentStrategy, decode_sticky_data, encode_sticky_data},
-    cluster::{PartitionId, TopicSelection, by_topic, lock, topic_name},
-    wire::{BrokerClient, versioned},
+    ClusterSettings, ErrorCode, KafkaError, PartitionId,
+    context::CallbackContext,
+    partition::{offsets, to_list},
+    tls::TlsOptions,
 };
 
-/// The version used to encode subscriptions and assignments, which all clients understand.
-const VERSION: i16 = 1;
+/// How long a poll waits for the first record of a batch.
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The latest version that can be decoded.
-const LATEST: i16 = 3;
+/// The size at which a batch is complete.
+const BATCH_BYTES: usize = 4 << 20;
 
-/// The backoff after a retriable group error.
-const BACKOFF: Duration = Duration::from_millis(250);
+/// How often to look for new topics that match a pattern, as in Alloy.
+const TOPIC_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A member of a consumer group.
-pub(super) struct ConsumerMember<'m> {
-    pub(super) cluster: &'m ClusterClient,
-    pub(super) options: &'m ConsumerOptions,
-    pub(super) group: GroupId,
-    /// The member ID, empty until the coordinator assigns one.
-    pub(super) id: StrBytes,
-    pub(super) generation: i32,
-    /// The previous assignment.
-    had: Vec<PartitionId>,
-    coordinator: Mutex<Option<Arc<BrokerClient>>>,
+/// The same interval while no topic matches.
+const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A call of the `RecordHandler`.
+pub(super) enum MemberEvent {
+    Assigned(String, Vec<PartitionId>),
+    Failed(KafkaError),
+    Start(PartitionId, Option<i64>, mpsc::Sender<Option<i64>>),
+    Records(Vec<(PartitionId, FetchedRecords)>, mpsc::Sender<()>),
+    Committed(PartitionId, i64),
 }
 
-impl<'m> ConsumerMember<'m> {
-    pub(super) fn new(cluster: &'m ClusterClient, options: &'m ConsumerOptions) -> Self {
-        Self {
-            cluster,
+struct PartitionProgress {
+    /// The offset after the last processed record.
+    next: Option<i64>,
+    committed: Option<i64>,
+}
+
+pub(super) struct GroupMember {
+    consumer: GroupConsumer,
+    settings: ClusterSettings,
+    options: ConsumerOptions,
+    tls: Option<Arc<TlsOptions>>,
+    events: UnboundedSender<MemberEvent>,
+    stop: CancellationToken,
+    topics: Vec<String>,
+    assigned: BTreeMap<PartitionId, PartitionProgress>,
+    /// Revoked partitions whose last commit failed. If one is assigned again and no other member has
+    /// committed to it, the processed records are not read again.
+    uncommitted: BTreeMap<PartitionId, PartitionProgress>,
+    has_joined: bool,
+    has_failed: bool,
+}
+
+impl GroupMember {
+    pub(super) fn new(
+        settings: ClusterSettings,
+        options: ConsumerOptions,
+        context: CallbackContext<RebalanceSlot>,
+        events: UnboundedSender<MemberEvent>,
+        stop: CancellationToken,
+    ) -> Result<Self, KafkaError> {
+        let tls = settings.current_tls()?;
+        let mut config = settings.config(tls.as_deref());
+        options.apply(&mut config);
+        Ok(Self {
+            consumer: config.create_with_context(context)?,
+            settings,
             options,
-            group: GroupId(StrBytes::from_string(options.group.clone())),
-            id: StrBytes::default(),
-            generation: -1,
-            had: Vec::new(),
-            coordinator: Mutex::default(),
-        }
+            tls,
+            events,
+            stop,
+            topics: Vec::new(),
+            assigned: BTreeMap::new(),
+            uncommitted: BTreeMap::new(),
+            has_joined: false,
+            has_failed: false,
+        })
     }
 
-    pub(super) fn instance(&self) -> Option<StrBytes> {
-        let instance = self.options.instance.clone();
-        instance.map(StrBytes::from_string)
+    /// Consumes until the member is stopped or the TLS settings change.
+    pub(super) fn run(mut self) -> Result<(), KafkaError> {
+        let result = self.consume();
+        self.commit();
+        result
     }
 
-    /// Resets the member ID and generation after the group has evicted this member.
-    pub(super) fn forget(&mut self) {
-        self.id = StrBytes::default();
-        self.generation = -1;
-    }
-
-    /// Sends a request to the coordinator, discovering it first if necessary.
-    pub(super) async fn send<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
-        self.send_with_timeout(request, None).await
-    }
-
-    async fn send_with_timeout<R: Request>(
-        &self,
-        request: &R,
-        limit: Option<Duration>,
-    ) -> Result<R::Response, KafkaError> {
-        let known = lock(&self.coordinator).clone();
-        let client = match known {
-            Some(client) => client,
-            None => {
-                let client = Arc::new(self.cluster.coordinator(&self.group).await?);
-                *lock(&self.coordinator) = Some(client.clone());
-                client
+    fn consume(&mut self) -> Result<(), KafkaError> {
+        let (mut last_commit, mut next_lookup) = (Instant::now(), Instant::now());
+        while !self.stop.is_cancelled()
+            && !self.events.is_closed()
+            && self.settings.current_tls()? == self.tls
+        {
+            let batch = self.poll();
+            if !batch.is_empty() && !self.process(batch) {
+                break;
             }
-        };
-        let answer = match limit {
-            Some(limit) => client.send_with_timeout(request, limit).await,
-            None => client.send(request).await,
-        };
-        if answer.is_err() {
-            self.reset_coordinator();
-        }
-        answer
-    }
-
-    /// Discards the cached coordinator.
-    pub(super) fn reset_coordinator(&self) {
-        *lock(&self.coordinator) = None;
-    }
-
-    /// Joins the group and returns the assigned partitions.
-    pub(super) async fn join(&mut self, layout: &Layout) -> Result<Vec<PartitionId>, KafkaError> {
-        loop {
-            let answer = self
-                .send_with_timeout(&self.join_request(layout), Some(self.join_timeout()))
-                .await?;
-            match KafkaError::check(answer.error_code) {
-                Ok(()) => {}
-                // The first response only assigns a member ID.
-                Err(KafkaError::Answer(ResponseError::MemberIdRequired)) => {
-                    self.id = answer.member_id;
-                    continue;
-                }
-                Err(KafkaError::Answer(ResponseError::UnknownMemberId)) => {
-                    self.forget();
-                    continue;
-                }
-                Err(error) => {
-                    self.back_off(error).await?;
-                    continue;
-                }
+            match self.consumer.context().role.take() {
+                Some(Rebalance::Assign(list)) => self.assign(&list)?,
+                Some(Rebalance::Revoke(list)) => self.revoke(list)?,
+                None => {}
             }
-            self.id = answer.member_id.clone();
-            self.generation = answer.generation_id;
-            let assignments = if answer.leader == answer.member_id {
-                self.assign_partitions(&answer).await?
-            } else {
-                Vec::new()
-            };
-            let request = SyncGroupRequest::default()
-                .with_group_id(self.group.clone())
-                .with_generation_id(self.generation)
-                .with_member_id(self.id.clone())
-                .with_group_instance_id(self.instance())
-                .with_protocol_type(answer.protocol_type.clone())
-                .with_protocol_name(answer.protocol_name.clone())
-                .with_assignments(assignments);
-            let synced = self
-                .send_with_timeout(&request, Some(self.join_timeout()))
-                .await?;
-            match KafkaError::check(synced.error_code) {
-                Ok(()) => {}
-                Err(KafkaError::Answer(ResponseError::UnknownMemberId)) => {
-                    self.forget();
-                    continue;
-                }
-                Err(error) => {
-                    self.back_off(error).await?;
-                    continue;
-                }
+            if let Some((code, reason)) = self.consumer.client().fatal_error() {
+                return Err(KafkaError::new(code, reason));
             }
-            self.had = assignment(synced.assignment)?;
-            return Ok(self.had.clone());
-        }
-    }
-
-    /// Backs off after a retriable error, and returns any other.
-    async fn back_off(&self, error: KafkaError) -> Result<(), KafkaError> {
-        match error {
-            KafkaError::Answer(
-                ResponseError::RebalanceInProgress | ResponseError::IllegalGeneration,
-            ) => {}
-            KafkaError::Answer(ResponseError::InconsistentGroupProtocol) => {
-                let why = format!(
-                    "the other members of group {:?} support none of the assignment strategies \
-                     {}",
-                    self.options.group,
-                    self.options
-                        .strategies
-                        .iter()
-                        .map(|strategy| strategy.name())
-                        .collect::<Vec<_>>()
-                        .join(", "),
-                );
-                return Err(KafkaError::Unreadable(why));
+            if self.has_failed
+                && self.has_joined
+                && self.consumer.context().recent_error().is_none()
+            {
+                self.report_assignment();
             }
-            KafkaError::Answer(answer) if answer.is_retriable() => self.reset_coordinator(),
-            error => return Err(error),
+            if last_commit.elapsed() >= self.options.commit_interval {
+                self.skip_transaction_markers()?;
+                self.commit();
+                last_commit = Instant::now();
+            }
+            if Instant::now() >= next_lookup {
+                self.subscribe()?;
+                let interval = if self.topics.is_empty() {
+                    TOPIC_WAIT_INTERVAL
+                } else {
+                    TOPIC_INTERVAL
+                };
+                next_lookup = Instant::now() + interval;
+            }
         }
-        sleep(BACKOFF).await;
         Ok(())
     }
 
-    /// The timeout for joining, during which the coordinator waits for all members.
-    fn join_timeout(&self) -> Duration {
-        self.options.rebalance_timeout + self.options.session_timeout
+    fn send(&self, event: MemberEvent) {
+        // `consume` ends when the channel is closed.
+        let _ = self.events.send(event);
     }
 
-    fn join_request(&self, layout: &Layout) -> JoinGroupRequest {
-        let topics = layout.keys();
-        let topics = topics.map(|topic| StrBytes::from_string(topic.to_string()));
-        let mut subscription =
-            ConsumerProtocolSubscription::default().with_topics(topics.collect());
-        let strategies = self.options.strategies.iter().map(|strategy| {
-            subscription.user_data = match strategy {
-                AssignmentStrategy::Sticky => Some(encode_sticky_data(&self.had, self.generation)),
-                _ => None,
-            };
-            JoinGroupRequestProtocol::default()
-                .with_name(StrBytes::from_static_str(strategy.name()))
-                .with_metadata(written(&subscription))
-        });
-        let strategies = strategies.collect();
-        JoinGroupRequest::default()
-            .with_group_id(self.group.clone())
-            .with_session_timeout_ms(milliseconds(self.options.session_timeout))
-            .with_rebalance_timeout_ms(milliseconds(self.options.rebalance_timeout))
-            .with_member_id(self.id.clone())
-            .with_group_instance_id(self.instance())
-            .with_protocol_type(StrBytes::from_static_str("consumer"))
-            .with_protocols(strategies)
+    /// Subscribes to the selected topics if they have changed. Patterns are matched here, because
+    /// librdkafka's regular expressions have another syntax than Go's.
+    fn subscribe(&mut self) -> Result<(), KafkaError> {
+        let (wanted, context) = (&self.options.wanted, self.consumer.context());
+        let mut topics = match &wanted.names {
+            Some(names) => names.clone(),
+            None => match self.consumer.fetch_metadata(None, self.settings.timeout) {
+                Ok(metadata) => {
+                    let names = metadata.topics().iter().map(|topic| topic.name());
+                    names
+                        .filter(|name| (wanted.matches)(name))
+                        .map(str::to_owned)
+                        .collect()
+                }
+                Err(error) => {
+                    context.warn("topics", &format!("failed to list topics: {error}"));
+                    return Ok(());
+                }
+            },
+        };
+        topics.sort();
+        topics.dedup();
+        if topics.is_empty() {
+            context.warn("topics", "no matching topic exists yet");
+        } else if topics != self.topics {
+            self.consumer
+                .subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>())?;
+            self.topics = topics;
+        }
+        Ok(())
     }
 
-    /// Computes the assignment for all members.
-    async fn assign_partitions(
-        &self,
-        joined: &JoinGroupResponse,
-    ) -> Result<Vec<SyncGroupRequestAssignment>, KafkaError> {
-        let name = joined.protocol_name.as_deref().unwrap_or_default();
-        let strategy = AssignmentStrategy::named(name).ok_or_else(|| {
-            KafkaError::Broken(format!(
-                "the group selected the unsupported assignment strategy {name:?}"
-            ))
-        })?;
-        let members = joined.members.iter().map(|member| {
-            let read = versioned(member.metadata.clone(), LATEST);
-            let subscription: ConsumerProtocolSubscription = read.unwrap_or_default();
-            let said = subscription.user_data.as_deref().unwrap_or_default();
-            let owned = subscription.owned_partitions.iter().flat_map(|owned| {
-                let topic: Arc<str> = Arc::from(&**owned.topic);
-                let numbers = owned.partitions.iter();
-                numbers.map(move |number| PartitionId {
-                    topic: topic.clone(),
-                    number: *number,
-                })
-            });
-            let owned: Vec<PartitionId> = owned.collect();
-            let (had, generation) = match strategy {
-                AssignmentStrategy::Sticky => decode_sticky_data(said).unwrap_or_default(),
-                _ => (owned.clone(), subscription.generation_id),
+    /// Returns the queued records, up to the next error or rebalance.
+    fn poll(&mut self) -> BTreeMap<PartitionId, FetchedRecords> {
+        let mut batch = BTreeMap::<_, FetchedRecords>::new();
+        let (mut bytes, mut topic) = (0, Arc::<str>::from(""));
+        while bytes < BATCH_BYTES {
+            let timeout = if batch.is_empty() {
+                POLL_TIMEOUT
+            } else {
+                Duration::ZERO
             };
-            let topics = subscription.topics.iter();
-            balance::GroupMember {
-                id: member.member_id.to_string(),
-                topics: topics.map(|topic| Arc::from(&**topic)).collect(),
-                had,
-                generation,
-                reads: owned,
+            let message = match self.consumer.poll(timeout) {
+                Some(Ok(message)) => message,
+                Some(Err(error)) => {
+                    let error = self
+                        .consumer
+                        .context()
+                        .recent_error()
+                        .unwrap_or_else(|| error.into());
+                    // A topic may be created later.
+                    if error.code != ErrorCode::UnknownTopicOrPartition {
+                        self.has_failed = true;
+                        self.send(MemberEvent::Failed(error));
+                    }
+                    break;
+                }
+                None => break,
+            };
+            if *topic != *message.topic() {
+                topic = message.topic().into();
             }
-        });
-        let members: Vec<balance::GroupMember> = members.collect();
-        let names = members.iter().flat_map(|member| &member.topics);
-        let names: BTreeSet<String> = names.map(ToString::to_string).collect();
-        let names: Vec<String> = names.into_iter().collect();
-        let metadata = self
-            .cluster
-            .metadata(TopicSelection::Named(&names), false)
-            .await?;
-        let topics = metadata.topics.into_iter().map(|(name, partitions)| {
-            let numbers = partitions.iter().map(|partition| partition.number);
-            (name, numbers.collect())
-        });
-        let assignments = strategy.share(&members, &topics.collect());
-        let assignments = assignments.into_iter().map(|(id, share)| {
-            let assigned = by_topic(&share).into_iter().map(|(topic, numbers)| {
-                TopicPartition::default()
-                    .with_topic(topic_name(&topic))
-                    .with_partitions(numbers)
-            });
-            let assignment =
-                ConsumerProtocolAssignment::default().with_assigned_partitions(assigned.collect());
-            SyncGroupRequestAssignment::default()
-                .with_member_id(StrBytes::from_string(id))
-                .with_assignment(written(&assignment))
-        });
-        Ok(assignments.collect())
+            let record = ConsumedRecord::copy_of(&message);
+            bytes += record.bytes();
+            let partition = PartitionId {
+                topic: topic.clone(),
+                number: message.partition(),
+            };
+            let fetched = batch.entry(partition).or_default();
+            fetched.next = record.offset + 1;
+            fetched.records.push(record);
+        }
+        batch
     }
 
-    /// Leaves the group, unless this is a static member.
-    pub(super) async fn leave(&self) {
-        if self.id.is_empty() || self.options.instance.is_some() {
+    /// Waits for the handler to process a batch. Returns false if the handler was dropped first.
+    fn process(&mut self, batch: BTreeMap<PartitionId, FetchedRecords>) -> bool {
+        let ends: Vec<_> = batch
+            .iter()
+            .map(|(id, fetched)| (id.clone(), fetched.next))
+            .collect();
+        let (done, processed) = mpsc::channel();
+        self.send(MemberEvent::Records(batch.into_iter().collect(), done));
+        loop {
+            match processed.recv_timeout(Duration::from_secs(1)) {
+                Ok(()) => break,
+                // Backpressure must not hold back the offsets of earlier batches.
+                Err(RecvTimeoutError::Timeout) => self.commit(),
+                Err(RecvTimeoutError::Disconnected) => return false,
+            }
+        }
+        for (partition, next) in ends {
+            if let Some(progress) = self.assigned.get_mut(&partition) {
+                progress.next = Some(next);
+            }
+        }
+        true
+    }
+
+    /// Advances past markers, which would otherwise count as lag. All polled records must have been
+    /// processed.
+    fn skip_transaction_markers(&mut self) -> Result<(), KafkaError> {
+        for (partition, position) in offsets(&self.consumer.position()?) {
+            if let Some(progress) = self.assigned.get_mut(&partition) {
+                progress.next = progress.next.max(Some(position));
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits the offsets that have changed. It blocks, because `rdkafka` does not report the result
+    /// of an asynchronous commit.
+    fn commit(&mut self) {
+        let changed = self
+            .assigned
+            .iter()
+            .filter(|(_, progress)| progress.next != progress.committed);
+        let changed: BTreeMap<_, _> = changed
+            .filter_map(|(id, progress)| Some((id.clone(), progress.next?)))
+            .collect();
+        if changed.is_empty() || self.consumer.assignment_lost() {
             return;
         }
-        let request = LeaveGroupRequest::default()
-            .with_group_id(self.group.clone())
-            .with_member_id(self.id.clone());
-        // On failure, the session timeout removes the member later.
-        let limit = Some(Duration::from_secs(2));
-        if let Err(error) = self.send_with_timeout(&request, limit).await {
-            tracing::debug!("failed to leave the group: {error}");
+        let list = to_list(changed.keys(), |id| Offset::Offset(changed[id]));
+        if let Err(error) = self.consumer.commit(&list, CommitMode::Sync) {
+            if error.rdkafka_error_code() != Some(ErrorCode::RebalanceInProgress) {
+                self.consumer
+                    .context()
+                    .warn("commit", &format!("failed to commit offsets: {error}"));
+            }
+            return;
+        }
+        for progress in self.assigned.values_mut() {
+            progress.committed = progress.next;
+        }
+        for (partition, next) in changed {
+            self.send(MemberEvent::Committed(partition, next));
         }
     }
-}
 
-/// Decodes a member's assignment.
-pub(crate) fn assignment(told: Bytes) -> Result<Vec<PartitionId>, KafkaError> {
-    if told.is_empty() {
-        return Ok(Vec::new());
+    fn assign(&mut self, list: &TopicPartitionList) -> Result<(), KafkaError> {
+        let starts = self.start_offsets(list);
+        let initial = self.options.initial.offset();
+        let list = match &starts {
+            Ok(starts) => to_list(starts.keys(), |id| {
+                starts[id].next.map_or(initial, Offset::Offset)
+            }),
+            // librdkafka cannot close during a rebalance.
+            Err(_) => list.clone(),
+        };
+        Rebalance::Assign(list).apply(&self.consumer)?;
+        self.assigned.extend(starts?);
+        self.has_joined = true;
+        self.report_assignment();
+        Ok(())
     }
-    let assignment = versioned::<ConsumerProtocolAssignment>(told, LATEST);
-    let assignment = assignment.map_err(|why| {
-        KafkaError::Broken(format!("failed to decode the partition assignment: {why}"))
-    })?;
-    let partitions = assignment.assigned_partitions.iter().flat_map(|assigned| {
-        let topic: Arc<str> = Arc::from(&**assigned.topic);
-        let numbers = assigned.partitions.iter();
-        numbers.map(move |number| PartitionId {
-            topic: topic.clone(),
-            number: *number,
-        })
-    });
-    Ok(partitions.collect())
-}
 
-/// Encodes a consumer protocol message with its version prefix.
-fn written(message: &impl Encodable) -> Bytes {
-    let mut bytes = BytesMut::new();
-    bytes.put_i16(VERSION);
-    // Encoding fails only above four gigabytes.
-    if let Err(error) = message.encode(&mut bytes, VERSION) {
-        tracing::error!("failed to encode a consumer protocol message: {error}");
+    fn start_offsets(
+        &mut self,
+        list: &TopicPartitionList,
+    ) -> Result<BTreeMap<PartitionId, PartitionProgress>, KafkaError> {
+        let mut starts = BTreeMap::new();
+        if list.count() == 0 {
+            return Ok(starts);
+        }
+        let list = self
+            .consumer
+            .committed_offsets(list.clone(), self.settings.timeout)?;
+        let committed = offsets(&list);
+        for element in list.elements() {
+            // An error must not be mistaken for a partition without a committed offset.
+            element.error()?;
+            let partition = PartitionId::of(&element);
+            let committed = committed.get(&partition).copied();
+            let (reply, start) = mpsc::channel();
+            self.send(MemberEvent::Start(partition.clone(), committed, reply));
+            let mut next = start.recv().unwrap_or(committed);
+            if let Some(earlier) = self.uncommitted.remove(&partition)
+                && earlier.committed == committed
+            {
+                next = next.max(earlier.next);
+            }
+            starts.insert(partition, PartitionProgress { next, committed });
+        }
+        // An initial offset is resolved so that it can be committed. Otherwise a restart before the
+        // first record would skip to the end again. If this fails, librdkafka resolves it later.
+        let new = starts
+            .iter()
+            .filter(|(_, progress)| progress.next.is_none());
+        let new = to_list(new.map(|(id, _)| id), |_| self.options.initial.offset());
+        if new.count() > 0
+            && let Ok(resolved) = self.consumer.offsets_for_times(new, self.settings.timeout)
+        {
+            for (partition, offset) in offsets(&resolved) {
+                starts
+                    .entry(partition)
+                    .and_modify(|progress| progress.next = Some(offset));
+            }
+        }
+        Ok(starts)
     }
-    bytes.freeze()
+
+    fn revoke(&mut self, list: TopicPartitionList) -> Result<(), KafkaError> {
+        self.commit();
+        for partition in list.elements().iter().map(PartitionId::of) {
+            if let Some(progress) = self.assigned.remove(&partition)
+                && progress.next != progress.committed
+            {
+                self.uncommitted.insert(partition, progress);
+            }
+        }
+        self.has_joined = false;
+        Ok(Rebalance::Revoke(list).apply(&self.consumer)?)
+    }
+
+    fn report_assignment(&mut self) {
+        self.has_failed = false;
+        let member = self.consumer.context().member_id();
+        self.send(MemberEvent::Assigned(
+            member,
+            self.assigned.keys().cloned().collect(),
+        ));
+    }
 }
 
-pub(super) fn milliseconds(duration: Duration) -> i32 {
-    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
+impl Drop for GroupMember {
+    fn drop(&mut self) {
+        self.consumer.context().role.close(&self.consumer);
+    }
 }

@@ -1,96 +1,36 @@
 //! A consumer group member.
 //!
-//! It joins the group, then fetches its assigned partitions while sending heartbeats and committing
-//! offsets. When membership or topics change, it finishes the records in flight and joins again.
-//!
-//! Records count as consumed only once [`RecordHandler::handle_records`] has returned. A consumer that stops or is
-//! killed before then receives them again.
+//! A thread polls librdkafka and passes one batch at a time to a [`RecordHandler`] on the runtime.
+//! Records count as consumed only once [`RecordHandler::handle_records`] has returned. A consumer
+//! that stops or is killed before then receives them again.
 
-mod fetch;
 mod member;
-mod session;
+mod options;
+mod rebalance;
+mod records;
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use tokio::time::sleep;
+use member::{GroupMember, MemberEvent};
+pub use options::{AssignmentStrategy, ConsumerOptions, FetchLimits, Matches, TopicSubscription};
+use rebalance::RebalanceSlot;
+pub use records::{ConsumedRecord, FetchedRecords};
+use tokio::{sync::mpsc, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    ClusterClient, KafkaError,
-    balance::AssignmentStrategy,
-    cluster::{PartitionEnd, PartitionId, TopicSelection},
-    records::FetchedRecords,
-};
-use member::ConsumerMember;
-pub(crate) use member::assignment;
-use session::{ConsumerSession, SessionEnd};
+use crate::{ClusterSettings, KafkaError, PartitionId, context::CallbackContext, detached};
 
-/// How often to look for topics while none exists.
-const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Consumer options.
-#[derive(Clone, Debug)]
-pub struct ConsumerOptions {
-    /// The group ID.
-    pub group: String,
-    /// The static member ID. It survives restarts, so the group waits for this member instead of
-    /// rebalancing.
-    pub instance: Option<String>,
-    /// The topics to consume.
-    pub wanted: TopicSubscription,
-    /// Assignment strategies in order of preference. All members must have one in common.
-    pub strategies: Vec<AssignmentStrategy>,
-    /// How long without a heartbeat before the group evicts this member.
-    pub session_timeout: Duration,
-    /// The interval between heartbeats.
-    pub heartbeat_interval: Duration,
-    /// How long the group waits for members to finish their records during a rebalance.
-    pub rebalance_timeout: Duration,
-    /// The interval between offset commits.
-    pub commit_interval: Duration,
-    /// Where to start in a partition without a committed offset.
-    pub initial: PartitionEnd,
-    /// Fetch limits.
-    pub fetch: FetchLimits,
-}
-
-/// The limits of a fetch request.
-#[derive(Clone, Debug)]
-pub struct FetchLimits {
-    /// The number of bytes that a broker waits for before responding.
-    pub bytes_min: i32,
-    /// How long a broker waits for `bytes_min`.
-    pub wait_max: Duration,
-    /// Maximum bytes across all partitions. A single larger batch is still returned.
-    pub bytes_max: i32,
-    /// Maximum bytes per partition.
-    pub partition_bytes_max: i32,
-    /// The client's rack, which allows fetching from a nearby replica.
-    pub rack: String,
-}
-
-/// A predicate on topic names.
-pub type Matches = Arc<dyn Fn(&str) -> bool + Send + Sync>;
-
-/// Selects the topics to consume.
-#[derive(Clone)]
-pub struct TopicSubscription {
-    /// The topic names, if no patterns are used.
-    pub names: Option<Vec<String>>,
-    /// Whether a topic is selected.
-    pub matches: Matches,
-}
-
-impl fmt::Debug for TopicSubscription {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "TopicSubscription({:?})", self.names)
-    }
-}
+/// How long a stopping member may take to finish its batch, commit and leave the group.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Processes consumed records.
 pub trait RecordHandler: Send + Sync {
-    /// Called with the member ID and partitions after each assignment.
-    fn assigned(&self, _member: &str, _partitions: &[PartitionId]) {}
+    /// Called with the member ID and all its partitions after each assignment, and after recovery
+    /// from a failure.
+    fn assigned(&self, member: &str, partitions: &[PartitionId]);
+
+    /// Called when consuming fails. The error is already logged, and the member keeps retrying.
+    fn failed(&self, error: &KafkaError);
 
     /// Chooses a partition's start offset, given its committed offset.
     fn start(&self, _partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
@@ -107,79 +47,53 @@ pub trait RecordHandler: Send + Sync {
     fn committed(&self, _partition: &PartitionId, _next: i64) {}
 }
 
-/// The partition numbers of each topic.
-type Layout = BTreeMap<Arc<str>, Vec<i32>>;
-
 /// Consumes as a group member until `stop` is cancelled.
 ///
 /// # Errors
 /// If consuming cannot continue. It is safe to call this again.
 pub async fn run(
-    cluster: &ClusterClient,
+    settings: &ClusterSettings,
     options: &ConsumerOptions,
-    reader: &impl RecordHandler,
+    handler: &impl RecordHandler,
     stop: &CancellationToken,
 ) -> Result<(), KafkaError> {
-    let mut member = ConsumerMember::new(cluster, options);
-    let ended = read(&mut member, reader, stop).await;
-    // Leaving spares the other members the session timeout.
-    member.leave().await;
-    ended
-}
-
-async fn read(
-    member: &mut ConsumerMember<'_>,
-    reader: &impl RecordHandler,
-    stop: &CancellationToken,
-) -> Result<(), KafkaError> {
-    let (cluster, wanted) = (member.cluster, &member.options.wanted);
-    let mut was_logged = false;
+    // A member also ends when its certificates change.
     while !stop.is_cancelled() {
-        let layout = layout(cluster, wanted).await?;
-        if layout.is_empty() {
-            if !was_logged {
-                let (group, topics) = (&*member.options.group, &wanted.names);
-                tracing::warn!(
-                    group,
-                    ?topics,
-                    "no matching topic exists yet; retrying every 5s"
-                );
-                was_logged = true;
-            }
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = sleep(TOPIC_WAIT_INTERVAL) => {}
-            }
-            continue;
-        }
-        let partitions = tokio::select! {
-            () = stop.cancelled() => break,
-            joined = member.join(&layout) => joined?,
+        let (sender, events) = mpsc::unbounded_channel();
+        let member = detached::run({
+            let context = CallbackContext::new(settings, RebalanceSlot::default());
+            let (settings, options, stop) = (settings.clone(), options.clone(), stop.clone());
+            move || GroupMember::new(settings, options, context, sender, stop)?.run()
+        });
+        let overdue = async {
+            stop.cancelled().await;
+            sleep(STOP_TIMEOUT).await;
         };
-        reader.assigned(&member.id, &partitions);
-        let session = ConsumerSession::new(member, reader, layout, partitions).await?;
-        match session.run(stop).await? {
-            SessionEnd::Stopped => break,
-            SessionEnd::Changed => {}
-            SessionEnd::Forgotten => member.forget(),
+        tokio::select! {
+            (result, ()) = async { tokio::join!(member, dispatch(events, handler)) } => result?,
+            () = overdue => tracing::warn!(
+                group = options.group,
+                "failed to leave the consumer group within {STOP_TIMEOUT:?}; uncommitted records \
+                 will be read again"
+            ),
         }
     }
     Ok(())
 }
 
-/// Returns the selected topics that exist.
-async fn layout(cluster: &ClusterClient, wanted: &TopicSubscription) -> Result<Layout, KafkaError> {
-    let topics = match &wanted.names {
-        Some(names) => TopicSelection::Named(names),
-        None => TopicSelection::All,
-    };
-    let metadata = cluster.metadata(topics, false).await?;
-    let wanted = metadata
-        .topics
-        .into_iter()
-        .filter_map(|(name, partitions)| {
-            let numbers = partitions.iter().map(|partition| partition.number);
-            (wanted.matches)(&name).then(|| (name, numbers.collect()))
-        });
-    Ok(wanted.collect())
+async fn dispatch(mut events: mpsc::UnboundedReceiver<MemberEvent>, handler: &impl RecordHandler) {
+    while let Some(event) = events.recv().await {
+        match event {
+            MemberEvent::Assigned(member, partitions) => handler.assigned(&member, &partitions),
+            MemberEvent::Failed(error) => handler.failed(&error),
+            MemberEvent::Start(partition, committed, reply) => {
+                let _ = reply.send(handler.start(&partition, committed));
+            }
+            MemberEvent::Records(records, done) => {
+                handler.handle_records(records).await;
+                let _ = done.send(());
+            }
+            MemberEvent::Committed(partition, next) => handler.committed(&partition, next),
+        }
+    }
 }

@@ -6,7 +6,7 @@ use engine::batch::{
     Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, RequestMetadata,
     StagedWrites, Tenant,
 };
-use kafka::{cluster::PartitionId, records::ConsumedRecord};
+use kafka::{PartitionId, consumer::ConsumedRecord};
 
 /// The metadata keys for a record's position, named as in the Collector.
 const POSITION_KEYS: [&str; 3] = ["kafka.topic", "kafka.partition", "kafka.offset"];

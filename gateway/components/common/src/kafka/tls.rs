@@ -1,0 +1,126 @@
+//! Translates TLS settings for the Kafka client, which uses OpenSSL instead of rustls.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use engine::net::tls::{ClientTls, PemError, PemSource};
+use kafka::{
+    BoxError,
+    tls::{TlsOptions, TlsProvider},
+};
+
+use crate::ArgumentWarning;
+
+/// The TLS 1.2 cipher suites that other components offer too.
+const SECURE_SUITES: &str = "ECDHE+AESGCM:ECDHE+CHACHA20";
+
+/// Returns settings that follow `tls`, which validates and reloads the files.
+pub fn tls_provider(tls: Arc<ClientTls>, server_name: &str) -> Arc<dyn TlsProvider> {
+    Arc::new(KafkaTls {
+        tls,
+        has_server_name: !server_name.is_empty(),
+        cached: Mutex::default(),
+    })
+}
+
+/// Returns warnings on `argument` for the TLS settings that the Kafka client cannot apply.
+pub fn tls_warnings(
+    argument: &'static str,
+    server_name: &str,
+    min_version: &str,
+    max_version: &str,
+) -> Vec<ArgumentWarning> {
+    let mut warnings = Vec::new();
+    if !server_name.is_empty() {
+        let why = "sets a TLS server name, which the Kafka client cannot verify: if only your own \
+                   CA is trusted, any certificate that it signed is accepted; otherwise the \
+                   certificate must name the broker's host";
+        warnings.push((argument, why.to_owned()));
+    }
+    if min_version.ends_with('3') || max_version.ends_with('2') {
+        let why = "restricts the TLS version, which has no effect: the Kafka client uses TLS 1.3 \
+                   if the broker supports it, and otherwise TLS 1.2";
+        warnings.push((argument, why.to_owned()));
+    }
+    warnings
+}
+
+#[derive(Debug)]
+struct KafkaTls {
+    tls: Arc<ClientTls>,
+    has_server_name: bool,
+    cached: Mutex<Option<(Arc<rustls::ClientConfig>, Arc<TlsOptions>)>>,
+}
+
+impl TlsProvider for KafkaTls {
+    fn current(&self) -> Result<Arc<TlsOptions>, BoxError> {
+        let config = self.tls.config()?;
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*cached {
+            Some((source, options)) if Arc::ptr_eq(source, &config) => Ok(options.clone()),
+            _ => Ok(cached.insert((config, Arc::new(self.load()?))).1.clone()),
+        }
+    }
+}
+
+impl KafkaTls {
+    fn load(&self) -> Result<TlsOptions, PemError> {
+        let settings = self.tls.settings();
+        let verifies_chain = !self.tls.skips_verification();
+        let trusts_system = settings.ca.is_none() || settings.system_ca;
+        let mut ca_pem = String::new();
+        if verifies_chain {
+            ca_pem = read(settings.ca.as_ref())?;
+            if trusts_system {
+                ca_pem.extend(system_certificates());
+            }
+        }
+        let suites = settings.cipher_suites.iter().map(String::as_str);
+        let suites: Vec<_> = suites
+            .filter(|name| {
+                name.starts_with("TLS_ECDHE_")
+                    && (name.contains("_GCM_") || name.contains("_CHACHA20_"))
+            })
+            .collect();
+        let curves = settings.curves.iter().filter(|name| *name != "P521");
+        let curves: Vec<_> = curves.map(|name| name.replace('P', "P-")).collect();
+        Ok(TlsOptions {
+            ca_pem,
+            certificate_pem: read(settings.certificate.as_ref())?,
+            key_pem: read(settings.key.as_ref())?,
+            cipher_suites: if suites.is_empty() {
+                SECURE_SUITES.to_owned()
+            } else {
+                suites.join(":")
+            },
+            curves: curves.join(":"),
+            verifies_chain,
+            // Anyone can get a certificate from a public CA, so the chain alone would prove nothing.
+            verifies_host: verifies_chain && (trusts_system || !self.has_server_name),
+        })
+    }
+}
+
+/// Reads PEM text without empty lines, which OpenSSL rejects.
+fn read(source: Option<&PemSource>) -> Result<String, PemError> {
+    let text = source.map(PemSource::read).transpose()?.unwrap_or_default();
+    Ok(text
+        .lines()
+        .filter(|line| !line.is_empty())
+        .flat_map(|line| [line, "\n"])
+        .collect())
+}
+
+/// The system's CAs as PEM blocks. The bundled OpenSSL does not know where they are.
+fn system_certificates() -> impl Iterator<Item = String> {
+    rustls_native_certs::load_native_certs()
+        .certs
+        .into_iter()
+        .map(|der| {
+            let lines: Vec<_> = der.chunks(48).map(|chunk| STANDARD.encode(chunk)).collect();
+            format!(
+                "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+                lines.join("\n")
+            )
+        })
+}

@@ -1,0 +1,82 @@
+//! Consumed records.
+
+use std::{cell::Cell, panic, sync::Once};
+
+use bytes::Bytes;
+use rdkafka::message::{BorrowedHeaders, BorrowedMessage, Headers, Message};
+
+/// A consumed record.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConsumedRecord {
+    /// The offset in its partition.
+    pub offset: i64,
+    /// Unix milliseconds: the creation time or the log append time, depending on the topic.
+    pub timestamp: i64,
+    /// The record key.
+    pub key: Option<Bytes>,
+    /// The record value, or `None` for a tombstone.
+    pub value: Option<Bytes>,
+    /// The record headers.
+    pub headers: Vec<(String, Bytes)>,
+}
+
+/// The records fetched from one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FetchedRecords {
+    /// The records from the requested offset on.
+    pub records: Vec<ConsumedRecord>,
+    /// The next offset to fetch.
+    pub next: i64,
+}
+
+impl ConsumedRecord {
+    pub(super) fn copy_of(message: &BorrowedMessage<'_>) -> Self {
+        let headers = message.headers().into_iter();
+        Self {
+            offset: message.offset(),
+            timestamp: message.timestamp().to_millis().unwrap_or(-1),
+            key: message.key().map(Bytes::copy_from_slice),
+            value: message.payload().map(Bytes::copy_from_slice),
+            headers: headers
+                .flat_map(|all| (0..all.count()).filter_map(|index| header(all, index)))
+                .collect(),
+        }
+    }
+
+    /// The approximate size in memory.
+    pub(super) fn bytes(&self) -> usize {
+        let headers = self
+            .headers
+            .iter()
+            .map(|header| size_of_val(header) + header.0.len() + header.1.len());
+        let body = self.key.iter().chain(&self.value).map(Bytes::len);
+        size_of::<Self>() + headers.chain(body).sum::<usize>()
+    }
+}
+
+/// Copies a header, unless its name is not UTF-8. Brokers store such names, but `rdkafka` panics on
+/// them. The panic is not printed, because it can recur for every record.
+fn header(headers: &BorrowedHeaders, index: usize) -> Option<(String, Bytes)> {
+    thread_local!(static EXPECTS_PANIC: Cell<bool> = const { Cell::new(false) });
+    static HOOK: Once = Once::new();
+    static WARNING: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !EXPECTS_PANIC.get() {
+                print(info);
+            }
+        }));
+    });
+    EXPECTS_PANIC.set(true);
+    let header = panic::catch_unwind(|| headers.get(index));
+    EXPECTS_PANIC.set(false);
+    let Ok(header) = header else {
+        WARNING.call_once(|| tracing::warn!("ignoring record headers whose names are not UTF-8"));
+        return None;
+    };
+    Some((
+        header.key.to_owned(),
+        Bytes::copy_from_slice(header.value.unwrap_or_default()),
+    ))
+}

@@ -1,0 +1,148 @@
+//! The callbacks that all clients share: logs, errors and OAuth tokens.
+
+use std::{
+    collections::HashMap,
+    error::Error,
+    sync::{Mutex, mpsc},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use rdkafka::{
+    ClientContext, client::OAuthToken, config::RDKafkaLogLevel, consumer::ConsumerContext,
+};
+use tokio::{runtime::Handle, time::Instant};
+
+use crate::{
+    ClusterSettings, ErrorCode, KafkaError, lock,
+    sasl::{SaslMechanism, TokenProvider},
+};
+
+/// How long an error counts as current. librdkafka repeats a lasting error every 30 to 40 seconds.
+const ERROR_LIFETIME: Duration = Duration::from_secs(45);
+
+/// The minimum interval between warnings of one kind.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The state of a client's callbacks. `R` holds what is specific to producers or consumers.
+pub(crate) struct CallbackContext<R> {
+    pub(crate) role: R,
+    tokens: Option<TokenProvider>,
+    runtime: Handle,
+    span: tracing::Span,
+    last_error: Mutex<Option<(Instant, KafkaError)>>,
+    last_warnings: Mutex<HashMap<String, Instant>>,
+    member_id: Mutex<String>,
+}
+
+impl<R> CallbackContext<R> {
+    /// Must be called on the runtime, which fetches the tokens.
+    pub(crate) fn new(settings: &ClusterSettings, role: R) -> Self {
+        Self {
+            role,
+            tokens: match &settings.sasl {
+                Some(SaslMechanism::Token(tokens)) => Some(tokens.clone()),
+                _ => None,
+            },
+            runtime: Handle::current(),
+            span: tracing::Span::current(),
+            last_error: Mutex::default(),
+            last_warnings: Mutex::default(),
+            member_id: Mutex::default(),
+        }
+    }
+
+    /// Returns the last error that librdkafka reported in the background, if it is recent.
+    pub(crate) fn recent_error(&self) -> Option<KafkaError> {
+        let (at, error) = lock(&self.last_error).clone()?;
+        (at.elapsed() < ERROR_LIFETIME).then_some(error)
+    }
+
+    pub(crate) fn clear_error(&self) {
+        *lock(&self.last_error) = None;
+    }
+
+    /// Adds the likely cause to a timeout, such as a refused connection or an invalid password.
+    pub(crate) fn with_cause(&self, error: impl Into<KafkaError>) -> KafkaError {
+        let error = error.into();
+        match self.recent_error() {
+            Some(cause) if error.is_unreachable() => {
+                KafkaError::new(cause.code, format!("{error}: {cause}"))
+            }
+            _ => error,
+        }
+    }
+
+    /// Returns the group member ID. It requires the property `debug=cgrp`.
+    pub(crate) fn member_id(&self) -> String {
+        lock(&self.member_id).clone()
+    }
+
+    /// Logs a warning, unless one of the same kind was logged recently.
+    pub(crate) fn warn(&self, kind: &str, message: &str) {
+        let mut last = lock(&self.last_warnings);
+        if last
+            .get(kind)
+            .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
+            last.insert(kind.to_owned(), Instant::now());
+            self.span.in_scope(|| tracing::warn!("{message}"));
+        }
+    }
+}
+
+impl<R: Send + Sync> ClientContext for CallbackContext<R> {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
+        let _span = self.span.enter();
+        match (level, facility) {
+            // `rdkafka` has no safe accessor for the member ID. This line ends with it, in quotes.
+            (_, "MEMBERID") => {
+                *lock(&self.member_id) = message.rsplit('"').nth(1).unwrap_or_default().to_owned();
+            }
+            (RDKafkaLogLevel::Debug, _) => tracing::trace!(facility, "{message}"),
+            // Failures are also passed to `error`.
+            (RDKafkaLogLevel::Info | RDKafkaLogLevel::Notice, _) | (_, "FAIL" | "FATAL") => {
+                tracing::debug!(facility, "{message}");
+            }
+            // Each offset reset can mean lost records.
+            (_, "OFFSET") => tracing::warn!("{message}"),
+            _ => self.warn(facility, message),
+        }
+    }
+
+    fn error(&self, error: rdkafka::error::KafkaError, reason: &str) {
+        let code = error.rdkafka_error_code().unwrap_or(ErrorCode::Fail);
+        // This summary would hide the error that caused it.
+        if code == ErrorCode::AllBrokersDown && self.recent_error().is_some() {
+            return;
+        }
+        self.warn(&format!("{code:?}"), reason);
+        *lock(&self.last_error) = Some((Instant::now(), KafkaError::new(code, reason)));
+    }
+
+    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
+        let fetch = (self
+            .tokens
+            .as_ref()
+            .ok_or("no token provider is configured")?
+            .0)();
+        let (sender, result) = mpsc::channel();
+        let task = self
+            .runtime
+            .spawn(async move { drop(sender.send(fetch.await)) });
+        let result = result.recv_timeout(TOKEN_TIMEOUT);
+        task.abort();
+        let result = result.map_err(|_| "the token request timed out")?;
+        let (token, expiry) = result.map_err(|error| error as Box<dyn Error>)?;
+        Ok(OAuthToken {
+            token,
+            principal_name: String::new(),
+            lifetime_ms: expiry.duration_since(UNIX_EPOCH)?.as_millis().try_into()?,
+        })
+    }
+}
+
+impl ConsumerContext for CallbackContext<()> {}

@@ -1,0 +1,65 @@
+//! TLS settings for librdkafka's OpenSSL.
+
+use std::{fmt, sync::Arc};
+
+use rdkafka::ClientConfig;
+
+use crate::BoxError;
+
+/// Provides the current TLS settings. It is called often, and clients reconnect when the settings
+/// change.
+pub trait TlsProvider: fmt::Debug + Send + Sync {
+    /// Returns the current settings.
+    ///
+    /// # Errors
+    /// If a certificate or key is missing or invalid.
+    fn current(&self) -> Result<Arc<TlsOptions>, BoxError>;
+}
+
+/// TLS settings. An empty string is unset.
+#[derive(PartialEq, Eq)]
+pub struct TlsOptions {
+    /// The trusted CA certificates.
+    pub ca_pem: String,
+    /// The client certificate and its chain.
+    pub certificate_pem: String,
+    /// The key of the client certificate.
+    pub key_pem: String,
+    /// The TLS 1.2 cipher suites, in OpenSSL's syntax.
+    pub cipher_suites: String,
+    /// The key exchange groups, in OpenSSL's syntax.
+    pub curves: String,
+    /// Whether a broker's certificate must be signed by a trusted CA.
+    pub verifies_chain: bool,
+    /// Whether a broker's certificate must name the broker's host.
+    pub verifies_host: bool,
+}
+
+impl TlsOptions {
+    pub(crate) fn apply(&self, config: &mut ClientConfig) {
+        for (name, value) in [
+            ("ssl.ca.pem", &self.ca_pem),
+            ("ssl.certificate.pem", &self.certificate_pem),
+            ("ssl.key.pem", &self.key_pem),
+            ("ssl.cipher.suites", &self.cipher_suites),
+            ("ssl.curves.list", &self.curves),
+        ] {
+            if !value.is_empty() {
+                config.set(name, value);
+            }
+        }
+        let identification = if self.verifies_host { "https" } else { "none" };
+        config
+            .set(
+                "enable.ssl.certificate.verification",
+                self.verifies_chain.to_string(),
+            )
+            .set("ssl.endpoint.identification.algorithm", identification);
+    }
+}
+
+impl fmt::Debug for TlsOptions {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("TlsOptions").finish_non_exhaustive()
+    }
+}
