@@ -11,7 +11,7 @@
 # make tier-prometheus  three nodes store every sample in Debian's Prometheus through an outage and rolling restarts
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make exporters     compares the embedded exporters with the originals; needs Go
-# make kafka         a Kafka broker and a consumer group of gateways; needs Java and Maven
+# make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
 # make kubernetes    a Kubernetes API server with RBAC; needs Go and Debian's etcd-server.
 #                    CHART=DIR runs the examples of Grafana's k8s-monitoring or alloy chart instead; needs root
 # make ui            every page of the web UI in Debian's Chromium; PICTURES=DIR saves screenshots

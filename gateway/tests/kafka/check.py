@@ -1,4 +1,4 @@
-"""Tests gateways that read from a real Kafka broker and write to a mock Loki."""
+"""Tests gateways that read from real Kafka brokers and write to a mock Loki."""
 
 import collections
 import http.server
@@ -12,6 +12,9 @@ import tempfile
 import threading
 import time
 import urllib.request
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from wire import fields, unsnap
 
@@ -19,6 +22,7 @@ LINES = 2000  # of each kind
 PARTITIONS = 6
 PATIENCE = 90  # seconds
 KINDS = ("none", "gzip", "snappy", "lz4", "zstd")
+JVM = ("-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")  # for a fast start
 
 
 class Loki(http.server.BaseHTTPRequestHandler):
@@ -35,7 +39,7 @@ class Loki(http.server.BaseHTTPRequestHandler):
         with self.lock:
             for stream in fields(request, 1):
                 labels = fields(stream, 1)[0].decode()
-                way = next(way for way in ("plain", "safe", "otlp") if f'way="{way}"' in labels)
+                way = next(way for way in ("plain", "safe", "otlp", "faults") if f'way="{way}"' in labels)
                 for entry in fields(stream, 2):
                     line = fields(entry, 2)[0].decode()
                     # Lines that pass through OTLP are wrapped in JSON.
@@ -84,10 +88,11 @@ class Test:
         self.corten, self.jars, self.folder = corten, jars, folder
         self.log = open(f"{folder}/log", "w")
         self.running = {}
-        self.plain, self.safe, self.controller, self.loki, *self.admin = free(6)
+        self.plain, self.safe, self.controller, self.loki, self.plain2, self.safe2, self.otlp, *self.admin = free(10)
+        self.sent = 0
 
     def java(self, program, *arguments):
-        return ["java", "-Xmx512m", "-cp", f"{self.jars}/*", program, *arguments]
+        return ["java", *JVM, "-cp", f"{self.jars}/*", program, *arguments]
 
     def tool(self, program, *arguments, text=None):
         """Runs one of Kafka's tools to completion."""
@@ -100,44 +105,57 @@ class Test:
     def start(self, name, command):
         self.running[name] = subprocess.Popen(command, stdout=self.log, stderr=self.log)
 
-    def start_broker(self):
+    def start_brokers(self):
         folder = self.folder
-        openssl = "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=localhost -addext subjectAltName=IP:127.0.0.1"
+        openssl = "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=kafka -addext subjectAltName=IP:127.0.0.1"
         command = ["openssl", *openssl.split(), "-keyout", f"{folder}/key", "-out", f"{folder}/cert"]
         subprocess.run(command, check=True, stderr=self.log)
         with open(f"{folder}/both", "w") as both:
             for part in ("key", "cert"):
                 with open(f"{folder}/{part}") as file:
                     both.write(file.read())
+        self.start_broker(1, self.plain, self.safe)
+        self.start_broker(2, self.plain2, self.safe2)
+        for port in (self.safe, self.safe2):
+            until("Kafka listens", lambda: socket.socket().connect_ex(("127.0.0.1", port)) == 0)
+        # Broker 2, which is frozen later, coordinates all groups and leads the topic "faults".
+        spread = ",".join("12" * (PARTITIONS // 2))
+        topics = {"__consumer_offsets": "2:1", "faults": "2:1,2:1", "lines": spread, "otlp_logs": spread}
+        for topic, replicas in topics.items():
+            arguments = ["--create", "--topic", topic, "--replica-assignment", replicas]
+            self.tool("org.apache.kafka.tools.TopicCommand", *arguments)
+
+    def start_broker(self, node: int, plain: int, safe: int) -> None:
+        folder = self.folder
+        controller = f",CONTROLLER://127.0.0.1:{self.controller}" if node == 1 else ""
         settings = f"""
-process.roles=broker,controller
-node.id=1
+process.roles={"broker,controller" if controller else "broker"}
+node.id={node}
 controller.quorum.voters=1@127.0.0.1:{self.controller}
-listeners=PLAIN://127.0.0.1:{self.plain},SAFE://127.0.0.1:{self.safe},CONTROLLER://127.0.0.1:{self.controller}
+listeners=PLAIN://127.0.0.1:{plain},SAFE://127.0.0.1:{safe}{controller}
 listener.security.protocol.map=PLAIN:PLAINTEXT,SAFE:SASL_SSL,CONTROLLER:PLAINTEXT
 inter.broker.listener.name=PLAIN
 controller.listener.names=CONTROLLER
-log.dirs={folder}/kafka
-offsets.topic.replication.factor=1
-offsets.topic.num.partitions=4
+log.dirs={folder}/kafka{node}
+log.cleaner.dedupe.buffer.size=4194304
+auto.leader.rebalance.enable=false
 group.initial.rebalance.delay.ms=500
 sasl.enabled.mechanisms=SCRAM-SHA-512
 listener.name.safe.scram-sha-512.sasl.jaas.config=\
 org.apache.kafka.common.security.scram.ScramLoginModule required;
 ssl.keystore.type=PEM
 ssl.keystore.location={folder}/both
+ssl.truststore.type=PEM
+ssl.truststore.location={folder}/cert
+listener.name.safe.ssl.client.auth=required
 """
-        with open(f"{folder}/server.properties", "w") as file:
+        with open(f"{folder}/{node}.properties", "w") as file:
             file.write(settings)
-        arguments = ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", f"{folder}/server.properties"]
+        arguments = ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", f"{folder}/{node}.properties"]
         arguments += ["--add-scram", "SCRAM-SHA-512=[name=reader,password=open sesame]"]
         command = self.java("kafka.tools.StorageTool", *arguments)
         subprocess.run(command, check=True, stdout=self.log, stderr=self.log)
-        self.start("kafka", self.java("kafka.Kafka", f"{folder}/server.properties"))
-        until("Kafka listens", lambda: socket.socket().connect_ex(("127.0.0.1", self.safe)) == 0)
-        for topic in ("lines", "otlp_logs"):
-            arguments = ["--create", "--topic", topic, "--partitions", str(PARTITIONS)]
-            self.tool("org.apache.kafka.tools.TopicCommand", *arguments)
+        self.start(f"kafka {node}", self.java("kafka.Kafka", f"{folder}/{node}.properties"))
 
     def configuration(self):
         return f"""
@@ -167,7 +185,9 @@ loki.source.kafka "safe" {{
 			use_tls   = true
 
 			tls_config {{
-				ca_file = "{self.folder}/cert"
+				ca_file   = "{self.folder}/cert"
+				cert_file = "{self.folder}/cert"
+				key_file  = "{self.folder}/key"
 			}}
 		}}
 	}}
@@ -223,6 +243,69 @@ prometheus.exporter.kafka "lag" {{
 }}
 """
 
+    def faults_configuration(self) -> str:
+        brokers = f'["127.0.0.1:{self.plain2}", "127.0.0.1:{self.plain}"]'
+        return f"""
+otelcol.receiver.otlp "in" {{
+	http {{ endpoint = "127.0.0.1:{self.otlp}" }}
+	output {{ logs = [otelcol.exporter.kafka.faults.input] }}
+}}
+
+otelcol.exporter.kafka "faults" {{
+	brokers          = {brokers}
+	protocol_version = "2.1.0"
+
+	logs {{
+		topic    = "faults"
+		encoding = "raw"
+	}}
+}}
+
+loki.source.kafka "faults" {{
+	brokers    = {brokers}
+	topics     = ["faults"]
+	labels     = {{way = "faults"}}
+	forward_to = [loki.write.out.receiver]
+}}
+
+loki.write "out" {{
+	endpoint {{ url = "http://127.0.0.1:{self.loki}/loki/api/v1/push" }}
+}}
+
+prometheus.exporter.kafka "lag" {{
+	kafka_uris                = ["127.0.0.1:{self.plain}"]
+	metadata_refresh_interval = "0s"
+}}
+"""
+
+    def login_configuration(self, name: str, host: str, password: str, tls: list[str]) -> str:
+        arguments = "\n".join(tls)
+        return f"""
+loki.source.kafka "{name}" {{
+	brokers    = ["{host}:{self.safe}"]
+	topics     = ["faults"]
+	group_id   = "{name}"
+	forward_to = []
+
+	authentication {{
+		type = "sasl"
+
+		sasl_config {{
+			mechanism = "SCRAM-SHA-512"
+			user      = "reader"
+			password  = "{password}"
+			use_tls   = true
+
+			tls_config {{
+				cert_file = "{self.folder}/cert"
+				key_file  = "{self.folder}/key"
+				{arguments}
+			}}
+		}}
+	}}
+}}
+"""
+
     def start_gateway(self, number):
         admin = self.admin[number]
         command = [self.corten, "run", f"{self.folder}/config.alloy"]
@@ -237,9 +320,9 @@ prometheus.exporter.kafka "lag" {{
             arguments = ["--topic", "lines", "--compression-codec", kind, "--batch-size", "50"]
             self.tool("org.apache.kafka.tools.ConsoleProducer", *arguments, text=lines)
 
-    def metric(self, name, **labels):
+    def metric(self, name, gateway=0, **labels):
         """The sum of the samples of a metric that have these labels."""
-        text = page(self.admin[0], "/api/v0/component/prometheus.exporter.kafka.lag/metrics") or ""
+        text = page(self.admin[gateway], "/api/v0/component/prometheus.exporter.kafka.lag/metrics") or ""
         rows = [row for row in text.splitlines() if row.startswith(name + "{")]
         rows = [row for row in rows if all(f'{key}="{value}"' in row for key, value in labels.items())]
         return sum(float(row.split()[-1]) for row in rows) if rows else None
@@ -256,7 +339,7 @@ prometheus.exporter.kafka "lag" {{
         # A killed gateway drops connections in the middle of a request.
         server.handle_error = lambda *_: None
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        self.start_broker()
+        self.start_brokers()
         with open(f"{self.folder}/config.alloy", "w") as file:
             file.write(self.configuration())
         total, half = LINES * len(KINDS), LINES // 2
@@ -270,7 +353,10 @@ prometheus.exporter.kafka "lag" {{
         self.start_gateway(0)
         # Taking over a partition without a committed offset would read some lines again.
         for group in ("plain", "safe"):
-            until(f"{group} has committed what was on disk", lambda: self.behind(group) == 0)
+            until(
+                f"{group} has committed what was on disk",
+                lambda: self.metric("kafka_consumergroup_current_offset", consumergroup=group) == total // 2,
+            )
         # A second gateway takes over partitions while lines are being written.
         writer = threading.Thread(target=self.produce, args=(half, LINES))
         writer.start()
@@ -288,11 +374,97 @@ prometheus.exporter.kafka "lag" {{
 
         for group in ("plain", "safe"):
             until(f"{group} has committed", lambda: self.behind(group) == 0)
-            lag = self.metric("kafka_consumergroup_uncommitted_offsets", consumergroup=group)
-            assert lag == 0, (group, lag)
-        end = self.metric("kafka_topic_partition_current_offset", topic="lines")
-        assert end == total, end
+            for name, value in (("uncommitted_offsets", 0), ("members", 2)):
+                metric = f"kafka_consumergroup_{name}"
+                until(f"{metric} of {group} is {value}", lambda: self.metric(metric, consumergroup=group) == value)
+        until("the end offsets", lambda: self.metric("kafka_topic_partition_current_offset", topic="lines") == total)
         print(f"{total} lines are in Loki by three ways, each once, through a kill and a change of the group")
+        self.stop_gateway(0)
+        self.stop_gateway(1)
+
+    def stop_gateway(self, number: int) -> None:
+        gateway = self.running[f"gateway {number}"]
+        gateway.terminate()
+        # Kubernetes kills a pod after 30 seconds.
+        assert gateway.wait(30) == 0, gateway.returncode
+
+    def check_logins(self) -> None:
+        """Checks the health of consumers with valid and invalid credentials and certificates."""
+        folder = Path(self.folder)
+        ca, rotated = f'ca_file = "{folder}/cert"', folder / "rotated"
+        command = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=other -keyout".split()
+        subprocess.run([*command, folder / "other", "-out", rotated], check=True, stderr=self.log)
+        untrusted, joined = "certificate verify failed", "consuming 2 partitions as corten-"
+        logins = {
+            "password": ("127.0.0.1", "wrong", [ca], "invalid credentials"),
+            "host": ("localhost", "open sesame", [ca], untrusted),
+            "server_name": ("localhost", "open sesame", [ca, 'server_name = "127.0.0.1"'], joined),
+            "system": ("127.0.0.1", "open sesame", [], untrusted),
+            "insecure": ("localhost", "open sesame", ["insecure_skip_verify = true"], joined),
+            "rotated": ("127.0.0.1", "open sesame", [f'ca_file = "{rotated}"'], untrusted),
+        }
+        blocks = [self.login_configuration(name, *login[:3]) for name, login in logins.items()]
+        (folder / "config.alloy").write_text("".join(blocks))
+        self.start_gateway(2)
+
+        def expect(name: str, health: str) -> None:
+            path = f"/api/v0/web/components/loki.source.kafka.{name}"
+            until(f"{name} reports {health!r}", lambda: health in (page(self.admin[2], path) or ""))
+
+        for name, login in logins.items():
+            expect(name, login[3])
+        rotated.write_bytes(b"\xef\xbb\xbf" + (folder / "cert").read_bytes().replace(b"\n", b"\r\n"))
+        expect("rotated", joined)
+        self.stop_gateway(2)
+        print("invalid passwords and certificates are reported, and a new CA file is loaded")
+
+    def send(self) -> None:
+        """Sends the next 20 numbers to the exporter."""
+        records = [{"body": {"intValue": self.sent + number}} for number in range(20)]
+        body = json.dumps({"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]}).encode()
+        url, headers = f"http://127.0.0.1:{self.otlp}/v1/logs", {"Content-Type": "application/json"}
+        urllib.request.urlopen(urllib.request.Request(url, body, headers), timeout=PATIENCE).close()
+        self.sent += len(records)
+
+    def send_during(self, what: str, action: Callable[[], object]) -> None:
+        """Sends lines before, during and after an action, and checks that each arrives once."""
+        self.send()
+        with ThreadPoolExecutor() as pool:
+            running = pool.submit(action)
+            until(what, lambda: self.send() or running.done())
+            running.result()
+        self.send()
+        until(f"all lines are in Loki after {what}", lambda: Loki.count("faults") == self.sent)
+        assert len(Loki.lines["faults"]) == self.sent, (what, len(Loki.lines["faults"]), self.sent)
+        self.expect_partitions("current_offset", self.sent)
+        print(f"{self.sent} lines are in Kafka and in Loki, each once, after {what}")
+
+    def expect_partitions(self, name: str, total: int) -> None:
+        metric = f"kafka_topic_partition_{name}"
+        until(f"the sum of {metric} is {total}", lambda: self.metric(metric, 2, topic="faults") == total)
+
+    def check_faults(self) -> None:
+        Path(self.folder, "config.alloy").write_text(self.faults_configuration())
+        self.start_gateway(2)
+
+        def freeze() -> None:
+            self.running["kafka 2"].send_signal(signal.SIGSTOP)
+            self.expect_partitions("leader_is_preferred", 0)
+
+        def restore_leader() -> None:
+            self.running["kafka 2"].send_signal(signal.SIGCONT)
+            until("all replicas", lambda: self.metric("kafka_topic_partition_under_replicated_partition", 2) == 0)
+            arguments = ["--election-type", "preferred", "--all-topic-partitions"]
+            self.tool("org.apache.kafka.tools.LeaderElectionCommand", *arguments)
+            self.expect_partitions("leader_is_preferred", 2)
+
+        self.send_during("the start", lambda: self.expect_partitions("in_sync_replica", 4))
+        self.send_during("a frozen leader and coordinator", freeze)
+        self.send_during("a leader change", restore_leader)
+        for node in (1, 2):
+            self.running[f"kafka {node}"].send_signal(signal.SIGSTOP)
+        self.stop_gateway(2)
+        print("the gateway stops while all brokers are frozen")
 
     def end(self):
         for process in self.running.values():
@@ -306,6 +478,8 @@ def main():
         test = Test(*sys.argv[1:], folder)
         try:
             test.check()
+            test.check_logins()
+            test.check_faults()
         except BaseException:
             test.log.flush()
             with open(f"{folder}/log") as file:
