@@ -318,6 +318,7 @@ impl App {
     /// Stops accepting data, flushes the queues within the drain timeout, and closes the WAL.
     pub async fn drain(&self) {
         self.stopping.cancel();
+        self.services.listeners().begin_shutdown();
         {
             let mut stopped = self.stopped.lock().await;
             *stopped = true;

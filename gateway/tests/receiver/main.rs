@@ -7,6 +7,7 @@ mod arguments;
 mod bodies;
 mod clients;
 mod connections;
+mod cors;
 mod gateway;
 mod grpc;
 mod http;

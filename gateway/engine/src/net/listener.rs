@@ -27,7 +27,7 @@ use tokio::{
     task,
     time::{Instant, sleep},
 };
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::connection_metrics::{ConnectionFamilies, ConnectionMetrics};
 use crate::{boxed, telemetry::MetricsRegistry};
@@ -149,7 +149,9 @@ pub struct ListenerRegistry {
     slots: Arc<Mutex<HashMap<ListenAddress, ListenerSlot>>>,
     keep_open: Duration,
     handover: Duration,
-    /// Whether the process is shutting down.
+    /// Cancelled when the process starts to shut down.
+    shutdown: CancellationToken,
+    /// Whether sockets close as soon as their servers stop.
     is_closing: Arc<AtomicBool>,
     metrics: ConnectionFamilies,
 }
@@ -160,6 +162,7 @@ impl Default for ListenerRegistry {
             slots: Arc::default(),
             keep_open: KEEP_OPEN,
             handover: HANDOVER,
+            shutdown: CancellationToken::new(),
             is_closing: Arc::default(),
             metrics: ConnectionFamilies::default(),
         }
@@ -216,6 +219,11 @@ impl ListenerRegistry {
             }
         }
         Ok(listener)
+    }
+
+    /// Makes the health checks of all receivers fail. The receivers still accept data.
+    pub fn begin_shutdown(&self) {
+        self.shutdown.cancel();
     }
 
     /// Makes sockets close as soon as their servers stop, so that during shutdown clients fail over
@@ -325,6 +333,11 @@ impl Listener {
             BoundSocket::Udp(socket) => socket.local_addr().ok(),
             BoundSocket::Unix { .. } => None,
         }
+    }
+
+    /// Returns a token that is cancelled when the process starts to shut down.
+    pub(super) fn shutdown(&self) -> CancellationToken {
+        self.registry.shutdown.clone()
     }
 
     pub(super) fn metrics(&self) -> ConnectionMetrics {

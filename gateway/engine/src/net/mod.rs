@@ -17,6 +17,7 @@ mod failures;
 pub mod grpc;
 pub mod grpc_client;
 pub mod grpc_server;
+mod http_health;
 mod keepalive;
 mod large_frames;
 mod lifetime;

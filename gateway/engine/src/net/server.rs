@@ -32,7 +32,9 @@ use tower::Service;
 use super::{
     accept::accept_evicting,
     activity::{ClientAddress, ConnectionActivity, CountedService},
+    cors::CorsPolicy,
     grpc_server,
+    http_health::HttpHealthService,
     large_frames::{LargeFrameLimiter, WHOLE_CONNECTIONS},
     lifetime::{ConnectionLifetime, FAR, FIRST_REQUEST, LifetimeAction},
     linger::LingeringStream,
@@ -189,7 +191,29 @@ impl ServerConfig {
         )
     }
 
-    /// Like [`ServerConfig::serve`], for unary gRPC calls.
+    /// Like [`ServerConfig::serve`], for a receiver's port. It adds a health check and CORS.
+    pub fn serve_receiver<S, B>(
+        self,
+        listener: Listener,
+        service: S,
+        cors: CorsPolicy,
+        stop: CancellationToken,
+    ) -> impl Future<Output = ()> + Send + 'static
+    where
+        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        S: Clone + Send + Sync + 'static,
+        S::Future: Send,
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<AnyError>,
+    {
+        let service = cors.wrap(Arc::new(HttpHealthService {
+            inner: Arc::new(TowerAdapter(service)),
+            shutdown: listener.shutdown(),
+        }));
+        self.serve_any(listener, RequestService::Http(service), stop)
+    }
+
+    /// Like [`ServerConfig::serve`], for gRPC calls.
     pub fn serve_grpc(
         self,
         listener: Listener,

@@ -14,6 +14,7 @@ use engine::{
     graph::{ComponentContext, ComponentError, ErrorContext},
     net::{
         ListenAddress, ServerConfig,
+        cors::CorsPolicy,
         listener::AddressError,
         server::{HttpVersions, ServerLimits},
     },
@@ -30,6 +31,11 @@ use crate::{handler::AuthHandler, identity::ClientIdentifier};
 pub trait HttpRequestHandler<B = Full<Bytes>>: Send + Sync + 'static {
     /// Handles one request.
     fn answer(&self, head: &Parts, body: Incoming) -> impl Future<Output = Response<B>> + Send;
+
+    /// The cross-origin requests that browsers may send.
+    fn cors(&self) -> CorsPolicy {
+        CorsPolicy::default()
+    }
 }
 
 /// Configures the HTTP server.
@@ -146,6 +152,7 @@ impl HttpServer {
         if let Some(address) = listener.local_address() {
             tracing::info!(component = %ctx.id(), %address, "listening");
         }
+        let cors = receiver.cors();
         let shared = Arc::new((receiver, self.identification(None)?));
         let service = tower::service_fn(move |request: Request<Incoming>| {
             let shared = shared.clone();
@@ -157,7 +164,7 @@ impl HttpServer {
                 Ok::<_, Infallible>(response)
             }
         });
-        server.serve(listener, service, stop).await;
+        server.serve_receiver(listener, service, cors, stop).await;
         Ok(())
     }
 

@@ -30,7 +30,6 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         ListenAddress,
-        cors::CorsPolicy,
         grpc::{self, GrpcResponseBody},
         grpc_server::{GrpcMethodService, IncomingCall},
         reservation::RequestReservation,
@@ -42,7 +41,6 @@ use http::{
     header::{ALLOW, CONTENT_TYPE},
     request::Parts,
 };
-use http_body_util::Full;
 use hyper::body::Incoming;
 use prost::Message;
 use source::{RemoteStrategyClient, StrategyRequest, StrategySource};
@@ -223,7 +221,8 @@ impl Component {
         });
         let address = ListenAddress::new("tcp", &http.endpoint)?;
         let listener = self.ctx.services().listeners().open(&address).await?;
-        server.serve(listener, service, stop).await;
+        let cors = http.settings.cors_policy()?;
+        server.serve_receiver(listener, service, cors, stop).await;
         Ok(())
     }
 
@@ -251,10 +250,8 @@ impl Component {
 
 impl HttpServerBlock {
     fn handler(&self) -> Result<HttpHandler, ComponentError> {
-        let cors = self.settings.cors.as_ref().map(|cors| cors.rules());
         Ok(HttpHandler {
             identification: ClientIdentifier::new(self.settings.auth.as_ref(), false, None)?,
-            cors: cors.transpose()?.unwrap_or_default(),
         })
     }
 }
@@ -272,24 +269,15 @@ impl GrpcServerBlock {
 /// Handles HTTP requests.
 struct HttpHandler {
     identification: ClientIdentifier,
-    cors: CorsPolicy,
 }
 
 impl HttpHandler {
     async fn answer(&self, head: &Parts, provider: &StrategyProvider) -> Answer {
         let headers = &head.headers;
-        if let Some((status, headers)) = self.cors.preflight(&head.method, headers) {
-            let mut answer = Response::new(Full::default());
-            *answer.status_mut() = status;
-            *answer.headers_mut() = headers;
-            return answer;
-        }
-        let mut answer = match self.identification.identify_headers(headers).await {
+        match self.identification.identify_headers(headers).await {
             Ok(_) => serve_strategy(head, provider).await,
             Err(refusal) => refuse(&refusal),
-        };
-        self.cors.decorate(headers, answer.headers_mut());
-        answer
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The request handling that the HTTP servers of receivers share: authentication, CORS,
+//! The request handling that the HTTP servers of receivers share: authentication,
 //! compression, size limits and timeouts.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -10,18 +10,16 @@ use engine::{
     graph::{ComponentContext, ComponentError},
     net::{
         body::PacedBodyReader,
-        cors,
         reservation::RequestReservation,
         response::{Answer, plain},
     },
 };
 use http::{
-    HeaderMap, HeaderValue, Request, Response, StatusCode,
+    HeaderMap, HeaderValue, Request, StatusCode,
     header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE},
     request::Parts,
 };
 use http_body::Body;
-use http_body_util::Full;
 use hyper::body::Incoming;
 use protos::Signal;
 use tower::Service;
@@ -30,7 +28,7 @@ use super::{
     super::OutputBlock,
     admission::{BodyFormat, IncomingRequest, RequestAdmission},
     identity::{ClientIdentifier, ClientIdentity},
-    settings::{CorsBlock, HttpSettings},
+    settings::HttpSettings,
 };
 
 /// The routes of one HTTP receiver.
@@ -54,12 +52,9 @@ pub(super) fn service(
         let handler = handler.clone();
         async move {
             let (head, body) = request.into_parts();
-            if let Some(answer) = handler.ingest().preflight(&head) {
-                return Ok(answer);
-            }
             let answer = handler.answer(&head, body).await;
             let mut answer = answer.unwrap_or_else(|answer| *answer);
-            handler.ingest().decorate(&head, &mut answer);
+            handler.ingest().identification.add_challenge(&mut answer);
             Ok(answer)
         }
     })
@@ -88,7 +83,6 @@ pub(super) struct HttpIngest {
     codecs: Vec<Codec>,
     /// The `Accept-Encoding` value for error responses.
     accept_encoding: HeaderValue,
-    cors: cors::CorsPolicy,
     body_max: u64,
     plain_max: u64,
     read_timeout: Option<Duration>,
@@ -117,7 +111,6 @@ impl HttpIngest {
             .map(String::as_str)
             .filter(|name| !name.is_empty())
             .collect();
-        let cors = settings.cors.as_ref().map(CorsBlock::rules).transpose()?;
         let positive = |time: Duration| Some(time).filter(|time| !time.is_zero());
         Ok(Self {
             admission,
@@ -125,7 +118,6 @@ impl HttpIngest {
             codecs: settings.codecs()?,
             accept_encoding: HeaderValue::try_from(names.join(", "))
                 .map_err(|error| format!("compression_algorithms: {error}"))?,
-            cors: cors.unwrap_or_default(),
             body_max: settings.body_max(),
             plain_max: settings.plain_max(),
             read_timeout: positive(settings.read_timeout),
@@ -133,33 +125,16 @@ impl HttpIngest {
         })
     }
 
-    /// Handles a request with `route`, and adds CORS handling.
+    /// Handles a request with `route`, and adds the authentication challenge to a refusal.
     pub(super) async fn answer<B>(
         &self,
         request: Request<B>,
         route: impl AsyncFnOnce(&Parts, B) -> Answer,
     ) -> Answer {
         let (head, body) = request.into_parts();
-        if let Some(answer) = self.preflight(&head) {
-            return answer;
-        }
         let mut answer = route(&head, body).await;
-        self.decorate(&head, &mut answer);
+        self.identification.add_challenge(&mut answer);
         answer
-    }
-
-    /// Returns the response to a CORS preflight request.
-    fn preflight(&self, head: &Parts) -> Option<Answer> {
-        let (status, headers) = self.cors.preflight(&head.method, &head.headers)?;
-        let mut answer = Response::new(Full::default());
-        *answer.status_mut() = status;
-        *answer.headers_mut() = headers;
-        Some(answer)
-    }
-
-    fn decorate(&self, head: &Parts, answer: &mut Answer) {
-        self.cors.decorate(&head.headers, answer.headers_mut());
-        self.identification.add_challenge(answer);
     }
 
     /// Reads a request and passes it through the pipeline.

@@ -74,7 +74,8 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         let service = service(arguments.clone().handler(ingest));
         let address = ListenAddress::new("tcp", arguments.endpoint())?;
         let listener = listeners.open(&address).await?;
-        server.serve(listener, service, stop).await;
+        let cors = arguments.settings().cors_policy()?;
+        server.serve_receiver(listener, service, cors, stop).await;
         Ok(())
     }
 }

@@ -314,7 +314,8 @@ impl Component {
         let listener = listeners
             .open(&ListenAddress::new("tcp", endpoint)?)
             .await?;
-        server.serve(listener, service, stop).await;
+        let cors = settings.cors_policy()?;
+        server.serve_receiver(listener, service, cors, stop).await;
         Ok(())
     }
 }

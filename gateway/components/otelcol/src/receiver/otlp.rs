@@ -28,7 +28,7 @@ use std::sync::Arc;
 use engine::{
     delivery::Intake,
     graph::{self, ComponentContext, ComponentError, ErrorContext},
-    net::{ListenAddress, Listener, ListenerRegistry, ServerConfig},
+    net::{ListenAddress, Listener, ListenerRegistry, ServerConfig, cors::CorsPolicy},
 };
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
@@ -96,6 +96,10 @@ impl graph::Component for Component {
         let _open = sharing.map(|sharing| tier.register_handler(self.ctx.id(), sharing));
         let grpc = open(listeners, self.grpc()?).await?;
         let http = open(listeners, self.http()?).await?;
+        let cors = match &self.arguments.http {
+            Some(http) => http.settings.cors_policy()?,
+            None => CorsPolicy::default(),
+        };
         let serve_grpc = async {
             if let Some((listener, server, service)) = grpc {
                 server.serve_grpc(listener, service, stop.clone()).await;
@@ -104,7 +108,7 @@ impl graph::Component for Component {
         let serve_http = async {
             if let Some((listener, server, service)) = http {
                 server
-                    .serve(listener, service.into_service(), stop.clone())
+                    .serve_receiver(listener, service.into_service(), cors, stop.clone())
                     .await;
             }
         };

@@ -266,6 +266,12 @@ impl HttpSettings {
         self.compression_algorithms.iter().map(codec).collect()
     }
 
+    /// Returns the CORS policy.
+    pub fn cors_policy(&self) -> Result<CorsRules, ComponentError> {
+        let cors = self.cors.as_ref().map(CorsBlock::rules).transpose()?;
+        Ok(cors.unwrap_or_default())
+    }
+
     /// Maximum body size on the wire, in bytes.
     pub fn body_max(&self) -> u64 {
         positive(self.max_request_body_size.bytes()).unwrap_or(HTTP_BODY_SIZE)

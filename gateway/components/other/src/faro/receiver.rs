@@ -343,14 +343,11 @@ impl FaroService {
 
 impl HttpRequestHandler for FaroService {
     async fn answer(&self, head: &Parts, body: Incoming) -> Response<Full<Bytes>> {
-        if let Some((status, headers)) = self.cors.preflight(&head.method, &head.headers) {
-            let mut answer = plain(status, "");
-            *answer.headers_mut() = headers;
-            return answer;
-        }
-        let mut answer = self.route(head, body).await;
-        self.cors.decorate(&head.headers, answer.headers_mut());
-        answer
+        self.route(head, body).await
+    }
+
+    fn cors(&self) -> CorsPolicy {
+        self.cors.clone()
     }
 }
 
@@ -372,7 +369,6 @@ impl FaroService {
                     Err(refusal) => refuse(&refusal),
                 }
             }
-            "/-/ready" => plain(StatusCode::OK, "ready"),
             _ => plain(
                 StatusCode::NOT_FOUND,
                 "no such path; send data to /collect\n",
