@@ -20,11 +20,12 @@ use otelcol::{
     auth::{basic, bearer, headers},
     exporter::debug,
     processor::{batch, memory_limiter},
-    receiver::otlp,
+    receiver::{jaeger, otlp},
 };
 use protos::Signal;
 use syntax::SourceFile;
 use test_support::free_address;
+use tonic::transport::Channel;
 
 const STABLE: Stability = Stability::GenerallyAvailable;
 
@@ -35,6 +36,7 @@ static TABLE: &[Definition] = &[
     Definition::component::<debug::Component>("otelcol.exporter.debug", STABLE),
     Definition::component::<batch::Component>("otelcol.processor.batch", STABLE),
     Definition::component::<memory_limiter::Component>("otelcol.processor.memory_limiter", STABLE),
+    Definition::component::<jaeger::Component>("otelcol.receiver.jaeger", STABLE),
     Definition::component::<otlp::Component>("otelcol.receiver.otlp", STABLE),
     Definition::block::<other::tenancy::Component>("tenancy", STABLE),
     Definition::component::<TestSink>("test.sink", STABLE),
@@ -150,6 +152,29 @@ impl Gateway {
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
+    }
+
+    /// Runs a receiver that requires the bearer token `sesame` on both ports.
+    pub(crate) async fn with_token(name: &'static str) -> Self {
+        let auth = &format!("auth = otelcol.auth.bearer.{name}.handler");
+        let components = r#"otelcol.auth.bearer "{name}" { token = "sesame" }"#;
+        let setup = GatewaySetup {
+            grpc: auth,
+            http: auth,
+            components,
+            ..GatewaySetup::default()
+        };
+        Self::start(name, setup).await
+    }
+
+    /// Opens a connection to the gRPC port.
+    pub(crate) async fn channel(&self) -> Channel {
+        let endpoint = Channel::from_shared(format!("http://{}", self.grpc)).unwrap();
+        endpoint.connect().await.unwrap()
+    }
+
+    pub(crate) fn begin_shutdown(&self) {
+        self.services.listeners().begin_shutdown();
     }
 
     pub(crate) async fn stop(&self) {

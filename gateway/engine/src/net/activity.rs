@@ -21,12 +21,18 @@ use futures::{
 use http::{HeaderValue, Request, Response, Version, header::CONNECTION};
 use http_body::{Body, Frame, SizeHint};
 use hyper::{body::Incoming, service::Service};
-use tokio::time::Instant;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::Instant,
+};
 
 use super::{
     service::{AnyBody, AnyError, AnyService},
     verified_client::VerifiedClient,
 };
+
+/// Maximum number of streaming gRPC calls per connection. They are outside the memory budget.
+const STREAMING_CALLS_MAX: usize = 8;
 
 /// The request counts and activity times of one connection.
 #[derive(Debug)]
@@ -43,6 +49,7 @@ pub struct ConnectionActivity {
     requests: AtomicU64,
     answered: AtomicU64,
     in_flight: AtomicUsize,
+    streaming_calls: Semaphore,
     greeted: AtomicBool,
     is_http1: AtomicBool,
     /// Whether the next response must end the connection.
@@ -60,6 +67,7 @@ impl ConnectionActivity {
             requests: AtomicU64::new(0),
             answered: AtomicU64::new(0),
             in_flight: AtomicUsize::new(0),
+            streaming_calls: Semaphore::new(STREAMING_CALLS_MAX),
             greeted: AtomicBool::new(false),
             is_http1: AtomicBool::new(false),
             is_expired: AtomicBool::new(false),
@@ -69,6 +77,16 @@ impl ConnectionActivity {
     /// The number of requests whose responses are not complete.
     pub fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Relaxed)
+    }
+
+    /// The number of requests in flight plus the number of streaming calls.
+    pub(super) fn open_streams(&self) -> usize {
+        self.in_flight() + STREAMING_CALLS_MAX - self.streaming_calls.available_permits()
+    }
+
+    /// Counts a streaming call, or returns `None` if the connection has too many.
+    pub(super) fn begin_streaming(&self) -> Option<SemaphorePermit<'_>> {
+        self.streaming_calls.try_acquire().ok()
     }
 
     /// The number of completed requests.

@@ -220,31 +220,38 @@ fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), GrpcError> {
     }
 }
 
-/// A response body: at most one message, then the trailers.
+/// A response body: at most one message and then the trailers, or a stream.
 #[derive(Debug, Default)]
 pub struct GrpcResponseBody {
     pub(super) message: Option<Bytes>,
     pub(super) trailers: Option<HeaderMap>,
+    pub(super) stream: Option<tonic::body::Body>,
 }
 
 impl Body for GrpcResponseBody {
     type Data = Bytes;
-    type Error = std::convert::Infallible;
+    type Error = Status;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
+        context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if let Some(stream) = &mut self.stream {
+            return Pin::new(stream).poll_frame(context);
+        }
         let message = self.message.take().map(Frame::data);
         let frame = message.or_else(|| self.trailers.take().map(Frame::trailers));
         Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.message.is_none() && self.trailers.is_none()
+        self.message.is_none() && self.trailers.is_none() && self.stream.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
+        if let Some(stream) = &self.stream {
+            return stream.size_hint();
+        }
         SizeHint::with_exact(
             self.message
                 .as_ref()
@@ -261,6 +268,7 @@ pub fn succeed(framed: Bytes) -> Response<GrpcResponseBody> {
     let mut response = Response::new(GrpcResponseBody {
         message: Some(framed),
         trailers: Some(trailers),
+        stream: None,
     });
     response
         .headers_mut()
@@ -305,6 +313,38 @@ pub fn status(refusal: &Refusal) -> Status {
 /// Truncates a status message at a character boundary.
 pub fn shorten(message: &str) -> &str {
     &message[..message.floor_char_boundary(MESSAGE_MAX)]
+}
+
+/// Whether a request has a gRPC content type.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    let content_type = headers
+        .get(CONTENT_TYPE)
+        .map(HeaderValue::as_bytes)
+        .unwrap_or_default();
+    let rest = content_type.strip_prefix(b"application/grpc");
+    // Only protobuf messages are supported, which is also the default.
+    rest.is_some_and(|rest| {
+        rest.is_empty() || rest.starts_with(b";") || rest.starts_with(b"+proto")
+    })
+}
+
+/// Parses the `grpc-encoding` of a call.
+///
+/// # Errors
+/// `UNIMPLEMENTED` if the encoding is not supported.
+pub fn encoding(headers: &HeaderMap) -> Result<Codec, Status> {
+    let Some(value) = headers.get(ENCODING) else {
+        return Ok(Codec::Identity);
+    };
+    value
+        .to_str()
+        .ok()
+        .and_then(Codec::from_grpc_encoding)
+        .ok_or_else(|| {
+            Status::unimplemented(
+                "grpc-encoding is not supported; grpc-accept-encoding lists the supported ones",
+            )
+        })
 }
 
 /// Parses the `grpc-timeout` header.

@@ -14,16 +14,18 @@ use std::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use h2::{
-    RecvStream,
+    Reason, RecvStream,
     server::{Handshake, SendResponse},
 };
 use http::{Response, request::Parts};
 use http_body::{Body, Frame};
+use http_body_util::BodyExt as _;
 use hyper::rt::Executor;
+use tokio::time::timeout;
 
 use super::{
     activity::{ConnectionActivity, InFlightGuard},
-    body::PacedBodyReader,
+    body::{PacedBodyReader, STALL},
     grpc::GrpcResponseBody,
     keepalive::KeepalivePinger,
     large_frames::FRAME_MAX,
@@ -59,11 +61,16 @@ impl IncomingCall {
     pub fn body(&mut self) -> PacedBodyReader<&mut CallBody> {
         PacedBodyReader::sharing(&mut self.body, self.connection.clone())
     }
+
+    /// Takes the body of a streaming call, whose client may pause between messages.
+    pub(super) fn take_body(&mut self) -> CallBody {
+        CallBody(self.body.0.take())
+    }
 }
 
 /// The streaming body of a call. Reading it releases flow-control capacity.
 #[derive(Debug)]
-pub struct CallBody(RecvStream);
+pub struct CallBody(Option<RecvStream>);
 
 impl Body for CallBody {
     type Data = Bytes;
@@ -73,9 +80,12 @@ impl Body for CallBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let data = ready!(self.0.poll_data(context)).transpose()?;
+        let Some(stream) = &mut self.0 else {
+            return Poll::Ready(None);
+        };
+        let data = ready!(stream.poll_data(context)).transpose()?;
         if let Some(data) = &data {
-            self.0.flow_control().release_capacity(data.len())?;
+            stream.flow_control().release_capacity(data.len())?;
         }
         Poll::Ready(data.map(|data| Ok(Frame::data(data))))
     }
@@ -99,20 +109,72 @@ impl<S: GrpcMethodService> ErasedGrpcService for S {
         in_flight: InFlightGuard,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let mut answer = pin!(self.answer(&mut call));
-            // Reset streams do not count towards the stream limit, so their work must be cancelled.
-            let response = poll_fn(|context| match answer.as_mut().poll(context) {
-                Poll::Ready(response) => Poll::Ready(Some(response)),
-                Poll::Pending => respond.poll_reset(context).map(|_| None),
-            });
-            if let Some(response) = response.await
-                && let Err(error) = send(&mut respond, response)
-            {
+            let response = {
+                let mut answer = pin!(self.answer(&mut call));
+                // Reset streams do not count towards the stream limit, so their work must be cancelled.
+                poll_fn(|context| match answer.as_mut().poll(context) {
+                    Poll::Ready(response) => Poll::Ready(Some(response)),
+                    Poll::Pending => respond.poll_reset(context).map(|_| None),
+                })
+                .await
+            };
+            let Some(response) = response else {
+                return;
+            };
+            let sent = if response.body().stream.is_some() {
+                // A health watch needs no credentials and has no end, so it must not protect its
+                // connection from the idle timeout or from eviction.
+                drop(in_flight);
+                Box::pin(send_stream(&mut respond, response, &call.connection)).await
+            } else {
+                send(&mut respond, response)
+            };
+            if let Err(error) = sent {
                 tracing::debug!(%error, "call ended before its response was sent");
             }
-            drop(in_flight);
         })
     }
+}
+
+/// Sends a streaming response, no faster than the client reads it.
+async fn send_stream(
+    respond: &mut SendResponse<Bytes>,
+    response: Response<GrpcResponseBody>,
+    connection: &ConnectionActivity,
+) -> Result<(), h2::Error> {
+    let Some(_permit) = connection.begin_streaming() else {
+        // Clients report this as RESOURCE_EXHAUSTED.
+        respond.send_reset(Reason::ENHANCE_YOUR_CALM);
+        return Ok(());
+    };
+    let (head, mut body) = response.into_parts();
+    let mut stream = respond.send_response(Response::from_parts(head, ()), false)?;
+    loop {
+        let frame = tokio::select! {
+                frame = body.frame() => frame,
+                reset = poll_fn(|context| stream.poll_reset(context)) => return reset.map(drop),
+        };
+        let Some(Ok(frame)) = frame else { break };
+        let data = match frame.into_data() {
+            Ok(data) => data,
+            Err(frame) => return stream.send_trailers(frame.into_trailers().unwrap_or_default()),
+        };
+        stream.reserve_capacity(1);
+        let writable = poll_fn(|context| {
+            while stream.capacity() == 0 {
+                if !matches!(ready!(stream.poll_capacity(context)), Some(Ok(_))) {
+                    return Poll::Ready(false);
+                }
+            }
+            Poll::Ready(true)
+        });
+        if timeout(STALL, writable).await != Ok(true) {
+            break;
+        }
+        stream.send_data(data, false)?;
+    }
+    stream.send_reset(Reason::CANCEL);
+    Ok(())
 }
 
 /// h2 buffers what exceeds the client's flow-control window, and the stream counts towards the
@@ -215,7 +277,7 @@ impl Future for GrpcConnection<'_> {
             let (head, body) = request.into_parts();
             let mut call = IncomingCall {
                 head,
-                body: CallBody(body),
+                body: CallBody(Some(body)),
                 client: this.client,
                 connection: this.activity.clone(),
             };
@@ -232,7 +294,7 @@ impl Future for GrpcConnection<'_> {
         ready!(keepalive.map_or(Poll::Pending, |pings| pings.poll_gone(context)));
         tracing::debug!("client did not respond to keepalive pings");
         // Send GOAWAY only if that does not block.
-        connection.abrupt_shutdown(h2::Reason::NO_ERROR);
+        connection.abrupt_shutdown(Reason::NO_ERROR);
         let _ = connection.poll_closed(context);
         Poll::Ready(Ok(()))
     }

@@ -92,7 +92,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimitedStream<S> {
             return Poll::Ready(Ok(()));
         };
         for _ in 0..pings {
-            let (streams, answered) = (this.activity.in_flight(), this.activity.answered());
+            let (streams, answered) = (this.activity.open_streams(), this.activity.answered());
             if !enforcer.allows(Instant::now(), streams > 0, answered) {
                 buffer.set_filled(before);
                 // In the middle of a response frame, the client would read a GOAWAY as payload.

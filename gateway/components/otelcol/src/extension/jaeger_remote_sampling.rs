@@ -23,17 +23,18 @@ mod tests;
 use std::{convert::Infallible, sync::Arc};
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
     batch::{MemoryBudget, Refusal},
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         ListenAddress,
-        grpc::{self, GrpcResponseBody},
+        grpc::{self, GrpcResponseBody, encoding, is_grpc},
+        grpc_health::GrpcHealthService,
         grpc_server::{GrpcMethodService, IncomingCall},
         reservation::RequestReservation,
         response::{Answer, plain, refuse},
+        tonic_adapter,
     },
 };
 use http::{
@@ -42,15 +43,15 @@ use http::{
     request::Parts,
 };
 use hyper::body::Incoming;
-use prost::Message;
 use source::{RemoteStrategyClient, StrategyRequest, StrategySource};
 use strategy::{SamplingStrategy, StrategyDocument};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
+use tonic_prost::ProstCodec;
 
 use super::super::{
     DebugMetrics,
-    receiver::{ClientIdentifier, GrpcSettings, HttpSettings, encoding, is_grpc},
+    receiver::{ClientIdentifier, GrpcSettings, HttpSettings},
 };
 
 /// Arguments of `otelcol.extension.jaeger_remote_sampling`.
@@ -243,6 +244,8 @@ impl Component {
         };
         let address = grpc.settings.address(&grpc.endpoint)?;
         let listener = self.ctx.services().listeners().open(&address).await?;
+        let names = vec!["jaeger.api_v2.SamplingManager"];
+        let service = GrpcHealthService::new(service, names, &listener, &stop);
         server.serve_grpc(listener, service, stop).await;
         Ok(())
     }
@@ -329,18 +332,15 @@ impl GrpcMethodService for GrpcService {
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return response;
         }
-        match self.strategy(call).await {
-            Ok(strategy) => grpc::succeed(grpc::frame(&grpc::GrpcMessage {
-                compressed: false,
-                bytes: Bytes::from(strategy.encode_to_vec()),
-            })),
-            Err(status) => grpc::refuse(status),
-        }
+        self.strategy(call).await.unwrap_or_else(grpc::refuse)
     }
 }
 
 impl GrpcService {
-    async fn strategy(&self, call: &mut IncomingCall) -> Result<SamplingStrategy, Status> {
+    async fn strategy(
+        &self,
+        call: &mut IncomingCall,
+    ) -> Result<Response<GrpcResponseBody>, Status> {
         let head = &call.head;
         if head.uri.path() != source::METHOD {
             let message = format!("unknown method {}", grpc::shorten(head.uri.path()));
@@ -356,11 +356,15 @@ impl GrpcService {
         let (codec, body) = grpc::read_message(&mut body, codec, self.message_max, &mut share)
             .await
             .map_err(told)?;
-        let question = codec.decompress(&body, self.message_max);
-        let question = question.map_err(|error| grpc::invalid(&error.to_string()))?;
-        let question = StrategyRequest::decode(question);
-        let question = question.map_err(|error| grpc::invalid(&error.to_string()))?;
-        let strategy = self.provider.strategy(&question.service).await;
-        strategy.map_err(|error| Status::unavailable(grpc::shorten(&error.to_string())))
+        let message =
+            tonic_adapter::decompress(codec, body, self.message_max, &mut share).map_err(told)?;
+        let handler = |request: StrategyRequest| async move {
+            match self.provider.strategy(&request.service).await {
+                Ok(strategy) => Ok(tonic::Response::new(strategy)),
+                Err(error) => Err(Status::unavailable(grpc::shorten(&error.to_string()))),
+            }
+        };
+        let codec = ProstCodec::<SamplingStrategy, StrategyRequest>::default();
+        Ok(tonic_adapter::unary(codec, message, handler).await)
     }
 }

@@ -1,18 +1,24 @@
 //! The gRPC servers of receivers.
 
-use std::pin::pin;
+use std::{mem, pin::pin};
 
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Tenant},
     delivery::AcceptedBatch,
+    graph::{ComponentError, ErrorContext},
     net::{
-        grpc::{self, GrpcMessage, GrpcResponseBody},
+        Listener, ServerConfig,
+        grpc::{self, GrpcMessage, GrpcResponseBody, encoding, is_grpc},
+        grpc_health::GrpcHealthService,
+        grpc_reflection::GrpcReflection,
         grpc_server::{GrpcMethodService, IncomingCall},
+        tonic_adapter::{self, BytesCodec},
     },
 };
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
+use http::{HeaderValue, Response, StatusCode};
 use protos::{Signal, response::PartialSuccess};
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::{
@@ -36,6 +42,7 @@ pub(super) struct GrpcService {
     admission: RequestAdmission,
     identification: ClientIdentifier,
     methods: Vec<UnaryMethod>,
+    reflection: Option<GrpcReflection>,
     message_max: u64,
     plain_max: u64,
 }
@@ -51,16 +58,82 @@ impl GrpcService {
             admission,
             identification,
             methods,
+            reflection: None,
             message_max: settings.message_max(),
             plain_max: settings.plain_max(),
         }
+    }
+
+    /// Enables server reflection. `descriptors` is an encoded `FileDescriptorSet`.
+    pub(super) fn with_reflection(
+        mut self,
+        descriptors: &'static [u8],
+    ) -> Result<Self, ComponentError> {
+        let reflection = GrpcReflection::new(descriptors, &self.service_names());
+        self.reflection = Some(reflection.context("gRPC reflection")?);
+        Ok(self)
+    }
+
+    /// Serves the methods and the health service until `stop` is cancelled.
+    pub(super) async fn serve(
+        self,
+        server: ServerConfig,
+        listener: Listener,
+        stop: CancellationToken,
+    ) {
+        let names = self.service_names();
+        let service = GrpcHealthService::new(self, names, &listener, &stop);
+        server.serve_grpc(listener, service, stop).await;
+    }
+
+    /// The services whose signals have a consumer.
+    fn service_names(&self) -> Vec<&'static str> {
+        self.methods
+            .iter()
+            .filter(|method| !self.admission.outputs.of(method.signal).is_empty())
+            .map(|method| service_of(method.path))
+            .collect()
+    }
+
+    async fn reflect(
+        &self,
+        reflection: &GrpcReflection,
+        call: &mut IncomingCall,
+    ) -> Response<GrpcResponseBody> {
+        if let Err(refusal) = self.identification.identify(&call.head).await {
+            return grpc::refuse(grpc::status(&refusal));
+        }
+        reflection.respond(call).await
+    }
+
+    /// Serves a call in another format than OTLP, whose compressed message need not be kept.
+    async fn admit_with_tonic(
+        &self,
+        mut request: IncomingRequest,
+    ) -> Result<Response<GrpcResponseBody>, Status> {
+        let codec = mem::replace(&mut request.codec, Codec::Identity);
+        let message = mem::take(&mut request.body);
+        let message = tonic_adapter::decompress(codec, message, self.plain_max, &mut request.share)
+            .map_err(|refusal| {
+                let tenant = &request.sender.tenant;
+                grpc::status(&self.admission.refuse(request.signal, tenant, refusal))
+            })?;
+        let handler = |body: Bytes| async move {
+            request.share.shrink_to(body.len() as u64);
+            request.body = body;
+            match self.admission.admit(request).await {
+                Ok(_) => Ok(tonic::Response::new(Bytes::new())),
+                Err(refusal) => Err(grpc::status(&refusal)),
+            }
+        };
+        Ok(tonic_adapter::unary(BytesCodec, message, handler).await)
     }
 
     async fn ingest(
         &self,
         method: &UnaryMethod,
         call: &mut IncomingCall,
-    ) -> Result<AcceptedBatch, Status> {
+    ) -> Result<Response<GrpcResponseBody>, Status> {
         let refuse = |tenant: &Tenant, refusal| {
             grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
         };
@@ -81,7 +154,7 @@ impl GrpcService {
             grpc::read_message(&mut call.body(), encoding, self.message_max, &mut share)
                 .await
                 .map_err(|refusal| refuse(&sender.tenant, refusal))?;
-        let admitted = self.admission.admit(IncomingRequest {
+        let request = IncomingRequest {
             signal: method.signal,
             sender,
             codec,
@@ -89,8 +162,14 @@ impl GrpcService {
             form: method.form.clone(),
             plain_max: self.plain_max,
             share,
-        });
-        admitted.await.map_err(|refusal| grpc::status(&refusal))
+        };
+        if matches!(method.form, BodyFormat::Other(_)) {
+            return Box::pin(self.admit_with_tonic(request)).await;
+        }
+        match self.admission.admit(request).await {
+            Ok(accepted) => Ok(grpc::succeed(reply(accepted))),
+            Err(refusal) => Err(grpc::status(&refusal)),
+        }
     }
 }
 
@@ -103,6 +182,11 @@ impl GrpcMethodService for GrpcService {
             return response;
         }
         let Some(method) = self.methods.iter().find(|method| method.path == path) else {
+            if let Some(reflection) = &self.reflection
+                && GrpcReflection::handles(path)
+            {
+                return Box::pin(self.reflect(reflection, call)).await;
+            }
             let message = format!("unknown method {}", grpc::shorten(path));
             return grpc::refuse(Status::unimplemented(message));
         };
@@ -125,7 +209,7 @@ impl GrpcMethodService for GrpcService {
             Err(error) => Err(grpc::invalid(&error.to_string())),
         };
         match result {
-            Ok(accepted) => grpc::succeed(reply(accepted)),
+            Ok(response) => response,
             Err(status) => {
                 let mut response = grpc::refuse(status);
                 response
@@ -143,38 +227,6 @@ fn service_of(path: &str) -> &str {
         .split('/')
         .next()
         .unwrap_or_default()
-}
-
-/// Whether a request has a gRPC content type.
-pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
-    let content_type = headers
-        .get(CONTENT_TYPE)
-        .map(HeaderValue::as_bytes)
-        .unwrap_or_default();
-    let rest = content_type.strip_prefix(b"application/grpc");
-    // Only protobuf messages are supported, which is also the default.
-    rest.is_some_and(|rest| {
-        rest.is_empty() || rest.starts_with(b";") || rest.starts_with(b"+proto")
-    })
-}
-
-/// Parses the `grpc-encoding` of a call.
-///
-/// # Errors
-/// `UNIMPLEMENTED` if the encoding is not supported.
-pub(crate) fn encoding(headers: &HeaderMap) -> Result<Codec, Status> {
-    let Some(value) = headers.get(grpc::ENCODING) else {
-        return Ok(Codec::Identity);
-    };
-    value
-        .to_str()
-        .ok()
-        .and_then(Codec::from_grpc_encoding)
-        .ok_or_else(|| {
-            Status::unimplemented(
-                "grpc-encoding is not supported; grpc-accept-encoding lists the supported ones",
-            )
-        })
 }
 
 fn reply(accepted: AcceptedBatch) -> Bytes {

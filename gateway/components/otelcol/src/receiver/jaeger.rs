@@ -289,7 +289,7 @@ impl Component {
         let listeners = self.ctx.services().listeners();
         let (server, service) = (settings.server()?, self.grpc(settings)?);
         let listener = listeners.open(&settings.address(endpoint)?).await?;
-        server.serve_grpc(listener, service, stop).await;
+        service.serve(server, listener, stop).await;
         Ok(())
     }
 

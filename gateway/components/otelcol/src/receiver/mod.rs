@@ -24,6 +24,5 @@ pub mod tcplog;
 pub mod zipkin;
 
 use common::identity;
-pub(crate) use grpc::{encoding, is_grpc};
 pub(crate) use identity::ClientIdentifier;
 pub use settings::{CorsBlock, GrpcSettings, HttpSettings, KeepaliveBlock};

@@ -102,7 +102,7 @@ impl graph::Component for Component {
         };
         let serve_grpc = async {
             if let Some((listener, server, service)) = grpc {
-                server.serve_grpc(listener, service, stop.clone()).await;
+                service.serve(server, listener, stop.clone()).await;
             }
         };
         let serve_http = async {
@@ -145,6 +145,7 @@ impl Component {
             form: BodyFormat::Protobuf,
         });
         let service = GrpcService::new(settings, self.admission(), identification, methods.into());
+        let service = service.with_reflection(&[])?;
         Ok(Some((grpc.address()?, server, service)))
     }
 
