@@ -6,7 +6,7 @@ use test_support::{Gateway, free_address};
 
 use crate::{
     live::{pipeline, send_log},
-    self_telemetry::{backend, until},
+    self_telemetry::{backend, exporter, until},
 };
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn unsupported_otlp_protocol_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let environment = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"),
-        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json"),
     ];
     let started = Gateway::start_in(folder.path(), "tracing { }", &[], &environment).await;
     let error = started
@@ -81,7 +81,61 @@ async fn unsupported_otlp_protocol_is_rejected() {
     assert!(error.contains("exited with exit status: 1"), "{error}");
     let said = std::fs::read_to_string(folder.path().join("log")).unwrap();
     assert!(
-        said.contains("OTEL_EXPORTER_OTLP_PROTOCOL=grpc is not supported"),
+        said.contains("OTEL_EXPORTER_OTLP_PROTOCOL=http/json is not supported"),
         "{said}"
     );
+}
+
+#[tokio::test]
+async fn spans_are_exported_over_grpc_with_headers() {
+    let (backend, mut bodies) = backend().await;
+    let (endpoint, receiver) = (free_address().to_string(), free_address());
+    let relay = format!(
+        r#"otelcol.auth.bearer "relay" {{ token = "sesame" }}
+        otelcol.receiver.otlp "relay" {{
+            grpc {{
+                endpoint = "{endpoint}"
+                auth     = otelcol.auth.bearer.relay.handler
+            }}
+            output {{ traces = [otelcol.exporter.otlphttp.backend.input] }}
+        }}
+        {}"#,
+        exporter(&backend)
+    );
+    let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let _relay = Gateway::start(directories[0].path(), &relay, &[])
+        .await
+        .unwrap();
+    let environment = [
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &*endpoint),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
+        ("OTEL_EXPORTER_OTLP_INSECURE", "true"),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip"),
+        (
+            "OTEL_EXPORTER_OTLP_HEADERS",
+            "authorization=Bearer%20sesame",
+        ),
+    ];
+    let text = pipeline("tracing { sampling_fraction = 1 }", receiver);
+    let _gateway = Gateway::start_in(directories[1].path(), &text, &[], &environment)
+        .await
+        .unwrap();
+    // Tracing may start after the receiver.
+    let sends = async {
+        loop {
+            send_log(receiver, "hello").await;
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    };
+    let arrives = until(&mut bodies, |body| {
+        let request = ExportTraceServiceRequest::decode(body).unwrap();
+        let mut spans = request.resource_spans[0].scope_spans[0].spans.iter();
+        spans
+            .any(|span| span.name == "otelcol.processor.batch.b")
+            .then_some(())
+    });
+    tokio::select! {
+        () = arrives => {}
+        () = sends => {}
+    }
 }

@@ -31,7 +31,7 @@ pub(crate) async fn backend() -> (String, mpsc::UnboundedReceiver<Bytes>) {
     (format!("http://{address}"), bodies)
 }
 
-fn exporter(backend: &str) -> String {
+pub(crate) fn exporter(backend: &str) -> String {
     format!(
         "otelcol.exporter.otlphttp \"backend\" {{
             client {{
