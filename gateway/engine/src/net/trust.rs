@@ -135,9 +135,9 @@ fn is_named(
     if !named.iter().any(|named| named == shown) {
         return Ok(false);
     }
-    if let Some(certificate) = CertificateParts::parse(shown) {
-        certificate.check_time(now)?;
-    }
+    let certificate =
+        CertificateParts::parse(shown).ok_or(rustls::CertificateError::BadEncoding)?;
+    certificate.check_time(now)?;
     Ok(true)
 }
 

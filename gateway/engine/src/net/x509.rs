@@ -1,9 +1,7 @@
-//! A minimal X.509 parser for what webpki does not provide: validity periods, and version 1
-//! certificates.
+//! Certificate checks that webpki does not provide: validity periods, and version 1 certificates.
 //!
 //! `openssl x509 -req` creates v1 certificates up to OpenSSL 3.1, and Go accepts them.
 
-use jiff::{civil::DateTime, tz::Offset};
 use rustls::{
     crypto::WebPkiSupportedAlgorithms,
     pki_types::{
@@ -11,64 +9,28 @@ use rustls::{
         UnixTime,
     },
 };
+use x509_parser::{
+    asn1_rs::{Any, BitString, FromDer as _, Oid},
+    certificate::{X509Certificate, X509CertificateParser},
+    nom::Parser as _,
+    x509::{AlgorithmIdentifier, X509Version},
+};
 
-const INTEGER: u8 = 0x02;
-const BITS: u8 = 0x03;
-const SEQUENCE: u8 = 0x30;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-/// The tag of the version field, which v1 certificates omit.
-const VERSION: u8 = 0xa0;
-
-/// The encoded parts of a certificate.
+/// A parsed certificate.
 #[derive(Debug)]
 pub(super) struct CertificateParts<'a> {
-    /// The part that the issuer signed (`tbsCertificate`).
-    signed: &'a [u8],
+    parsed: X509Certificate<'a>,
     /// Whether this is a v1 certificate, which has no extensions.
     pub(super) is_v1: bool,
-    issuer: &'a [u8],
-    /// The validity period, in Unix seconds.
-    good: (i64, i64),
-    key: PublicKey<'a>,
-    /// The algorithm of the signature.
-    algorithm: &'a [u8],
-    signature: &'a [u8],
-}
-
-/// A public key.
-#[derive(Debug)]
-struct PublicKey<'a> {
-    /// The encoding including its tag and length.
-    whole: &'a [u8],
-    algorithm: &'a [u8],
-    bits: &'a [u8],
 }
 
 impl<'a> CertificateParts<'a> {
     /// Parses a certificate, or returns `None` if it is malformed.
     pub(super) fn parse(certificate: &'a CertificateDer<'_>) -> Option<Self> {
-        let mut outer = DerReader(DerReader(certificate).take(SEQUENCE)?.content);
-        let body = outer.take(SEQUENCE)?;
-        let algorithm = outer.take(SEQUENCE)?.content;
-        let signature = outer.take(BITS)?.bits()?;
-        let mut parts = DerReader(body.content);
-        let is_v1 = parts.take(VERSION).is_none();
-        parts.take(INTEGER)?;
-        parts.take(SEQUENCE)?;
-        let issuer = parts.take(SEQUENCE)?.content;
-        let mut times = DerReader(parts.take(SEQUENCE)?.content);
-        let good = (times.time()?, times.time()?);
-        parts.take(SEQUENCE)?;
-        Some(Self {
-            signed: body.whole,
-            is_v1,
-            issuer,
-            good,
-            key: PublicKey::parse(parts.take(SEQUENCE)?.whole)?,
-            algorithm,
-            signature,
-        })
+        let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
+        let (_, parsed) = parser.parse(certificate.as_ref()).ok()?;
+        let is_v1 = parsed.version() == X509Version::V1 && parsed.extensions().is_empty();
+        Some(Self { parsed, is_v1 })
     }
 
     /// Checks the validity period.
@@ -77,7 +39,11 @@ impl<'a> CertificateParts<'a> {
     /// If the certificate is expired or not yet valid.
     pub(super) fn check_time(&self, now: UnixTime) -> Result<(), rustls::Error> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let wrong = match self.good {
+        let validity = self.parsed.validity();
+        let wrong = match (
+            validity.not_before.timestamp(),
+            validity.not_after.timestamp(),
+        ) {
             (from, _) if now < from => rustls::CertificateError::NotValidYet,
             (_, until) if now > until => rustls::CertificateError::Expired,
             _ => return Ok(()),
@@ -91,18 +57,32 @@ impl<'a> CertificateParts<'a> {
         authority: &TrustAnchor<'_>,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> bool {
-        let Some(key) = PublicKey::of(authority) else {
+        // A trust anchor has only the content of its name and key, without the outer sequences.
+        let issuer = Any::from_der(self.parsed.issuer().as_raw());
+        if !issuer.is_ok_and(|(_, issuer)| issuer.data == authority.subject.as_ref()) {
+            return false;
+        }
+        let Ok((rest, key_type)) =
+            AlgorithmIdentifier::from_der(&authority.subject_public_key_info)
+        else {
             return false;
         };
-        let fits = |algorithm: &&&dyn SignatureVerificationAlgorithm| {
-            algorithm.signature_alg_id().as_ref() == self.algorithm
+        let Ok((_, key)) = BitString::from_der(rest) else {
+            return false;
         };
-        authority.subject.as_ref() == self.issuer
-            && algorithms
-                .all
-                .iter()
-                .filter(fits)
-                .any(|algorithm| key.has_signed(*algorithm, self.signed, self.signature))
+        let (signed, signature) = (
+            self.parsed.tbs_certificate.as_ref(),
+            &self.parsed.signature_value.data,
+        );
+        algorithms.all.iter().any(|algorithm| {
+            is_same_algorithm(
+                &self.parsed.signature_algorithm,
+                &algorithm.signature_alg_id(),
+            ) && is_same_algorithm(&key_type, &algorithm.public_key_alg_id())
+                && algorithm
+                    .verify_signature(&key.data, signed, signature)
+                    .is_ok()
+        })
     }
 
     /// Whether `signature` was made with this certificate's key and one of `algorithms`.
@@ -112,118 +92,37 @@ impl<'a> CertificateParts<'a> {
         signature: &[u8],
         algorithms: &[&dyn SignatureVerificationAlgorithm],
     ) -> bool {
-        let signed = |algorithm: &&dyn SignatureVerificationAlgorithm| {
-            self.key.has_signed(*algorithm, message, signature)
-        };
-        algorithms.iter().any(signed)
+        let key = self.parsed.public_key();
+        algorithms.iter().any(|algorithm| {
+            is_same_algorithm(&key.algorithm, &algorithm.public_key_alg_id())
+                && algorithm
+                    .verify_signature(&key.subject_public_key.data, message, signature)
+                    .is_ok()
+        })
     }
 
     /// The public key.
     pub(super) fn key(&self) -> SubjectPublicKeyInfoDer<'_> {
-        SubjectPublicKeyInfoDer::from(self.key.whole)
+        SubjectPublicKeyInfoDer::from(self.parsed.public_key().raw)
     }
 }
 
-impl<'a> PublicKey<'a> {
-    fn parse(whole: &'a [u8]) -> Option<Self> {
-        let content = DerReader(whole).take(SEQUENCE)?.content;
-        Self::of_content(content, whole)
-    }
-
-    /// Returns the key of a CA, for which webpki only keeps the content.
-    fn of(authority: &'a TrustAnchor<'_>) -> Option<Self> {
-        Self::of_content(&authority.subject_public_key_info, &[])
-    }
-
-    fn of_content(content: &'a [u8], whole: &'a [u8]) -> Option<Self> {
-        let mut parts = DerReader(content);
-        Some(Self {
-            whole,
-            algorithm: parts.take(SEQUENCE)?.content,
-            bits: parts.take(BITS)?.bits()?,
-        })
-    }
-
-    fn has_signed(
-        &self,
-        algorithm: &dyn SignatureVerificationAlgorithm,
-        message: &[u8],
-        signature: &[u8],
-    ) -> bool {
-        algorithm.public_key_alg_id().as_ref() == self.algorithm
-            && algorithm
-                .verify_signature(self.bits, message, signature)
-                .is_ok()
-    }
-}
-
-/// A sequence of DER-encoded values.
-struct DerReader<'a>(&'a [u8]);
-
-/// An encoded value.
-struct DerValue<'a> {
-    content: &'a [u8],
-    /// The encoding including its tag and length.
-    whole: &'a [u8],
-}
-
-impl<'a> DerReader<'a> {
-    /// Reads the next value if it has this tag.
-    fn take(&mut self, tag: u8) -> Option<DerValue<'a>> {
-        let (&found, rest) = self.0.split_first()?;
-        let (&first, rest) = rest.split_first()?;
-        if found != tag {
-            return None;
-        }
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x83 => {
-                let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-                let length = bytes
-                    .iter()
-                    .fold(0, |length, byte| length << 8 | usize::from(*byte));
-                (length, rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        let whole = &self.0[..self.0.len() - rest.len()];
-        self.0 = rest;
-        Some(DerValue { content, whole })
-    }
-
-    /// Reads a time, as Unix seconds.
-    fn time(&mut self) -> Option<i64> {
-        let (text, century) = match self.take(UTC_TIME) {
-            Some(value) => (value.content, None),
-            None => (self.take(GENERALIZED_TIME)?.content, Some(())),
-        };
-        let text = std::str::from_utf8(text).ok()?.strip_suffix('Z')?;
-        // Two-digit years mean 1950 to 2049 (RFC 5280).
-        let text = match century {
-            Some(()) => text.to_owned(),
-            None if text < "5" => format!("20{text}"),
-            None => format!("19{text}"),
-        };
-        let time = DateTime::strptime("%Y%m%d%H%M%S", text).ok()?;
-        Some(Offset::UTC.to_timestamp(time).ok()?.as_second())
-    }
-}
-
-impl<'a> DerValue<'a> {
-    /// The content of a bit string without unused bits.
-    fn bits(&self) -> Option<&'a [u8]> {
-        match self.content.split_first()? {
-            (0, bytes) => Some(bytes),
-            _ => None,
-        }
-    }
+/// Compares an algorithm with rustls's encoding of one: an OID and optional parameters.
+fn is_same_algorithm(parsed: &AlgorithmIdentifier<'_>, encoded: &[u8]) -> bool {
+    Oid::from_der(encoded).is_ok_and(|(rest, oid)| {
+        let parameters = Any::from_der(rest)
+            .ok()
+            .map(|(_, any)| (any.tag(), any.data));
+        oid == parsed.algorithm
+            && parameters == parsed.parameters.as_ref().map(|any| (any.tag(), any.data))
+    })
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use rcgen::{CertificateParams, CertifiedIssuer, IsCa, KeyPair, SigningKey};
     use rustls::{RootCertStore, crypto::aws_lc_rs::default_provider};
+    use x509_parser::asn1_rs::{Sequence, ToDer as _};
 
     use super::*;
 
@@ -236,22 +135,25 @@ pub(super) mod tests {
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     }
 
+    /// Splits a DER sequence into its encoded elements.
+    fn elements(sequence: &[u8]) -> Vec<&[u8]> {
+        let mut content = Any::from_der(sequence).unwrap().1.data;
+        let next = || {
+            let (rest, _) = Any::from_der(content).ok()?;
+            content.split_off(..content.len() - rest.len())
+        };
+        std::iter::from_fn(next).collect()
+    }
+
     /// Converts a certificate to X.509 v1, signed with `key`.
     pub(crate) fn to_v1(new: &CertificateDer<'_>, key: &KeyPair) -> CertificateDer<'static> {
-        let sequence = |parts: &[&[u8]]| {
-            let content = parts.concat();
-            let [high, low] = u16::try_from(content.len()).unwrap().to_be_bytes();
-            [&[SEQUENCE, 0x82, high, low], &content[..]].concat()
-        };
-        let mut parts = DerReader(DerReader(new).take(SEQUENCE).unwrap().content);
-        let mut body = DerReader(parts.take(SEQUENCE).unwrap().content);
-        body.take(VERSION).unwrap();
-        let kinds = [INTEGER, SEQUENCE, SEQUENCE, SEQUENCE, SEQUENCE, SEQUENCE];
-        let signed = sequence(&kinds.map(|kind| body.take(kind).unwrap().whole));
-        let algorithm = parts.take(SEQUENCE).unwrap().whole;
+        let sequence = |parts: &[&[u8]]| Sequence::new(parts.concat().into()).to_der_vec().unwrap();
+        let parts = elements(new);
+        // Omit the version and the extensions.
+        let signed = sequence(&elements(parts[0])[1..7]);
+        let algorithm = parts[1];
         let signature = key.sign(&signed).unwrap();
-        let length = u8::try_from(signature.len() + 1).unwrap();
-        let signature = [&[BITS, length, 0], &signature[..]].concat();
+        let signature = BitString::new(0, &signature).to_der_vec().unwrap();
         sequence(&[&signed, algorithm, &signature]).into()
     }
 
@@ -269,10 +171,9 @@ pub(super) mod tests {
         for (certificate, is_v1) in [(new, false), (old, true)] {
             let found = CertificateParts::parse(&certificate).unwrap();
             assert_eq!(found.is_v1, is_v1);
-            assert_eq!(found.good, (946_598_400, 2_524_608_000));
-            let times = [946_598_399, 946_598_400, 2_524_608_001];
+            let times = [946_598_399, 946_598_400, 2_524_608_000, 2_524_608_001];
             let verdicts = times.map(|now| found.check_time(at(now)).is_ok());
-            assert_eq!(verdicts, [false, true, false]);
+            assert_eq!(verdicts, [false, true, true, false]);
             for (issuer, expected) in [(&ours, true), (&other, false)] {
                 let mut roots = RootCertStore::empty();
                 roots.add(issuer.der().clone()).unwrap();
