@@ -1,28 +1,20 @@
 //! Converts EC2's XML responses to JSON values.
 
-use std::borrow::Cow;
-
+use quick_xml::{Reader, escape::unescape, events::Event};
 use serde_json::{Map, Value};
 
 /// Maximum nesting depth, far above that of real responses.
 const DEPTH_MAX: usize = 64;
 
 /// An element whose end tag has not been read.
-struct OpenElement<'a> {
-    name: &'a str,
+#[derive(Default)]
+struct OpenElement {
     fields: Map<String, Value>,
     items: Vec<Value>,
+    text: String,
 }
 
-impl<'a> OpenElement<'a> {
-    fn new(name: &'a str) -> Self {
-        Self {
-            name,
-            fields: Map::new(),
-            items: Vec::new(),
-        }
-    }
-
+impl OpenElement {
     fn take(&mut self, name: &str, value: Value) {
         match name {
             "item" => self.items.push(value),
@@ -30,15 +22,14 @@ impl<'a> OpenElement<'a> {
         }
     }
 
-    /// Returns the element's value. `text` is the content before its end tag.
-    fn end(self, text: &str) -> Result<Value, String> {
+    fn into_value(self) -> Value {
         if !self.items.is_empty() {
-            return Ok(Value::Array(self.items));
+            Value::Array(self.items)
+        } else if !self.fields.is_empty() {
+            Value::Object(self.fields)
+        } else {
+            Value::String(self.text)
         }
-        if !self.fields.is_empty() {
-            return Ok(Value::Object(self.fields));
-        }
-        unescape(text).map(|text| Value::String(text.into_owned()))
     }
 }
 
@@ -48,72 +39,50 @@ impl<'a> OpenElement<'a> {
 /// # Errors
 /// Fails on invalid XML.
 pub(super) fn read(text: &str) -> Result<Value, String> {
-    let mut open: Vec<OpenElement<'_>> = Vec::new();
-    let mut rest = text;
-    while let Some((before, found)) = rest.split_once('<') {
-        let Some((tag, after)) = found.split_once('>') else {
-            break;
-        };
-        rest = after;
-        if let Some(name) = tag.strip_prefix('/') {
-            let Some(element) = open.pop().filter(|element| element.name == name.trim()) else {
-                return Err(format!("unexpected end tag </{name}>"));
-            };
-            let value = element.end(before)?;
-            match open.last_mut() {
-                None => return Ok(value),
-                Some(outer) => outer.take(name.trim(), value),
-            }
-        } else if let Some(tag) = tag.strip_suffix('/') {
-            match open.last_mut() {
-                None => return Ok(Value::Null),
-                Some(outer) => outer.take(name(tag), Value::Null),
-            }
-        } else if !tag.starts_with(['?', '!']) {
-            if open.len() == DEPTH_MAX {
+    let mut open: Vec<OpenElement> = Vec::new();
+    let mut reader = Reader::from_str(text);
+    loop {
+        let event = reader.read_event().map_err(|error| error.to_string())?;
+        let (name, value) = match &event {
+            Event::Start(_) if open.len() == DEPTH_MAX => {
                 return Err(format!(
                     "elements are nested more than {DEPTH_MAX} levels deep"
                 ));
             }
-            open.push(OpenElement::new(name(tag)));
+            Event::Start(_) => {
+                open.push(OpenElement::default());
+                continue;
+            }
+            // The reader has checked that the end tag matches an open element.
+            Event::End(tag) => (tag.name(), open.pop().unwrap_or_default().into_value()),
+            Event::Empty(tag) => (tag.name(), Value::Null),
+            Event::Eof => return Err("unexpected end of document".to_owned()),
+            content => {
+                if let Some(element) = open.last_mut() {
+                    append_text(&mut element.text, content)?;
+                }
+                continue;
+            }
+        };
+        match open.last_mut() {
+            None => return Ok(value),
+            Some(outer) => outer.take(&String::from_utf8_lossy(name.as_ref()), value),
         }
     }
-    Err("unexpected end of document".to_owned())
 }
 
-/// Returns a tag's name without its attributes.
-fn name(tag: &str) -> &str {
-    tag.split_whitespace().next().unwrap_or_default()
-}
-
-/// Decodes entity and character references.
-fn unescape(text: &str) -> Result<Cow<'_, str>, String> {
-    if !text.contains('&') {
-        return Ok(Cow::Borrowed(text));
+fn append_text(text: &mut String, event: &Event<'_>) -> Result<(), String> {
+    match event {
+        Event::Text(_) | Event::CData(_) => text.push_str(&String::from_utf8_lossy(event)),
+        Event::GeneralRef(name) => {
+            let reference = format!("&{};", String::from_utf8_lossy(name));
+            let character = unescape(&reference)
+                .map_err(|_| format!("invalid character reference {reference}"))?;
+            text.push_str(&character);
+        }
+        _ => {}
     }
-    let mut parts = text.split('&');
-    let mut found = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let letter = part.split_once(';').and_then(|(name, rest)| {
-            let letter = match name {
-                "amp" => '&',
-                "apos" => '\'',
-                "gt" => '>',
-                "lt" => '<',
-                "quot" => '"',
-                _ => char::from_u32(match name.strip_prefix("#x") {
-                    Some(digits) => u32::from_str_radix(digits, 16).ok()?,
-                    None => name.strip_prefix('#')?.parse().ok()?,
-                })?,
-            };
-            Some((letter, rest))
-        });
-        let (letter, rest) =
-            letter.ok_or_else(|| format!("invalid character reference &{part}"))?;
-        found.push(letter);
-        found.push_str(rest);
-    }
-    Ok(Cow::Owned(found))
+    Ok(())
 }
 
 #[cfg(test)]
@@ -130,6 +99,8 @@ mod tests {
             "set": [{ "a": "1", "b": null }, { "a": " x <&A " }], "none": null, "empty": "",
         });
         assert_eq!(read(text), Ok(expected));
+        let text = "<a b='>'>x<!-- <c> --><![CDATA[<&]]></a>";
+        assert_eq!(read(text), Ok(json!("x<&")));
     }
 
     #[test]
