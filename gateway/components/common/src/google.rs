@@ -14,12 +14,8 @@ use bytes::Bytes;
 use engine::{boxed, net::client::PooledClient};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
 use http_body_util::Full;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use rustls::{
-    SignatureScheme,
-    crypto::aws_lc_rs::sign::any_supported_type,
-    pki_types::{PrivateKeyDer, pem::PemObject},
-};
 use serde_json::{Value as Json, json};
 use syntax::Secret;
 
@@ -453,18 +449,11 @@ impl GoogleToken {
 /// Signs a JWT with a service account's key.
 fn sign(file: &Json, claims: &Json) -> Result<String, GoogleError> {
     let key = text(file, "private_key")?;
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
-    let key = key.map_err(|error| GoogleError::InvalidKey(error.into()))?;
-    let key = any_supported_type(&key);
-    let key = key.map_err(|error| GoogleError::InvalidKey(error.into()))?;
-    let signer = key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]);
-    let signer = signer.ok_or(GoogleError::NotRsa)?;
-    let head = json!({"alg": "RS256", "kid": file["private_key_id"], "typ": "JWT"});
-    let [head, claims] = [&head, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
-    let signed = format!("{head}.{claims}");
-    let signature = signer.sign(signed.as_bytes());
-    let signature = signature.map_err(GoogleError::Sign)?;
-    Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
+    let key = EncodingKey::from_rsa_pem(key.as_bytes())
+        .map_err(|error| GoogleError::InvalidKey(error.into()))?;
+    let mut header = Header::new(Algorithm::RS256);
+    header.kid = file["private_key_id"].as_str().map(str::to_owned);
+    jsonwebtoken::encode(&header, claims, &key).map_err(GoogleError::Sign)
 }
 
 fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, GoogleError> {

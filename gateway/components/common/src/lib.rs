@@ -15,7 +15,6 @@ pub mod go_json;
 pub mod go_text;
 pub mod google;
 pub mod handler;
-pub mod hmac;
 pub mod identity;
 pub mod json_size;
 #[cfg(feature = "kafka")]

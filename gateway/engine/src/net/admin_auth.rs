@@ -200,8 +200,7 @@ fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
 
 /// Compares two digests in constant time.
 fn equal(one: &[u8; 32], other: &[u8; 32]) -> bool {
-    let pairs = one.iter().zip(other);
-    pairs.fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
+    subtle::ConstantTimeEq::ct_eq(&one[..], &other[..]).into()
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! Verification of API keys.
 
+use subtle::ConstantTimeEq as _;
 use syntax::Secret;
 
 /// Compares a client's key with the expected one in constant time. If the expected key is empty,
 /// any key is accepted.
 pub fn is_right(wanted: &Secret, sent: &[u8]) -> bool {
     let wanted = wanted.expose().as_bytes();
-    let differences = wanted.iter().zip(sent).fold(0, |all, (a, b)| all | (a ^ b));
-    wanted.is_empty() || wanted.len() == sent.len() && differences == 0
+    wanted.is_empty() || wanted.ct_eq(sent).into()
 }
 
 #[cfg(test)]

@@ -45,14 +45,11 @@ pub enum GoogleError {
     #[error("{0} credential sources are not supported; use a file or url credential_source")]
     UnsupportedSource(&'static str),
     /// A service account's key cannot be parsed.
-    #[error("invalid private_key: {0}")]
+    #[error("invalid private_key: expected an RSA key in PEM format: {0}")]
     InvalidKey(#[source] Box<dyn Error + Send + Sync>),
-    /// A service account's key has the wrong algorithm.
-    #[error("private_key is not an RSA key")]
-    NotRsa,
     /// The assertion cannot be signed.
     #[error("failed to sign with private_key: {0}")]
-    Sign(#[source] rustls::Error),
+    Sign(#[source] jsonwebtoken::errors::Error),
     /// The credentials name an invalid URL.
     #[error("{0} is not a valid URL")]
     InvalidUrl(String),

@@ -60,6 +60,5 @@ impl CachedToken {
 
 /// Compares secrets in a time that depends only on their lengths.
 fn equal(one: &[u8], other: &[u8]) -> bool {
-    let differences = one.iter().zip(other).fold(0, |sum, (a, b)| sum | (a ^ b));
-    one.len() == other.len() && std::hint::black_box(differences) == 0
+    subtle::ConstantTimeEq::ct_eq(one, other).into()
 }

@@ -2,19 +2,14 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, header};
-use rustls::{
-    SignatureScheme,
-    crypto::aws_lc_rs::sign::any_supported_type,
-    pki_types::{PrivateKeyDer, pem::PemObject},
-    sign::SigningKey,
-};
+use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
+use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
@@ -31,7 +26,7 @@ pub enum AppKeyError {
     #[error("contains no PEM private key")]
     NotPem,
     #[error("contains an invalid key: {0}")]
-    Invalid(#[source] rustls::Error),
+    Invalid(#[source] jsonwebtoken::errors::Error),
     #[error("is not an RSA key, as issued by GitHub")]
     NotRsa,
 }
@@ -40,7 +35,7 @@ pub enum AppKeyError {
 pub struct GitHubApp {
     id: i64,
     installation: i64,
-    key: Arc<dyn SigningKey>,
+    key: EncodingKey,
     /// The cached token and the time it was issued.
     token: Mutex<Option<(HeaderValue, Instant)>>,
 }
@@ -56,15 +51,10 @@ impl GitHubApp {
     /// # Errors
     /// Fails unless the key is an RSA private key.
     pub fn new(id: i64, installation: i64, key: &[u8]) -> Result<Self, AppKeyError> {
-        let key = PrivateKeyDer::from_pem_slice(key);
-        let key = key.map_err(|_| AppKeyError::NotPem)?;
-        let key = any_supported_type(&key).map_err(AppKeyError::Invalid)?;
-        if key
-            .choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256])
-            .is_none()
-        {
-            return Err(AppKeyError::NotRsa);
-        }
+        PrivateKeyDer::from_pem_slice(key).map_err(|_| AppKeyError::NotPem)?;
+        let key = EncodingKey::from_rsa_pem(key).map_err(|_| AppKeyError::NotRsa)?;
+        // The key's numbers are only validated when it is used.
+        encode(&Header::new(Algorithm::RS256), &(), &key).map_err(AppKeyError::Invalid)?;
         Ok(Self {
             id,
             installation,
@@ -111,16 +101,9 @@ impl GitHubApp {
     fn signed(&self) -> Result<String, ApiError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
-        let header = json!({"alg": "RS256", "typ": "JWT"});
         // Allow for clock skew. GitHub accepts a lifetime of at most ten minutes.
         let claims = json!({"iat": now - 60, "exp": now + 480, "iss": self.id.to_string()});
-        let [header, claims] =
-            [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
-        let text = format!("{header}.{claims}");
-        let signer = self.key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]);
-        let signature = signer.map(|signer| signer.sign(text.as_bytes()));
-        let signature = signature.and_then(Result::ok).ok_or(ApiError::Signing)?;
-        Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
+        encode(&Header::new(Algorithm::RS256), &claims, &self.key).map_err(|_| ApiError::Signing)
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::sync::LazyLock;
 
-use common::{ArgumentError, hmac::hmac};
+use aws_lc_rs::hmac;
+use common::ArgumentError;
+use data_encoding::HEXLOWER;
 use md5::Md5;
 use regex::{Captures, Regex};
 use sha1::Sha1;
-use sha2::{Digest, Sha256, Sha512};
-use sha3::Sha3_256;
+use sha3::{Digest, Sha3_256};
 use syntax::Secret;
 
 /// Matches each line of a string.
@@ -64,14 +65,28 @@ impl MaskFunction {
             Self::Md5 => format!("{:x}", Md5::digest(text)),
             Self::Sha1 => format!("{:x}", Sha1::digest(text)),
             Self::Sha3 => format!("{:x}", Sha3_256::digest(text)),
-            Self::HmacSha256(key) => {
-                let key = key.expose().as_bytes();
-                format!("{:x}", hmac::<Sha256>(key, text.as_bytes()))
-            }
-            Self::HmacSha512(key) => {
-                let key = key.expose().as_bytes();
-                format!("{:x}", hmac::<Sha512>(key, text.as_bytes()))
-            }
+            Self::HmacSha256(key) => sign(hmac::HMAC_SHA256, key, text),
+            Self::HmacSha512(key) => sign(hmac::HMAC_SHA512, key, text),
+        }
+    }
+}
+
+fn sign(algorithm: hmac::Algorithm, key: &Secret, text: &str) -> String {
+    let key = hmac::Key::new(algorithm, key.expose().as_bytes());
+    HEXLOWER.encode(hmac::sign(&key, text.as_bytes()).as_ref())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hmac_matches_rfc_4231() {
+        for (mask, prefix) in [
+            (MaskFunction::HmacSha256("Jefe".into()), "5bdcc146bf60754e"),
+            (MaskFunction::HmacSha512("Jefe".into()), "164b7a7bfcf819e2"),
+        ] {
+            assert!(mask.of("what do ya want for nothing?").starts_with(prefix));
         }
     }
 }
