@@ -491,10 +491,7 @@ fn hash(files: &[SourceFile]) -> String {
     for file in files {
         sum.update(file.text());
     }
-    sum.finalize().iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    format!("{:x}", sum.finalize())
 }
 
 /// The build information, under Alloy's label names.

@@ -25,6 +25,7 @@ mod rules;
 use std::{sync::Arc, time::Duration};
 
 use common::{ArgumentError, component_metrics::counter};
+use data_encoding::HEXLOWER;
 use detector::{SecretDetector, SecretFinding};
 use engine::{
     batch::{
@@ -262,7 +263,7 @@ impl SecretFilter {
     fn mark(&self, SecretFinding { rule, secret }: &SecretFinding) -> String {
         if !self.arguments.redact_with.is_empty() {
             let digest = Sha1::digest(secret.as_bytes());
-            let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+            let digest = HEXLOWER.encode(&digest);
             let with = self.arguments.redact_with.replace("$SECRET_NAME", rule);
             return with.replace("$SECRET_HASH", &digest);
         }

@@ -10,6 +10,7 @@ use http::{
     HeaderValue, Uri,
     uri::{Authority, Scheme},
 };
+use ipnet::IpNet;
 
 use super::url::{UrlCredentials, bare, place, with_port, without_account};
 
@@ -181,7 +182,7 @@ struct NoProxyList(Vec<NoProxyRule>);
 enum NoProxyRule {
     Everything,
     /// A network, as an address and a prefix length.
-    Network(IpAddr, u8),
+    Network(IpNet),
     Address(IpAddr, Option<u16>),
     /// A domain suffix such as `.example.com`, and whether `example.com` itself matches too.
     Domain(String, bool, Option<u16>),
@@ -213,11 +214,8 @@ impl NoProxyRule {
         if word == "*" {
             return Some(Self::Everything);
         }
-        if let Some((address, bits)) = word.split_once('/') {
-            let address: IpAddr = address.parse().ok()?;
-            let bits = bits.parse().ok()?;
-            let most = if address.is_ipv4() { 32 } else { 128 };
-            return (bits <= most).then_some(Self::Network(address, bits));
+        if word.contains('/') {
+            return word.parse().ok().map(Self::Network);
         }
         if let Ok(address) = bare(word).parse::<IpAddr>() {
             return Some(Self::Address(address.to_canonical(), None));
@@ -244,7 +242,7 @@ impl NoProxyRule {
         let fits = |wanted: &Option<u16>| wanted.is_none_or(|wanted| wanted == port);
         match (self, address) {
             (Self::Everything, _) => true,
-            (Self::Network(network, bits), Some(address)) => is_within(address, *network, *bits),
+            (Self::Network(network), Some(address)) => network.contains(&address),
             (Self::Address(one, wanted), Some(address)) => *one == address && fits(wanted),
             (Self::Domain(domain, itself, wanted), None) => {
                 (host.ends_with(domain) || (*itself && host == &domain[1..])) && fits(wanted)
@@ -252,20 +250,6 @@ impl NoProxyRule {
             _ => false,
         }
     }
-}
-
-fn is_within(address: IpAddr, network: IpAddr, bits: u8) -> bool {
-    let (address, network, width) = match (address, network) {
-        (IpAddr::V4(address), IpAddr::V4(network)) => (
-            u128::from(address.to_bits()),
-            u128::from(network.to_bits()),
-            32,
-        ),
-        (IpAddr::V6(address), IpAddr::V6(network)) => (address.to_bits(), network.to_bits(), 128),
-        _ => return false,
-    };
-    let rest = u32::from(width - bits);
-    address.checked_shr(rest).unwrap_or(0) == network.checked_shr(rest).unwrap_or(0)
 }
 
 #[cfg(test)]

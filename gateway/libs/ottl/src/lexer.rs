@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
+
 use crate::CompileError;
 
 /// A token and its byte offset.
@@ -123,12 +125,7 @@ fn number(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileE
 
 /// Decodes hexadecimal digits.
 pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pairs = digits.chunks(2).map(|pair| match pair {
-        [high, low] => Some((digit(*high)? << 4 | digit(*low)?) as u8),
-        _ => None,
-    });
-    pairs.collect()
+    HEXLOWER_PERMISSIVE.decode(digits).ok()
 }
 
 /// Parses a string literal with Go's escape sequences.

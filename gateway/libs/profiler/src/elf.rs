@@ -1,5 +1,7 @@
 //! Reads ELF files on demand, because the tables of a large executable take hundreds of megabytes.
 
+use data_encoding::HEXLOWER;
+
 use std::{
     fs::{File, Metadata},
     io,
@@ -185,7 +187,7 @@ impl ElfFile {
                     return None;
                 }
                 let id = self.source.read(section.offset + 16, length).ok()?;
-                Some(id.iter().map(|byte| format!("{byte:02x}")).collect())
+                Some(HEXLOWER.encode(&id))
             })
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use data_encoding::HEXLOWER;
 use protos::{Attribute, DataPoint, LogRecord, Metric, Resource, pprof, prometheus, resources};
 use ui::{BatchContent, CallNode, LogLine, ProfileView, SampleView, SpanView};
 
@@ -99,9 +100,9 @@ fn span(resource: Resource<'_>, span: protos::Span<'_>) -> SpanView {
     let service = resource.attribute("service.name");
     let service = service.map(|service| service.to_text().into_owned());
     SpanView {
-        trace: hex(span.trace_id()),
-        id: hex(span.span_id()),
-        parent: hex(span.parent_span_id()),
+        trace: HEXLOWER.encode(span.trace_id()),
+        id: HEXLOWER.encode(span.span_id()),
+        parent: HEXLOWER.encode(span.parent_span_id()),
         name: short(span.name()),
         service: service.unwrap_or_default(),
         start: span.start_time_unix_nano(),
@@ -248,10 +249,6 @@ fn short(text: &str) -> String {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
-}
-
-fn hex(id: &[u8]) -> String {
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use engine::{
     batch::Tenant,
     boxed,
@@ -335,10 +336,7 @@ pub fn keys(endpoints: &[(String, String)]) -> Vec<String> {
 
 fn short_hash(text: &str) -> String {
     let digest = Md5::digest(text.as_bytes());
-    digest[..3]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    HEXLOWER.encode(&digest[..3])
 }
 
 #[cfg(test)]

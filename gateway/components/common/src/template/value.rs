@@ -8,6 +8,7 @@ use std::{
     rc::Rc,
 };
 
+use data_encoding::HEXLOWER;
 use jiff::{Zoned, tz::TimeZone};
 use syntax::go::{self, Argument};
 
@@ -450,8 +451,5 @@ impl fmt::Display for TemplateValue {
 
 /// Encodes bytes as hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    HEXLOWER.encode(bytes)
 }

@@ -23,6 +23,7 @@
 use std::sync::Arc;
 
 use common::clock;
+use data_encoding::HEXLOWER;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, WorkingMemory},
     graph::{self, ComponentContext, ComponentError, Fanout},
@@ -302,11 +303,7 @@ impl SpanLogger {
         mut add: impl FnMut(LogRecord) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let (arguments, keys) = (&self.0, &self.0.overrides);
-        let trace: String = span
-            .trace_id
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let trace = HEXLOWER.encode(&span.trace_id);
         if arguments.processes && starts_trace {
             let mut process = LogFields::default();
             self.put_process(&mut process, resource);

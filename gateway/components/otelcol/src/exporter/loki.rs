@@ -25,6 +25,7 @@ use common::{
     receivers::loki::{LogsReceiver, fanout},
     time::now,
 };
+use data_encoding::HEXLOWER;
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, Payload, Refusal, Signal,
@@ -388,10 +389,6 @@ struct LineFields<'a> {
     scope: Option<&'a InstrumentationScope>,
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn is_set(id: &[u8]) -> bool {
     id.iter().any(|byte| *byte != 0)
 }
@@ -413,7 +410,7 @@ impl LineFields<'_> {
         }
         for (name, id) in [("traceid", &record.trace_id), ("spanid", &record.span_id)] {
             if is_set(id) {
-                members.push((name, hex(id).into()));
+                members.push((name, HEXLOWER.encode(id).into()));
             }
         }
         if !record.severity_text.is_empty() {
@@ -455,7 +452,7 @@ impl LineFields<'_> {
         };
         for (name, id) in [("traceID", &record.trace_id), ("spanID", &record.span_id)] {
             if is_set(id) {
-                set(name, hex(id));
+                set(name, HEXLOWER.encode(id));
             }
         }
         if !record.severity_text.is_empty() {

@@ -24,6 +24,7 @@ use std::{
 };
 
 use common::ArgumentError;
+use data_encoding::HEXLOWER;
 use engine::graph::{self, ComponentContext, ComponentError, Health, ModuleContent};
 use gix::bstr::ByteSlice;
 use sha2::{Digest, Sha256};
@@ -146,11 +147,7 @@ impl Arguments {
     fn repository(&self, storage: PathBuf, id: &str) -> Result<GitRepository, ComponentError> {
         let place = RepositoryUrl::of(&self.repository)?;
         let sum = Sha256::digest(format!("{place}\n{}", self.revision));
-        let sum: String = sum
-            .iter()
-            .take(4)
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let sum = HEXLOWER.encode(&sum[..4]);
         // The slash is the only character in a component ID that is invalid in a file name.
         let folder = format!("{}-{sum}", id.replace('/', "+"));
         let account = self.basic_auth.as_ref().map(|auth| GitCredentials {

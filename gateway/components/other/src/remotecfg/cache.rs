@@ -6,6 +6,8 @@ use std::{
     time::SystemTime,
 };
 
+use common::uuid::uuid;
+use data_encoding::HEXLOWER;
 use engine::graph::{ComponentError, ErrorContext};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -37,7 +39,7 @@ pub(super) fn identifier(storage: &Path) -> Result<String, ComponentError> {
         return Ok(seed.id);
     }
     let seed = InstanceSeed {
-        id: random_identifier(),
+        id: uuid(),
         created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
@@ -47,23 +49,6 @@ pub(super) fn identifier(storage: &Path) -> Result<String, ComponentError> {
         format!("cannot save the gateway's identifier to {path}: {error}; set id instead")
     })?;
     Ok(seed.id)
-}
-
-/// A random UUID (RFC 9562, version 4).
-fn random_identifier() -> String {
-    let mut bytes: [u8; 16] = rand::random();
-    bytes[6] = bytes[6] & 0x0f | 0x40;
-    bytes[8] = bytes[8] & 0x3f | 0x80;
-    let number = u128::from_be_bytes(bytes);
-    let text = format!("{number:032x}");
-    let parts = [
-        &text[..8],
-        &text[8..12],
-        &text[12..16],
-        &text[16..20],
-        &text[20..],
-    ];
-    parts.join("-")
 }
 
 /// The on-disk cache of the last good configuration.
@@ -77,11 +62,7 @@ impl ConfigCache {
     /// its own file.
     pub(super) fn new(storage: &Path, properties: &str) -> Self {
         let sum = Sha256::digest(properties);
-        let name: String = sum
-            .iter()
-            .take(8)
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let name = HEXLOWER.encode(&sum[..8]);
         Self {
             path: storage.join(FOLDER).join(name),
         }

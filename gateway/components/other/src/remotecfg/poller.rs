@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
+use data_encoding::HEXLOWER;
 use engine::{graph::ComponentError, services::RemoteGraphHandle};
 use rand::Rng;
 use sha2::{Digest, Sha256};
@@ -364,8 +365,5 @@ impl ConfigPoller {
 /// A short hash that identifies a configuration.
 fn sum(text: &str) -> String {
     let sum = Sha256::digest(text);
-    sum.iter()
-        .take(8)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    HEXLOWER.encode(&sum[..8])
 }

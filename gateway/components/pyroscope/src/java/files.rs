@@ -10,6 +10,7 @@ use std::{
     path::Path,
 };
 
+use data_encoding::HEXLOWER;
 use engine::graph::{ComponentError, ErrorContext};
 use rustix::{
     fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, renameat, unlinkat},
@@ -34,10 +35,7 @@ pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, Component
         format!("failed to copy the profiler library for process {pid}: {error}")
     };
     let content = fs::read(library).map_err(failed)?;
-    let digest: String = Sha256::digest(&content)[..8]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let digest = HEXLOWER.encode(&Sha256::digest(&content)[..8]);
     let name = format!("corten-asprof-{digest}.so");
     let path = format!("/tmp/{name}");
     let write = || -> Result<(), Errno> {

@@ -193,11 +193,7 @@ fn plain(text: &str) -> String {
 }
 
 fn hash(text: &str) -> String {
-    let sum = Sha256::digest(text.as_bytes());
-    sum.iter().fold(String::new(), |mut hex, byte| {
-        let _ = write!(hex, "{byte:02x}");
-        hex
-    })
+    format!("{:x}", Sha256::digest(text))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Metrics about a server's certificates.
 
+use data_encoding::HEXLOWER;
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};
 use x509_parser::{
@@ -50,7 +51,10 @@ pub(super) fn report_certificates(report: &mut ProbeReport, shown: &[Certificate
         return;
     };
     let labels = [
-        ("fingerprint_sha256", &*hex(&Sha256::digest(own))),
+        (
+            "fingerprint_sha256",
+            &*HEXLOWER.encode(&Sha256::digest(own)),
+        ),
         ("issuer", &text(parsed.issuer())),
         ("subject", &text(parsed.subject())),
         ("subjectalternative", &names(&parsed).join(",")),
@@ -121,11 +125,7 @@ fn encoded(text: &[u8]) -> String {
         long @ 0x80..=0xff => format!("81{long:02x}"),
         long => format!("82{long:04x}"),
     };
-    format!("{tag:02x}{length}{}", hex(text))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    format!("{tag:02x}{length}{}", HEXLOWER.encode(text))
 }
 
 /// Whether the certificate has a wildcard name, such as `*.lan`, that matches `name`.

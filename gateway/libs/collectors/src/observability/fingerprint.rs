@@ -2,6 +2,7 @@
 //! matches statements in the server log, which have literals, with those in `pg_stat_statements`,
 //! which have placeholders.
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use super::lexer::{SqlDialect, SqlToken, TokenKind, tokens};
@@ -44,13 +45,7 @@ pub(super) fn fingerprint(statement: &str) -> Option<String> {
         return None;
     }
     let digest = Sha256::digest(parts.join(" "));
-    Some(
-        digest
-            .iter()
-            .take(8)
-            .map(|byte| format!("{byte:02x}"))
-            .collect(),
-    )
+    Some(HEXLOWER.encode(&digest[..8]))
 }
 
 /// Returns the lowercase tokens of a statement, with each list of values collapsed to one.

@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use data_encoding::HEXLOWER;
 use futures::future::BoxFuture;
 use protos::prometheus::exposition::Exposition;
 use sanitize::lexer;
@@ -81,7 +82,7 @@ impl ServerIdentity {
     fn of(parts: &str, version: String) -> Self {
         let digest = Sha256::digest(parts);
         Self {
-            id: digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+            id: HEXLOWER.encode(&digest),
             version,
         }
     }

@@ -23,6 +23,7 @@ use std::{
     time::Duration,
 };
 
+use data_encoding::HEXLOWER;
 use futures::{StreamExt, future::join_all, stream};
 use protos::prometheus::exposition::Exposition;
 use sha2::{Digest, Sha256};
@@ -298,10 +299,7 @@ impl PostgresCollector {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         match read {
             Ok(text) => {
-                let hash: String = Sha256::digest(&text)
-                    .iter()
-                    .map(|byte| format!("{byte:02x}"))
-                    .collect();
+                let hash = HEXLOWER.encode(&Sha256::digest(&text));
                 if hash != file.hash {
                     let queries = queries::parse(&text).map(Arc::from).map_err(Arc::new);
                     *file = QueriesFile { hash, queries };

@@ -7,6 +7,7 @@ use base64::{
 use md5::{Digest, Md5};
 use sha1::Sha1;
 use sha2::{Sha256, Sha512};
+use uuid::Builder;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::text::TARGET;
@@ -85,26 +86,21 @@ pub(super) const TABLE: &[OttlFunction] = &[
         }
         _ => Ok(()),
     }),
-    converter("UUID", &[], |_| Ok(uuid(rand::random(), 4).into())),
+    converter("UUID", &[], |_| {
+        Ok(Builder::from_random_bytes(rand::random())
+            .into_uuid()
+            .to_string()
+            .into())
+    }),
     converter("UUIDv7", &[], |_| {
-        // The timestamp comes first, so that UUIDs sort by time.
-        let mut id: [u8; 16] = rand::random();
-        let now = crate::clock::now().as_millisecond().to_be_bytes();
-        id[..6].copy_from_slice(&now[2..]);
-        Ok(uuid(id, 7).into())
+        let now = u64::try_from(crate::clock::now().as_millisecond()).unwrap_or_default();
+        let id = Builder::from_unix_timestamp_millis(now, &rand::random());
+        Ok(id.into_uuid().to_string().into())
     }),
 ];
 
 fn digest<D: Digest>(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     Ok(hex(&D::digest(inputs.text(0)?.as_bytes())).into())
-}
-
-fn uuid(mut id: [u8; 16], version: u8) -> String {
-    id[6] = id[6] & 0x0f | version << 4;
-    id[8] = id[8] & 0x3f | 0x80;
-    let digits = hex(&id);
-    let parts = [0..8, 8..12, 12..16, 16..20, 20..32].map(|range| &digits[range]);
-    parts.join("-")
 }
 
 /// Looks up a base64 variant by its OTTL name.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use ipnet::IpNet;
 use sha1::{Digest, Sha1};
 
 use super::{
@@ -21,13 +22,16 @@ pub(super) const TABLE: &[OttlFunction] = &[
             let Some(address) = address(&inputs.text(0)?) else {
                 return Ok(false.into());
             };
-            if let Ok(networks) = inputs.ready::<Vec<CidrBlock>>(1) {
-                return Ok(networks.iter().any(|network| network.has(address)).into());
+            if let Ok(networks) = inputs.ready::<Vec<IpNet>>(1) {
+                return Ok(networks
+                    .iter()
+                    .any(|network| network.contains(&address))
+                    .into());
             }
             for network in inputs.parts(1) {
                 let network = coerce::text(network.get(inputs.scope)?)?;
-                let network = CidrBlock::new(&network).map_err(EvalError::new)?;
-                if network.has(address) {
+                let network = parse_network(&network).map_err(EvalError::new)?;
+                if network.contains(&address) {
                     return Ok(true.into());
                 }
             }
@@ -41,7 +45,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         let mut known = Vec::with_capacity(networks.len());
         for network in networks {
             if let Some(Value::Text(network)) = network.literal() {
-                known.push(CidrBlock::new(network)?);
+                known.push(parse_network(network)?);
             }
         }
         if known.len() == networks.len() {
@@ -70,36 +74,9 @@ fn address(text: &str) -> Option<IpAddr> {
         .map(|address: IpAddr| address.to_canonical())
 }
 
-/// A CIDR block.
-struct CidrBlock {
-    address: IpAddr,
-    bits: u32,
-}
-
-impl CidrBlock {
-    fn new(text: &str) -> Result<Self, String> {
-        let wrong = || format!("invalid CIDR address: {text}");
-        let (address, bits) = text.split_once('/').ok_or_else(wrong)?;
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let bits_max = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.parse().ok().filter(|bits| *bits <= bits_max);
-        let bits = bits.ok_or_else(wrong)?;
-        Ok(Self { address, bits })
-    }
-
-    fn has(&self, address: IpAddr) -> bool {
-        match (self.address, address) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                let differs = own.to_bits() ^ other.to_bits();
-                differs.leading_zeros() >= self.bits
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                let differs = own.to_bits() ^ other.to_bits();
-                differs.leading_zeros() >= self.bits
-            }
-            _ => false,
-        }
-    }
+fn parse_network(text: &str) -> Result<IpNet, String> {
+    text.parse()
+        .map_err(|_| format!("invalid CIDR address: {text}"))
 }
 
 /// IANA protocol numbers.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use data_encoding::HEXLOWER;
 use protos::{AttributeValue, MetricKind, Value as Wire};
 
 use super::{
@@ -151,11 +152,7 @@ fn id<const N: usize>(bytes: &[u8]) -> [u8; N] {
 
 /// Encodes bytes as hexadecimal.
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .map(|digit| char::from(DIGITS[usize::from(digit)]))
-        .collect()
+    HEXLOWER.encode(bytes)
 }
 
 fn kind(number: u64) -> Option<&'static (&'static str, &'static str)> {

@@ -1,5 +1,6 @@
 //! Parser operators, which extract fields from a string.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use ottl::{Compile, csv_fields, split_pairs};
 
 use super::{
@@ -425,15 +426,9 @@ impl TraceParser {
 }
 
 fn hexadecimal(text: &str) -> Result<Vec<u8>, EntryError> {
-    let digits: Option<Vec<u8>> = text
-        .chars()
-        .map(|digit| u8::try_from(digit.to_digit(16)?).ok())
-        .collect();
-    let digits = digits.filter(|digits| digits.len().is_multiple_of(2));
-    let digits =
-        digits.ok_or_else(|| EntryError::invalid(format!("{text:?} is not hexadecimal")))?;
-    let (pairs, _) = digits.as_chunks::<2>();
-    Ok(pairs.iter().map(|[high, low]| high << 4 | low).collect())
+    HEXLOWER_PERMISSIVE
+        .decode(text.as_bytes())
+        .map_err(|_| EntryError::invalid(format!("{text:?} is not hexadecimal")))
 }
 
 /// The OpenTelemetry severity number and the Collector's name for each syslog severity.

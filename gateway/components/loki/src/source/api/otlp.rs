@@ -3,6 +3,7 @@
 //! Certain resource attributes become labels, the body becomes the line, and everything else
 //! becomes structured metadata.
 
+use data_encoding::HEXLOWER;
 use engine::batch::{Labels, LokiEntry, LokiStream, SERVICE_NAME};
 use engine::graph::ComponentError;
 use protos::{
@@ -194,7 +195,7 @@ fn hex(id: &[u8]) -> String {
     if id.iter().all(|byte| *byte == 0) {
         String::new()
     } else {
-        id.iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(id)
     }
 }
 

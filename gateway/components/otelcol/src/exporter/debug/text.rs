@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use data_encoding::HEXLOWER;
 use protos::otlp::common::v1::{AnyValue, KeyValue, any_value::Value};
 use serde_json::json;
 
@@ -65,12 +66,7 @@ pub(super) fn pairs(attributes: &[KeyValue]) -> String {
 
 /// Encodes an ID as hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+    HEXLOWER.encode(bytes)
 }
 
 /// Formats a time like Go: `2023-11-11 04:49:03.50935117 +0000 UTC`.

@@ -2,6 +2,7 @@
 //! header fields.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use data_encoding::HEXUPPER;
 use hickory_resolver::proto::{
     rr::{Name, RData, Record},
     serialize::binary::{BinDecodable, BinDecoder},
@@ -46,11 +47,7 @@ fn data(data: &RData) -> String {
 
 /// Formats data of an unknown type (RFC 3597).
 fn raw(bytes: &[u8]) -> String {
-    format!("\\# {} {}", bytes.len(), hex(bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02X}")).collect()
+    format!("\\# {} {}", bytes.len(), HEXUPPER.encode(bytes))
 }
 
 /// Quotes and escapes character strings.
@@ -82,7 +79,10 @@ fn signed(code: u16, bytes: &[u8]) -> Option<String> {
                 return None;
             };
             let key = short(0)?;
-            Some(format!("{key} {algorithm} {digest} {}", hex(&bytes[4..])))
+            Some(format!(
+                "{key} {algorithm} {digest} {}",
+                HEXUPPER.encode(&bytes[4..])
+            ))
         }
         DNSKEY => {
             let [protocol, algorithm] = *bytes.get(2..4)? else {
