@@ -236,53 +236,12 @@ fn truncate(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 /// Parses a duration in Go's syntax, such as `1h15m30.5s`, into nanoseconds.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<i64> {
-    let (sign, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (-1, rest),
-        None => (1, text.strip_prefix('+').unwrap_or(text)),
+    let (sign, magnitude) = match text.strip_prefix('-') {
+        Some(rest) if !rest.starts_with(['+', '-']) => (-1, rest),
+        _ => (1, text),
     };
-    if rest == "0" {
-        return Some(0);
-    }
-    let mut total = 0i128;
-    while {
-        let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
-        let whole = digits(rest);
-        let number = &rest[..whole];
-        rest = &rest[whole..];
-        let fraction = match rest.strip_prefix('.') {
-            Some(behind) => {
-                let fraction = &behind[..digits(behind)];
-                rest = &behind[fraction.len()..];
-                fraction
-            }
-            None => "",
-        };
-        if number.is_empty() && fraction.is_empty() {
-            return None;
-        }
-        let units = [
-            ("ns", 1),
-            ("us", 1000),
-            ("µs", 1000),
-            ("μs", 1000),
-            ("ms", 1_000_000),
-            ("s", SECOND),
-            ("m", MINUTE),
-            ("h", HOUR),
-        ];
-        let (name, unit) = units.into_iter().find(|(name, _)| rest.starts_with(name))?;
-        rest = &rest[name.len()..];
-        let whole = if number.is_empty() {
-            0
-        } else {
-            number.parse::<i64>().ok()?
-        };
-        total += i128::from(whole) * i128::from(unit);
-        let part = format!("0.{fraction}0").parse::<f64>().ok()? * unit as f64;
-        total += part as i128;
-        !rest.is_empty()
-    } {}
-    i64::try_from(total * sign).ok()
+    let nanoseconds = syntax::duration::parse(magnitude).ok()?.as_nanos();
+    Some(sign * i64::try_from(nanoseconds).ok()?)
 }
 
 impl Time {
@@ -320,6 +279,8 @@ mod tests {
             ("5", None),
             ("", None),
             ("1x", None),
+            ("-+1s", None),
+            ("--0", None),
             ("9999999999h", None),
         ] {
             assert_eq!(parse_duration(text), expected, "{text}");
