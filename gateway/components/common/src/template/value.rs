@@ -1,12 +1,6 @@
 //! The subset of Go values that templates can hold.
 
-use std::{
-    cell::RefCell,
-    cmp::Ordering,
-    collections::BTreeMap,
-    fmt::{self, Write},
-    rc::Rc,
-};
+use std::{cell::RefCell, cmp::Ordering, collections::BTreeMap, fmt, rc::Rc};
 
 use data_encoding::HEXLOWER;
 use jiff::{Zoned, tz::TimeZone};

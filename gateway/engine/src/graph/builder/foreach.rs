@@ -1,6 +1,6 @@
 //! `foreach`: instantiates a template once per item of a list.
 
-use std::{collections::HashMap, fmt::Write, sync::Arc};
+use std::{collections::HashMap, sync::Arc};
 
 use sha2::{Digest, Sha256};
 use syntax::{

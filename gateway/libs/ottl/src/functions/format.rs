@@ -82,7 +82,7 @@ fn argument(value: &Value<'_>, verb: char) -> Argument {
         (Value::Duration(nanoseconds), _) => {
             let sign = if *nanoseconds < 0 { "-" } else { "" };
             let magnitude = Duration::from_nanos(nanoseconds.unsigned_abs());
-            Argument::Text(format!("{sign}{}", syntax::duration::format(magnitude)))
+            Argument::Text(format!("{sign}{}", syntax::format_duration(magnitude)))
         }
         _ => Argument::Text(value.shown().unwrap_or_default().into_owned()),
     };

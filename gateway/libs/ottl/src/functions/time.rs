@@ -240,7 +240,7 @@ pub fn parse_duration(text: &str) -> Option<i64> {
         Some(rest) if !rest.starts_with(['+', '-']) => (-1, rest),
         _ => (1, text),
     };
-    let nanoseconds = syntax::duration::parse(magnitude).ok()?.as_nanos();
+    let nanoseconds = syntax::parse_duration(magnitude).ok()?.as_nanos();
     Some(sign * i64::try_from(nanoseconds).ok()?)
 }
 

@@ -1,5 +1,6 @@
 use std::{fs, time::Duration};
 
+use bytes::Bytes;
 use common::testing::decode;
 use engine::{
     batch::MemoryBudget, graph::Component as _, services::Services, telemetry::LogHandle,
