@@ -101,6 +101,17 @@ impl ClientIdentifier {
         Ok(sender)
     }
 
+    /// Checks the credentials of a request that carries no data, so no limit or counter applies.
+    ///
+    /// # Errors
+    /// If the credentials are missing or invalid.
+    pub async fn authenticate(&self, head: &Parts, intake: &Intake) -> Result<(), Refusal> {
+        match intake.tenants().policy(intake.component()) {
+            Some(policy) => self.login(&policy, head).await.map(drop),
+            None => self.identify_headers(&head.headers).await.map(drop),
+        }
+    }
+
     async fn identify_by_policy(
         &self,
         policy: &TenantPolicy,

@@ -100,7 +100,8 @@ impl GrpcService {
         reflection: &GrpcReflection,
         call: &mut IncomingCall,
     ) -> Response<GrpcResponseBody> {
-        if let Err(refusal) = self.identification.identify(&call.head).await {
+        let intake = &self.admission.intake;
+        if let Err(refusal) = self.identification.authenticate(&call.head, intake).await {
             return grpc::refuse(grpc::status(&refusal));
         }
         reflection.respond(call).await
