@@ -81,7 +81,7 @@ pub use span::{Span, SpanHead};
 pub use split::{SplitPart, split, split_bytes, split_items};
 pub use temporality::{
     AppliedDeltas, Converted, DeltaState, ExpiringState, FirstPointPolicy, RunningTotals,
-    SentDeltas, StartTimePolicy, StartTimes, UndoableState, totals,
+    SentDeltas, StartTimePolicy, StartTimes, UndoableState, add_delta, totals,
 };
 pub use translate::{FormatError, Translated};
 

@@ -144,6 +144,11 @@ pub struct DataPoint<'a> {
 }
 
 impl<'a> DataPoint<'a> {
+    /// Wraps an encoded data point of a metric of this kind.
+    pub fn new(kind: MetricKind, message: &'a [u8]) -> Self {
+        Self { kind, message }
+    }
+
     /// The type of its metric.
     pub fn kind(self) -> MetricKind {
         self.kind

@@ -140,6 +140,14 @@ fn data(metric: Metric<'_>, temporality: Option<i32>) -> Option<(u32, Vec<u8>)> 
     Some((data.number, out))
 }
 
+/// Returns `delta` with the start time of `total` and the sum of both values, or `None` if their
+/// types or buckets differ.
+pub fn add_delta(total: DataPoint<'_>, delta: DataPoint<'_>) -> Option<Vec<u8>> {
+    let read = point_value::PointValue::read;
+    let sum = read(total)?.with(&read(delta)?)?;
+    Some(sum.write(delta, total.start_time_unix_nano()))
+}
+
 /// Keeps only the `chosen` monotonic cumulative metrics. Returns `None` if nothing was removed.
 pub fn totals(body: &[u8], chosen: impl Fn(Metric<'_>) -> bool) -> Option<Vec<u8>> {
     edit(Signal::Metrics, body, |resource| {

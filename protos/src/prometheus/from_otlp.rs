@@ -17,6 +17,8 @@ use buckets::BucketBuffers;
 use name::{label_name, metric_name};
 
 pub use crate::deprecated::from_otlp::*;
+pub use buckets::native_histogram;
+pub use name::unit_words;
 
 /// Attributes that map to the `job` and `instance` labels.
 const IDENTIFYING: [&str; 3] = ["service.name", "service.namespace", "service.instance.id"];

@@ -15,6 +15,15 @@ const SCHEMA_MIN: i32 = -4;
 /// Zero threshold used if the data point has none.
 const ZERO_THRESHOLD: f64 = 1e-128;
 
+/// Converts an encoded `ExponentialHistogramDataPoint` to a remote write histogram. Returns `None`
+/// if the scale is too low or the counts are inconsistent.
+pub fn native_histogram(point: &[u8]) -> Option<Vec<u8>> {
+    let mut out = Vec::new();
+    BucketBuffers::default()
+        .exponential(point, &mut out)
+        .then_some(out)
+}
+
 /// Reusable buffers for one histogram.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BucketBuffers {

@@ -65,8 +65,7 @@ pub(super) fn metric_name(metric: Metric<'_>, suffixes: bool) -> String {
 
 fn with_suffixes(metric: Metric<'_>) -> String {
     let mut words: Vec<Cow<'_, str>> = words(metric.name(), is_word).map(Cow::Borrowed).collect();
-    let (unit, per) = metric.unit().split_once('/').unwrap_or((metric.unit(), ""));
-    let (unit, per) = (word_for(unit, UNITS), word_for(per, PER_UNITS));
+    let (unit, per) = unit_words(metric.unit());
     if !unit.is_empty() && !words.contains(&Cow::Borrowed(unit.as_str())) {
         words.push(Cow::Owned(unit));
     }
@@ -83,6 +82,12 @@ fn with_suffixes(metric: Metric<'_>) -> String {
         words.push(Cow::Borrowed("ratio"));
     }
     words.join("_")
+}
+
+/// Returns the words for the numerator and denominator of a UCUM unit. Either may be empty.
+pub fn unit_words(unit: &str) -> (String, String) {
+    let (unit, per) = unit.split_once('/').unwrap_or((unit, ""));
+    (word_for(unit, UNITS), word_for(per, PER_UNITS))
 }
 
 /// Returns the name of a unit, or an empty string for no unit or an annotation in braces.
