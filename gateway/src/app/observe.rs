@@ -1,21 +1,15 @@
 //! Samples throughput periodically, so that the web UI can show rates and the last hour.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::collections::{HashMap, HashSet};
 
 use futures::future::join_all;
 
-use super::App;
+use super::{App, rates::BySignal};
 use crate::{
     graph::NodeView,
     ledger::{INTERVAL, LedgerAccount},
     usage::{ROUND, UsageSample},
 };
-
-/// Items by signal, in the order of `Signal::ALL`.
-type BySignal = [f64; 4];
 
 impl App {
     /// Samples the ledger until the process exits. A sample costs as much as a scrape of
@@ -58,9 +52,7 @@ impl App {
         let handing_on = views.iter().filter(|view| view.hands_on);
         let handing_on: HashSet<&str> = handing_on.map(|view| &*view.id).collect();
         ledger.record(|component| handing_on.contains(component));
-        self.rates(&views, &ledger.accounts());
-        let known: HashSet<&str> = views.iter().map(|view| &*view.id).collect();
-        self.flow.retain(|id: &Arc<str>| known.contains(&**id));
+        self.record_rates(&views, &ledger.accounts());
     }
 
     /// The components of both graphs, including those in modules.
@@ -71,23 +63,20 @@ impl App {
     }
 
     /// Items per second that each component receives, or produces if it is a source.
-    pub fn rates(&self, views: &[NodeView], accounts: &[LedgerAccount]) -> Vec<BySignal> {
-        let mut brought: HashMap<&str, BySignal> = HashMap::new();
+    pub fn rates(&self, views: &[NodeView]) -> Vec<BySignal<f64>> {
+        views.iter().map(|view| self.flow.of(&view.id)).collect()
+    }
+
+    fn record_rates(&self, views: &[NodeView], accounts: &[LedgerAccount]) {
+        let mut accepted: HashMap<&str, BySignal<u64>> = HashMap::new();
         for account in accounts {
-            let items = brought.entry(&account.component).or_default();
-            items[account.signal as usize] += account.accepted as f64;
+            accepted.entry(&account.component).or_default()[account.signal as usize] +=
+                account.accepted;
         }
-        let rate = |view: &NodeView| {
-            let taken = view.taken.map(|items| items as f64);
-            let items = if taken.iter().sum::<f64>() > 0.0 {
-                taken
-            } else {
-                brought.get(&*view.id).copied().unwrap_or_default()
-            };
-            let growth = self.flow.observe(&view.id, items);
-            // The counts restart when a component is replaced.
-            growth.map(|growth| growth.max(0.0))
-        };
-        views.iter().map(rate).collect()
+        self.flow.record(views.iter().map(|view| {
+            let has_input = view.taken.iter().any(|items| *items > 0);
+            let produced = accepted.get(&*view.id).filter(|_| !has_input);
+            (view.id.clone(), produced.copied().unwrap_or(view.taken))
+        }));
     }
 }

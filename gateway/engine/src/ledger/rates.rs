@@ -1,4 +1,4 @@
-//! The delivery rate of each destination over the last minute.
+//! The delivery rate of each destination over the last two minutes.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -10,9 +10,8 @@ use tokio::time::Instant;
 
 use super::{INTERVAL, QueueLabels};
 
-/// The averaging window. It smooths out large requests sent every few seconds, and shows a stall
-/// within a minute.
-const WINDOW: Duration = Duration::from_secs(60);
+/// The averaging window, which covers two scrapes at the default interval.
+const WINDOW: Duration = Duration::from_secs(120);
 
 /// A delivery rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -30,7 +29,7 @@ pub(super) struct DeliveredTotals {
     pub(super) bytes: u64,
 }
 
-/// The samples of the last minute for each destination, oldest first.
+/// The samples of the last two minutes for each destination, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryRates(Mutex<HashMap<QueueLabels, VecDeque<(Instant, DeliveredTotals)>>>);
 
@@ -80,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rate_covers_only_the_last_minute() {
+    fn rate_covers_only_the_window() {
         let (speeds, begun) = (DeliveryRates::default(), Instant::now());
         let labels = QueueLabels {
             component: "a.b.c".into(),
@@ -93,13 +92,13 @@ mod tests {
             bytes: 1000 * second.min(120),
         };
         let mut seen = Vec::new();
-        for second in (0..=185).step_by(5) {
+        for second in (0..=245).step_by(5) {
             let now = begun + Duration::from_secs(second);
             seen.push(speeds.of(now, &labels, at(second)).items.round());
             speeds.observe(now, vec![(labels.clone(), at(second))]);
         }
         assert_eq!((seen[0], seen[1], seen[24]), (0.0, 10.0, 10.0));
-        assert_eq!((seen[30], seen[37]), (5.0, 0.0));
+        assert_eq!((seen[36], seen[49]), (5.0, 0.0));
         speeds.observe(begun, Vec::new());
         assert_eq!(speeds.of(begun, &labels, at(9)), DeliveryRate::default());
     }
