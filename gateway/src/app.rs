@@ -5,6 +5,7 @@ mod orphans;
 mod process;
 mod profile;
 mod tenant_lint;
+mod rates;
 pub mod trial;
 
 use std::{
@@ -32,7 +33,6 @@ use crate::{
     cluster::Load,
     error::CommandError,
     graph::{ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library},
-    ledger::FillForecast,
     registry,
     services::{LoadRemoteConfig, Services},
     usage::UsageTracker,
@@ -62,7 +62,7 @@ pub struct App {
     stopping: CancellationToken,
     loads: Arc<ConfigLoadMetrics>,
     /// The input rate of each component.
-    flow: FillForecast<Arc<str>>,
+    flow: rates::ComponentRates,
     /// The data volume sent to each destination, by origin.
     usage: UsageTracker,
 }
@@ -90,7 +90,7 @@ impl App {
             stopped,
             stopping: CancellationToken::new(),
             loads,
-            flow: FillForecast::default(),
+            flow: rates::ComponentRates::default(),
             usage: UsageTracker::default(),
         }
     }
@@ -172,6 +172,20 @@ impl App {
             return Ok(());
         }
         Err(NotReadyError::ComponentsNotStarted(missing))
+    }
+
+    /// Makes [`App::readiness`] available to components.
+    pub fn publish_readiness(self: &Arc<Self>) {
+        let app = Arc::downgrade(self);
+        self.services.readiness().install(move || {
+            let app = app.upgrade();
+            Box::pin(async move {
+                match app {
+                    Some(app) => app.readiness().await.is_ok(),
+                    None => false,
+                }
+            })
+        });
     }
 
     /// The error of the last load, if it failed.

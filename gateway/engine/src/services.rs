@@ -2,6 +2,7 @@
 //! metrics.
 
 mod queue_registry;
+mod readiness;
 mod remote_graph;
 mod shutdown;
 
@@ -11,6 +12,7 @@ use std::{
 };
 
 pub use queue_registry::{QueueGuard, QueueLock, QueueLockRegistry};
+pub use readiness::ReadinessProbe;
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
 pub use shutdown::ShutdownState;
 
@@ -44,6 +46,7 @@ struct ServicesInner {
     ledger: Ledger,
     tenants: TenantRegistry,
     queues: QueueLockRegistry,
+    readiness: ReadinessProbe,
     shutdown: ShutdownState,
     live_debugging: LiveDebugging,
     metrics_endpoints: MetricsEndpoints,
@@ -72,6 +75,7 @@ impl Services {
             beside: RemoteGraph::default(),
             ledger: Ledger::new(&metrics),
             queues: QueueLockRegistry::default(),
+            readiness: ReadinessProbe::default(),
             shutdown: ShutdownState::default(),
             live_debugging: LiveDebugging::default(),
             metrics_endpoints: MetricsEndpoints::default(),
@@ -191,6 +195,11 @@ impl Services {
     /// The running destinations and the locks of their queues.
     pub fn queues(&self) -> &QueueLockRegistry {
         &self.shared.queues
+    }
+
+    /// The readiness of the process.
+    pub fn readiness(&self) -> &ReadinessProbe {
+        &self.shared.readiness
     }
 
     /// The drain state of the process.

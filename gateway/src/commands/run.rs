@@ -160,6 +160,7 @@ async fn serve(
     };
     let stall = options.drain_timeout.is_none().then_some(stall);
     let app = Arc::new(app.stopping_within(options.shutdown_deadline, drain, stall));
+    app.publish_readiness();
 
     let listener = app
         .services()

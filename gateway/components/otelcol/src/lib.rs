@@ -11,6 +11,7 @@ pub mod kafka;
 pub mod logfmt;
 pub mod output;
 pub mod processor;
+mod read_only_server;
 pub mod receiver;
 pub mod severity;
 pub mod sharding;

@@ -20,7 +20,9 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     )
     .runs_in_tests(),
+    component::<connector::forward::Component>("otelcol.connector.forward").runs_in_tests(),
     component::<connector::host_info::Component>("otelcol.connector.host_info").runs_in_tests(),
+    component::<connector::routing::Component>("otelcol.connector.routing").runs_in_tests(),
     component::<connector::servicegraph::Component>("otelcol.connector.servicegraph")
         .runs_in_tests(),
     Definition::component::<connector::signaltometrics::Component>(
@@ -38,6 +40,10 @@ pub static TABLE: &[Definition] = &[
     component::<exporter::otlp::Component>("otelcol.exporter.otlp"),
     component::<exporter::otlphttp::Component>("otelcol.exporter.otlphttp"),
     component::<exporter::prometheus::Component>("otelcol.exporter.prometheus").runs_in_tests(),
+    component::<exporter::prometheus_pull::Component>("otelcol.exporter.prometheus_pull"),
+    component::<extension::health_check::Component>("otelcol.extension.health_check").patient(),
+    component::<extension::internal_metrics::Component>("otelcol.extension.internal_metrics")
+        .patient(),
     component::<extension::jaeger_remote_sampling::Component>(
         "otelcol.extension.jaeger_remote_sampling",
     )

@@ -1,6 +1,9 @@
 //! Groups of statements and conditions that are applied to whole requests.
 
+mod partition;
+
 use protos::{BufferCharge, MemoryMeter, Signal, Unmetered};
+
 
 use crate::compile::{CompileTarget, CompiledStatement, belongs, infer};
 use crate::context::{ClientInfo, ContextLevel, EvalContext};

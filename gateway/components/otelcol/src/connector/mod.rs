@@ -3,8 +3,10 @@
 pub mod aggregation;
 pub mod count;
 mod derived;
+pub mod forward;
 pub mod host_info;
 pub mod measured;
+pub mod routing;
 pub mod servicegraph;
 pub mod signaltometrics;
 pub mod spanlogs;

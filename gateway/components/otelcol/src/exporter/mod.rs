@@ -9,3 +9,4 @@ pub mod loki;
 pub mod otlp;
 pub mod otlphttp;
 pub mod prometheus;
+pub mod prometheus_pull;

@@ -1,0 +1,212 @@
+//! Sends each item to the first route whose condition it meets.
+//!
+//! A route applies to the signals that its `output` lists. A route with an empty `output` drops its
+//! matches. Items that no route moves go to the top-level `output`, or are dropped and counted as
+//! `no_output`. All parts of a request are committed together, so a full queue on one route makes
+//! the client retry the whole request.
+//!
+//! ```alloy
+//! otelcol.connector.routing "default" {
+//!     route {
+//!         context   = "log"
+//!         condition = "severity_number >= SEVERITY_NUMBER_ERROR"
+//!
+//!         output {
+//!             logs = [otelcol.exporter.debug.errors.input]
+//!         }
+//!     }
+//!
+//!     output {
+//!         logs = [otelcol.exporter.debug.rest.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.debug "errors" { }
+//!
+//! otelcol.exporter.debug "rest" { }
+//! ```
+
+mod route;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::{
+    batch::{
+        Batch, ConsumeFuture, Consumer, OtlpPayload, QueueKey, QueueRole, Refusal, StagedWrites,
+        offload,
+    },
+    graph::{self, ComponentContext, ComponentError},
+};
+use ottl::EvalError;
+use protos::count_items;
+
+use self::route::{CompiledRoute, RouteAction, RouteBlock, RouteCondition};
+use crate::{
+    ConsumerHandle, OutputBlock,
+    output::SignalRouter,
+    rate_limited_log::RateLimitedLog,
+    statements::{ErrorMode, client, report_failures},
+};
+
+/// Arguments of `otelcol.connector.routing`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    /// What to do if a condition fails for an item: `ignore` logs the error and tries the next
+    /// route, `silent` does so without logging, and `propagate` refuses the whole request.
+    #[attr(default = ErrorMode::Propagate)]
+    error_mode: ErrorMode,
+    /// The routes, in order.
+    #[block(name = "route", min = 1)]
+    routes: Vec<RouteBlock>,
+    /// Where to send the items that no route moves.
+    #[block(default)]
+    output: OutputBlock,
+}
+
+/// Exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {
+    /// Accepts logs, metrics and traces.
+    #[attr]
+    input: ConsumerHandle,
+}
+
+/// The `otelcol.connector.routing` component.
+#[derive(Debug)]
+pub struct Component {
+    table: Arc<RoutingTable>,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let mut routes = Vec::new();
+        for route in &arguments.routes {
+            routes.extend(
+                route
+                    .compile(arguments.error_mode, &ctx)
+                    .map_err(|error| error.to_string())?,
+            );
+        }
+        let table = RoutingTable {
+            routes,
+            default: arguments.output.outputs(&ctx),
+            failures: RateLimitedLog::default(),
+            ctx,
+        };
+        Ok(Self {
+            table: Arc::new(table),
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {
+            input: ConsumerHandle(self.table.ctx.input()),
+        }
+    }
+
+    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
+        Some(self.clone())
+    }
+}
+
+impl Consumer for Component {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let (items, size) = (batch.items(), batch.payload.otlp()?.frame().plain_length);
+            let table = self.table.clone();
+            let parts = offload(size as usize, move || table.split(batch)).await;
+            let parts =
+                parts.map_err(|error| Refusal::unavailable("not_routed", error.to_string()))??;
+            let (mut staged, mut rejected) = (StagedWrites::nothing(), 0);
+            for (output, part) in parts {
+                let is_partial = part.items() < items;
+                let mut writes = output.consume(part).await?;
+                if is_partial {
+                    mark_as_partial(&mut writes, self.table.ctx.id());
+                }
+                rejected += writes.rejected;
+                staged.merge(writes);
+            }
+            staged.rejected = rejected.min(items);
+            Ok(staged)
+        })
+    }
+}
+
+/// A full queue is skipped if another destination has the batch. Other routes have different items,
+/// so all routes must count as one destination.
+fn mark_as_partial(writes: &mut StagedWrites, router: &Arc<str>) {
+    for (queue, _) in &writes.appends {
+        let role = match writes
+            .roles
+            .iter()
+            .rfind(|(other, _)| other.name() == queue.name())
+        {
+            Some((_, QueueRole::Backlog | QueueRole::Rest)) => QueueRole::Rest,
+            None if QueueKey::parse(queue.name()).is_none() => continue,
+            _ => QueueRole::Share(router.clone()),
+        };
+        writes.roles.push((queue.clone(), role));
+    }
+}
+
+#[derive(Debug)]
+struct RoutingTable {
+    routes: Vec<CompiledRoute>,
+    default: SignalRouter,
+    failures: RateLimitedLog,
+    ctx: ComponentContext,
+}
+
+impl RoutingTable {
+    /// Returns the non-empty parts of a batch with their outputs.
+    fn split(&self, mut rest: Batch) -> Result<Vec<(SignalRouter, Batch)>, Refusal> {
+        let (signal, client) = (rest.payload.otlp()?.signal(), client(&rest.context));
+        let mut report = |text: &str, error: &EvalError| {
+            report_failures(&self.failures, self.ctx.id(), text, error)
+        };
+        let mut parts = Vec::new();
+        for route in self.routes.iter().filter(|route| route.signal == signal) {
+            let (matching, others) = match &route.condition {
+                RouteCondition::Header(header) if header.matches(&rest.context.metadata) => {
+                    (rest.clone(), Vec::new())
+                }
+                RouteCondition::Header(_) => continue,
+                RouteCondition::Ottl(filter) => {
+                    let body = rest.payload.otlp()?.bytes();
+                    let body =
+                        body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+                    let split = filter.partition(&body, &client, &mut report);
+                    let (matching, others) = split
+                        .map_err(|error| Refusal::invalid("condition_failed", error.to_string()))?;
+                    (self.part_of(&rest, matching)?, others)
+                }
+            };
+            parts.push((route.output.clone(), matching));
+            if route.action == RouteAction::Move {
+                rest = self.part_of(&rest, others)?;
+            }
+        }
+        parts.push((self.default.clone(), rest));
+        parts.retain(|(_, part)| part.items() > 0);
+        Ok(parts)
+    }
+
+    /// Returns a batch for some items of `whole`. With all of them, it keeps the original encoding.
+    fn part_of(&self, whole: &Batch, body: Vec<u8>) -> Result<Batch, Refusal> {
+        let (mut part, signal) = (whole.clone(), whole.payload.otlp()?.signal());
+        let items = count_items(signal, &body);
+        if items < whole.items() {
+            let reservation = self.ctx.services().memory().reserve(body.len() as u64);
+            let reservation =
+                reservation.map_err(|error| Refusal::unavailable("memory", error.to_string()))?;
+            part.context.reservation = Some(Arc::new(reservation));
+            part.payload = OtlpPayload::plain(signal, items, Bytes::from(body)).into();
+        }
+        Ok(part)
+    }
+}

@@ -1,0 +1,255 @@
+//! Exposes OpenTelemetry metrics for Prometheus to scrape, like the Collector's `prometheus`
+//! exporter.
+//!
+//! `/metrics` serves the latest value of each series in the text, OpenMetrics or protobuf format.
+//! Exemplars need OpenMetrics or protobuf, and the buckets of exponential histograms need protobuf.
+//! A resource with both `service.name` and `service.instance.id` also gets a `target_info` series.
+//!
+//! **The series are kept in memory, not in the WAL.** They survive a reload, but not a restart. In a
+//! cluster, scrape every node. For durable delivery, use `prometheus.remote_write` instead.
+//!
+//! A delta is added to its series if it starts when the previous one ended. After a gap, the series
+//! restarts from that delta, as in the Collector. To add up deltas with gaps, put
+//! `otelcol.processor.deltatocumulative` in front. Unlike in the Collector, a repeated delta does not
+//! reset its series, and series expire even if the endpoint is never scraped.
+//!
+//! `corten_ledger_items_total` counts dropped data points by reason:
+//!
+//! - `temporality`: a non-monotonic delta sum, or no temporality.
+//! - `invalid_name`: no usable metric or label name, or a reserved label such as a histogram's `le`.
+//! - `too_large`: more than 32 KiB of labels.
+//! - `histogram`: an exponential histogram with a scale below -4 or inconsistent counts.
+//! - `type_conflict`: a metric of another type already has the name.
+//! - `out_of_order`: a delta that is older than its series, or an overlapping histogram delta.
+//! - `too_many_series`: `max_memory` or the memory budget is used up.
+//!
+//! ```alloy
+//! otelcol.exporter.prometheus_pull "default" {
+//!     endpoint = "0.0.0.0:8889"
+//! }
+//! ```
+
+mod message;
+mod names;
+mod scrape;
+mod store;
+mod text;
+mod translate;
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use common::ArgumentError;
+use engine::{
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, StagedWrites, offload},
+    graph::{self, ComponentContext, ComponentError},
+    ledger::ItemOutcome,
+    net::response::{Answer, refuse},
+};
+use http::request::Parts;
+use syntax::ByteSize;
+use tokio_util::sync::CancellationToken;
+
+use self::{scrape::ScrapeOptions, store::SeriesStore, translate::TranslationSettings};
+use crate::{
+    ConsumerHandle,
+    read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found},
+};
+
+/// How often expired series are removed between scrapes.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// By default the series may use one part in this many of the memory budget, which leaves the rest
+/// for requests and scrapes.
+const BUDGET_PARTS: u64 = 4;
+
+/// Arguments of `otelcol.exporter.prometheus_pull`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// `host:port` to listen on.
+    #[attr]
+    endpoint: String,
+    /// Whether scrapers may request the OpenMetrics format.
+    #[attr(default = false)]
+    enable_open_metrics: bool,
+    /// Maximum memory for series. Beyond it, new series are dropped. Defaults to a quarter of
+    /// `--memory.budget`.
+    #[attr]
+    max_memory: Option<ByteSize>,
+    /// How long a series is exposed after its last update.
+    #[attr(default = "5m")]
+    metric_expiration: Duration,
+    /// Whether samples have the timestamps of their data points instead of the time of the scrape.
+    #[attr(default = false)]
+    send_timestamps: bool,
+    #[squash]
+    translation: TranslationSettings,
+    #[squash]
+    server: ReadOnlyServer,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.metric_expiration.is_zero() {
+            return Err(ArgumentError::new(
+                "metric_expiration",
+                "must be greater than 0",
+            ));
+        }
+        check_endpoint(&self.endpoint)
+    }
+}
+
+/// Exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {
+    /// Accepts metrics. Other signals are dropped.
+    #[attr]
+    input: ConsumerHandle,
+}
+
+/// The `otelcol.exporter.prometheus_pull` component.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arc<Arguments>,
+    store: Arc<Mutex<SeriesStore>>,
+    /// Serialises scrapes, so that only one snapshot of the series exists at a time.
+    scraping: Arc<tokio::sync::Mutex<()>>,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        arguments.server.load()?;
+        Ok(Self {
+            arguments: Arc::new(arguments),
+            store: ctx.reload_state(),
+            scraping: Arc::default(),
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {
+            input: ConsumerHandle(self.ctx.input()),
+        }
+    }
+
+    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
+        Some(self.clone())
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let Arguments {
+            endpoint,
+            server,
+            translation,
+            ..
+        } = &*self.arguments;
+        lock(&self.store).use_settings(translation);
+        let expire = async {
+            loop {
+                tokio::time::sleep(EXPIRY_INTERVAL).await;
+                lock(&self.store).expire(self.arguments.metric_expiration);
+            }
+        };
+        tokio::select! {
+            served = server.serve(endpoint, &self.ctx, self.clone(), stop) => served,
+            never = expire => never,
+        }
+    }
+}
+
+impl Consumer for Component {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(self.stage(batch))
+    }
+}
+
+impl Component {
+    /// Translates a batch. The series change only when the request is committed, because a refused
+    /// request is retried.
+    async fn stage(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+        let (signal, items, tenant) = (batch.signal(), batch.items(), batch.context.tenant.clone());
+        let mut staged = StagedWrites::nothing();
+        if signal != Signal::Metrics {
+            staged
+                .effects
+                .dropped(self.ctx.id(), signal, &tenant, "not_metrics", items);
+            return Ok(staged);
+        }
+        let body = batch.payload.otlp()?.bytes();
+        let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        let (arguments, memory) = (self.arguments.clone(), self.ctx.services().memory().clone());
+        let owner = tenant.clone();
+        let translated = offload(body.len(), move || {
+            arguments
+                .translation
+                .translate(&body, owner.as_str(), &memory)
+        });
+        let translated = translated
+            .await
+            .map_err(|error| Refusal::unavailable("not_translated", error.to_string()))??;
+
+        let pending = Mutex::new(Some(translated));
+        let (arguments, store, ctx) =
+            (self.arguments.clone(), self.store.clone(), self.ctx.clone());
+        staged.effects.then(move || {
+            let Some(translated) = lock(&pending).take() else {
+                return;
+            };
+            let (ledger, memory) = (ctx.services().ledger(), ctx.services().memory());
+            let limit = arguments
+                .max_memory
+                .map_or(memory.limit() / BUDGET_PARTS, |size| size.bytes());
+            let mut store = lock(&store);
+            store.use_settings(&arguments.translation);
+            let dropped = store.apply(translated, memory, limit);
+            let count = |outcome, items| ledger.count(ctx.id(), signal, &tenant, outcome, items);
+            count(ItemOutcome::Accepted, items);
+            count(
+                ItemOutcome::Delivered,
+                items.saturating_sub(dropped.values().sum()),
+            );
+            for (reason, items) in dropped {
+                count(ItemOutcome::Dropped(reason), items);
+            }
+        });
+        Ok(staged)
+    }
+}
+
+impl ReadHandler for Component {
+    async fn respond(&self, head: &Parts) -> Answer {
+        if head.uri.path() != "/metrics" {
+            return not_found("/metrics");
+        }
+        let options = ScrapeOptions::negotiate(&head.headers, &self.arguments);
+        let (store, memory) = (self.store.clone(), self.ctx.services().memory().clone());
+        let expiration = self.arguments.metric_expiration;
+        let turn = self.scraping.clone().lock_owned().await;
+        let encoded = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            lock(&store).expire(expiration);
+            let families = lock(&store).snapshot();
+            options.respond(&families, &memory)
+        });
+        let encoded = encoded.await.unwrap_or_else(|error| Err(error.into()));
+        encoded.unwrap_or_else(|error| {
+            refuse(&Refusal::unavailable(
+                "not_encoded",
+                format!("failed to encode metrics: {error}"),
+            ))
+        })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
