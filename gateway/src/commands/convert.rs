@@ -11,7 +11,7 @@ use ::convert::{Diagnostic, DiagnosticLevel};
 use syntax::SourceFile;
 
 use super::{CommandError, fail, sources::ConfigSources, write_out};
-use crate::{cli::ConvertOptions, graph::Stability, registry};
+use crate::{app, cli::ConvertOptions, graph::Stability, registry};
 
 /// Converts a file. Exits 0 only if a configuration was written.
 pub fn convert(options: &ConvertOptions) -> ExitCode {
@@ -36,6 +36,8 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
     );
     let flag = conversion.text.as_deref().and_then(needed_flag);
     conversion.diagnostics.extend(flag);
+    let invalid = conversion.text.as_deref().and_then(validation_warning);
+    conversion.diagnostics.extend(invalid);
     let report = conversion.report(options.bypass_errors);
     if let Some(path) = &options.report {
         write(path, &report)?;
@@ -69,6 +71,19 @@ fn needed_flag(text: &str) -> Option<Diagnostic> {
         level: DiagnosticLevel::Warning,
         line: None,
         message: format!("`{name}` requires the flag `--stability.level={level}`"),
+    })
+}
+
+/// Returns a warning if the result does not validate. It may depend on files and environment
+/// variables of another host, and the errors can quote secrets, so they are not repeated here.
+fn validation_warning(text: &str) -> Option<Diagnostic> {
+    let found = app::check(Stability::Experimental, &[SourceFile::new("", text)]);
+    found.has_errors().then(|| Diagnostic {
+        level: DiagnosticLevel::Warning,
+        line: None,
+        message:
+            "the generated configuration is not valid on this host; run `corten validate` on it"
+                .to_owned(),
     })
 }
 

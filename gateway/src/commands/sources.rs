@@ -114,7 +114,7 @@ impl ConfigSources {
             for diagnostic in &conversion.diagnostics {
                 tracing::warn!("{}: {diagnostic}", file.name());
             }
-            match conversion.accepted(options.bypass_conversion_errors) {
+            match conversion.runnable(options.bypass_conversion_errors) {
                 Some(text) => Ok(SourceFile::new(
                     format!("{} as converted", file.name()),
                     text,

@@ -16,6 +16,7 @@ const FILES: &[(Format, &str)] = &[
     (Format::Fluentbit, "fluentbit.yaml"),
     (Format::Otelcol, "otelcol.yaml"),
     (Format::Otelcol, "otelcol-components.yaml"),
+    (Format::Otelcol, "otelcol-routing.yaml"),
     (Format::Prometheus, "prometheus.yaml"),
     (Format::Prometheus, "prometheus-discoveries.yaml"),
     (Format::Promtail, "promtail.yaml"),

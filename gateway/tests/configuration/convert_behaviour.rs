@@ -125,3 +125,68 @@ fn fluent_bit_grep_and_path_key() {
     outputs = {"loki.write.loki" = [`{job="a", path="/web.log"} GET /`]}"#;
     check("fluentbit", source, test);
 }
+
+#[test]
+fn vector_routes_and_labels_that_share_a_field() {
+    let source = r#"
+sources:
+  in: {type: file, include: [a.log]}
+transforms:
+  parse: {type: remap, inputs: [in], source: '. |= parse_logfmt!(.message)'}
+  split:
+    type: exclusive_route
+    inputs: [parse]
+    routes:
+      - {name: errors, condition: '.level == "error"'}
+      - {name: web, condition: '.app == "web"'}
+sinks:
+  out:
+    type: loki
+    inputs: [split.web]
+    endpoint: http://127.0.0.1:1
+    encoding: {codec: text}
+    labels: {app: "shop-{{ app }}", plain: "{{ app }}"}
+"#;
+    let test = r#"
+inputs = {"loki.source.file.in" = ["app=web level=error", "app=web level=info", "app=db"]}
+outputs = {"loki.write.out" = [`{app="shop-web", plain="web"} app=web level=info`]}"#;
+    check("vector", source, test);
+}
+
+#[test]
+fn fluent_bit_filters_apply_in_order_to_matching_tags() {
+    let source = "
+pipeline:
+  inputs:
+    - {name: tail, alias: web, path: /a.log, tag: app.web}
+  filters:
+    - {name: modify, match: 'app.*', set: stage prod}
+    - {name: modify, match: '*.web', rename: stage env}
+    - {name: grep, match: 'db.*', exclude: log .}
+  outputs:
+    - {name: loki, match: '*', label_keys: $env, drop_single_key: raw}
+";
+    let test = r#"
+inputs = {"loki.source.file.web" = ["line"]}
+outputs = {"loki.write.loki" = [`{env="prod"} line`]}"#;
+    check("fluentbit", source, test);
+}
+
+#[test]
+fn promtail_stages_mask_label_and_drop() {
+    let source = r#"
+clients: [{url: "http://127.0.0.1:1/loki/api/v1/push"}]
+scrape_configs:
+  - job_name: a
+    static_configs: [{labels: {__path__: /a.log}}]
+    pipeline_stages:
+      - logfmt: {mapping: {level: }}
+      - drop: {source: level, value: debug}
+      - labels: {level: }
+      - replace: {expression: 'password=(\S+)', replace: masked}
+"#;
+    let test = r#"
+inputs = {"loki.source.file.a" = ["level=debug", "level=info password=swordfish"]}
+outputs = {"loki.write.default" = [`{level="info"} level=info password=masked`]}"#;
+    check("promtail", source, test);
+}

@@ -2,7 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod collector;
 mod convert;
 mod convert_behaviour;
+mod prometheus_pull;
 mod testing;
 mod validate;

@@ -17,7 +17,9 @@ use crate::{
     events,
     report::DiagnosticLevel,
     scalar::VariableSyntax,
-    table::{Converter, FieldMapping, also, elsewhere, group, ignored, moved, unsupported},
+    table::{
+        Converter, FieldMapping, also, elsewhere, group, ignored, inexact, moved, unsupported,
+    },
     wiring::{DataConsumer, DataModel, PipelineWiring},
     yaml::{self, NodeContent, SyntaxError, YamlNode},
 };
@@ -64,7 +66,10 @@ const FILE: &[FieldMapping] = &[
             ignored("dns.prefer_ipv6", "the system resolver is used"),
             moved("log_file", "logs are written to standard error"),
             elsewhere("log_level"),
-            ignored("http_server", "see `--server.http.listen-addr`"),
+            inexact(
+                "http_server",
+                "its port is not opened; point probes and scrapes at `--server.http.listen-addr`",
+            ),
             ignored("http_listen", "see `--server.http.listen-addr`"),
             ignored("http_port", "see `--server.http.listen-addr`"),
             ignored("health_check", "use `/-/ready` and `/-/healthy`"),

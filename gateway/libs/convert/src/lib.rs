@@ -74,8 +74,15 @@ pub struct ConversionResult {
 }
 
 impl ConversionResult {
-    /// Returns the configuration, unless there are errors and `bypass_errors` is `false`.
+    /// Returns the configuration if it is exact, or if `bypass_errors` is `true`.
     pub fn accepted(&self, bypass_errors: bool) -> Option<&str> {
+        let text = self.runnable(bypass_errors);
+        text.filter(|_| bypass_errors || !self.has(DiagnosticLevel::Inexact))
+    }
+
+    /// Like [`accepted`](Self::accepted), but tolerates [`DiagnosticLevel::Inexact`], so that an
+    /// upgrade does not stop a gateway that runs the source file directly.
+    pub fn runnable(&self, bypass_errors: bool) -> Option<&str> {
         let text = self.text.as_deref();
         text.filter(|_| bypass_errors || !self.has(DiagnosticLevel::Error))
     }

@@ -2,18 +2,23 @@
 //! whereas each Corten component lists its consumers.
 //!
 //! Pipelines with the same name, such as `traces/eu` and `logs/eu`, form a group. Processors and
-//! exporters are instantiated once per group; receivers and connectors only once.
+//! exporters are instantiated once per group; receivers, connectors and the `prometheus` exporter,
+//! which has a port, only once.
 
 mod agent;
 mod connectors;
 mod exporters;
 mod extensions;
+mod internal_metrics;
 mod kafka;
 mod loki;
 mod processors;
 mod prometheus;
 mod receivers;
+mod routing;
 mod transport;
+
+use std::cell::RefCell;
 
 use crate::{
     Exists,
@@ -80,11 +85,7 @@ const FILE: &[FieldMapping] = &[
                             unsupported("processors", OWN_LOGS),
                         ],
                     ),
-                    ignored(
-                        "metrics",
-                        "Corten exposes its own metrics at `/metrics` on \
-                         `--server.http.listen-addr`",
-                    ),
+                    elsewhere("metrics"),
                     moved(
                         "traces",
                         "use the `tracing` block; see docs/reference/tracing.md",
@@ -119,6 +120,7 @@ struct PipelineBuilder<'a> {
     /// A prefix for all labels.
     prefix: &'a str,
     all: Vec<CollectorPipeline>,
+    names: RefCell<internal_metrics::CollectorNames>,
 }
 
 /// Converts a configuration.
@@ -141,6 +143,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
         root,
         prefix,
         all: read(converter, root, &service),
+        names: RefCell::default(),
     };
     let mut groups: Vec<_> = pipelines
         .all
@@ -152,6 +155,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
     for group in groups {
         pipelines.group(converter, group, &mut used, body);
     }
+    internal_metrics::convert(converter, root, &pipelines.names.borrow(), body);
 }
 
 /// Returns the pipelines sorted by group, then in [`SIGNALS`] order.
@@ -269,10 +273,6 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "use `prometheus.exporter.cadvisor`, which has different metric names",
     ),
     (
-        "forward",
-        "add the downstream pipeline's exporters to the upstream pipeline",
-    ),
-    (
         "hostmetrics",
         "use `prometheus.exporter.unix`, which has different metric names",
     ),
@@ -304,14 +304,13 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "use `prometheus.exporter.postgres`, which has different metric names",
     ),
     (
-        "prometheus",
-        "metrics cannot be exposed for scraping; push them with `prometheusremotewrite`",
-    ),
-    (
         "redis",
         "use `prometheus.exporter.redis`, which has different metric names",
     ),
-    ("routing", "use one `filter` processor per route"),
+    (
+        "routing",
+        "use the `routing` connector instead of the processor",
+    ),
     (
         "snmp",
         "use `prometheus.exporter.snmp`, which has different metric names",
@@ -369,6 +368,9 @@ impl PipelineBuilder<'_> {
         }
         let exporters = || unique(here().flat_map(|pipeline| &pipeline.exporters));
         for id in exporters().into_iter().filter(|id| !self.is_connector(id)) {
+            if self.exporter_group(group, id) != group {
+                continue;
+            }
             self.component(
                 converter,
                 ("exporters", exporters::ALL),
@@ -379,7 +381,7 @@ impl PipelineBuilder<'_> {
             );
         }
         for id in exporters().into_iter().filter(|id| self.is_connector(id)) {
-            if self.connector_group(id) == group {
+            if self.first_group(id) == group {
                 let next = |signal: &str| self.after_source(id, signal);
                 self.component(
                     converter,
@@ -444,6 +446,7 @@ impl PipelineBuilder<'_> {
         }
         let mut made = converter.convert(component.fields, &entry.value);
         let label = self.label(group, id);
+        let mut blocks = BlockBody::default();
         if let Some(companions) = component.companions {
             let source = ComponentSource {
                 root: self.root,
@@ -451,7 +454,10 @@ impl PipelineBuilder<'_> {
                 label: &label,
             };
             let companions = companions(converter, &source, &mut made);
-            companions.into_iter().for_each(|block| body.push(block));
+            companions.into_iter().for_each(|block| blocks.push(block));
+        }
+        if component.component == routing::CONNECTOR.component {
+            made.append(self.routes(converter, id, &entry.value));
         }
         if !component.signals.is_empty() {
             let mut output = BlockBody::default();
@@ -463,7 +469,9 @@ impl PipelineBuilder<'_> {
             }
             made.block("output", output);
         }
-        body.push(GeneratedBlock::new(component.component, &label, made));
+        blocks.push(GeneratedBlock::new(component.component, &label, made));
+        self.names.borrow_mut().add(section, id, &blocks);
+        body.append(blocks);
     }
 
     fn label(&self, group: &str, id: &str) -> String {
@@ -475,8 +483,17 @@ impl PipelineBuilder<'_> {
         connectors.is_some_and(|connectors| connectors.entry(id).is_some())
     }
 
-    /// Returns a connector's group, which is the first group that exports to it.
-    fn connector_group(&self, id: &str) -> &str {
+    /// Returns the group whose instance of an exporter `group` uses.
+    fn exporter_group<'g>(&'g self, group: &'g str, id: &str) -> &'g str {
+        if parts(id).0 == "prometheus" {
+            self.first_group(id)
+        } else {
+            group
+        }
+    }
+
+    /// Returns the first group that exports to a connector or exporter.
+    fn first_group(&self, id: &str) -> &str {
         let sends =
             |pipeline: &&CollectorPipeline| pipeline.exporters.iter().any(|other| other == id);
         let pipeline = self.all.iter().find(sends);
@@ -520,11 +537,15 @@ impl PipelineBuilder<'_> {
             if self.is_connector(id) {
                 Some(input(
                     self.find(connectors::ALL, id)?,
-                    self.connector_group(id),
+                    self.first_group(id),
                     id,
                 ))
             } else {
-                Some(input(self.find(exporters::ALL, id)?, &pipeline.group, id))
+                Some(input(
+                    self.find(exporters::ALL, id)?,
+                    self.exporter_group(&pipeline.group, id),
+                    id,
+                ))
             }
         });
         exporters.collect()

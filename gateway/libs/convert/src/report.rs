@@ -9,6 +9,9 @@ pub enum DiagnosticLevel {
     Info,
     /// The result behaves differently in operation.
     Warning,
+    /// The result only approximates a setting. This fails a conversion, but not a gateway that runs
+    /// the source file directly.
+    Inexact,
     /// Something is missing from the result, or is only approximated.
     Error,
     /// No result can be generated.
@@ -20,6 +23,7 @@ impl fmt::Display for DiagnosticLevel {
         let name = match self {
             Self::Info => "Info",
             Self::Warning => "Warning",
+            Self::Inexact => "Inexact",
             Self::Error => "Error",
             Self::Critical => "Critical",
         };
@@ -74,6 +78,10 @@ impl ConversionReport {
 
     pub(crate) fn error(&mut self, line: usize, message: impl Into<String>) {
         self.add(DiagnosticLevel::Error, line, message);
+    }
+
+    pub(crate) fn inexact(&mut self, line: usize, message: impl Into<String>) {
+        self.add(DiagnosticLevel::Inexact, line, message);
     }
 
     pub(crate) fn warn(&mut self, line: usize, message: impl Into<String>) {

@@ -75,6 +75,8 @@ pub(crate) enum FieldKind {
     Ignored(&'static str),
     /// A key whose equivalent is set elsewhere or behaves differently. Reported as a warning.
     Moved(&'static str),
+    /// A key that the result only approximates, with the difference.
+    Inexact(&'static str),
 }
 
 const fn field(key: &'static str, kind: FieldKind) -> FieldMapping {
@@ -154,6 +156,10 @@ pub(crate) const fn by_hand(
     alternative: &'static str,
 ) -> FieldMapping {
     field(key, FieldKind::ByHand(component, alternative))
+}
+
+pub(crate) const fn inexact(key: &'static str, difference: &'static str) -> FieldMapping {
+    field(key, FieldKind::Inexact(difference))
 }
 
 pub(crate) const fn moved(key: &'static str, to: &'static str) -> FieldMapping {
@@ -351,6 +357,7 @@ impl Converter {
             | FieldKind::ByHand(..)
             | FieldKind::Ignored(_)
             | FieldKind::Moved(_)
+            | FieldKind::Inexact(_)
                 if value.is_off() => {}
             FieldKind::ByHand(component, alternative) => {
                 if self.has(component, entry, alternative) {
@@ -370,6 +377,14 @@ impl Converter {
             FieldKind::Moved(to) => {
                 let message = format!("`{}` is ignored: {to}", entry.key);
                 self.report.warn(entry.line, message);
+            }
+            FieldKind::Inexact(_)
+                if value
+                    .text()
+                    .is_some_and(|it| it.eq_ignore_ascii_case("off")) => {}
+            FieldKind::Inexact(difference) => {
+                let message = format!("`{}` is not converted exactly: {difference}", entry.key);
+                self.report.inexact(entry.line, message);
             }
             FieldKind::Commas => {
                 let text = value.text().unwrap_or_default();

@@ -203,3 +203,70 @@ fn prometheus_rules_that_remove_job() {
         check(Format::Prometheus, &source, cause);
     }
 }
+
+#[test]
+fn approximations_fail_a_conversion_but_still_run() {
+    let pass = "type: filter, condition: 'true'";
+    let twice = |second| {
+        fluent_bit(
+            TAIL,
+            &format!("Name modify;Set env a;[FILTER];Match *;{second}"),
+            &format!("{RAW};Label_Keys $env"),
+        )
+    };
+    let deleted = "type: remap, source: 'del(.host); .env = .host'";
+    let pushed = "service: {telemetry: {metrics: {readers: [{periodic: {}}]}}}";
+    for (format, source, cause) in [
+        (
+            Format::Vector,
+            vector("type: sample, rate: 2", TEXT_SINK),
+            "at random",
+        ),
+        (Format::Vector, vector(deleted, TEXT_SINK), "deleted field"),
+        (
+            Format::Vector,
+            vector(pass, "out_of_order_action: drop"),
+            "out_of_order_action",
+        ),
+        (
+            Format::Vector,
+            "sources: {a: {type: kubernetes_logs}}".to_owned(),
+            "exclude",
+        ),
+        (
+            Format::Vector,
+            "sources: {a: {type: prometheus_scrape}}".to_owned(),
+            "`job`",
+        ),
+        (
+            Format::Fluentbit,
+            twice("Name modify;Add env b"),
+            "earlier rule",
+        ),
+        (
+            Format::Fluentbit,
+            fluent_bit(&format!("{TAIL};Skip_Long_Lines On"), "", RAW),
+            "split",
+        ),
+        (
+            Format::Vector,
+            vector("type: filter, condition: '.code == 500'", TEXT_SINK),
+            "as strings",
+        ),
+        (Format::Otelcol, pushed.to_owned(), "reader"),
+    ] {
+        let conversion = convert(format, &source, &[], |_| true);
+        let report = conversion.report(false);
+        assert!(
+            report.contains(cause) && conversion.accepted(false).is_none(),
+            "{source}\n{report}"
+        );
+        assert!(conversion.runnable(false).is_some(), "{source}\n{report}");
+    }
+    check(Format::Fluentbit, &twice("Name modify;Set env b"), "");
+    check(
+        Format::Fluentbit,
+        &fluent_bit(&format!("{TAIL};Skip_Long_Lines Off"), "", RAW),
+        "",
+    );
+}

@@ -29,6 +29,7 @@ fn conversions_match_golden_files() {
         (Format::Fluentbit, "fluentbit.yaml"),
         (Format::Otelcol, "otelcol.yaml"),
         (Format::Otelcol, "otelcol-components.yaml"),
+        (Format::Otelcol, "otelcol-routing.yaml"),
         (Format::Prometheus, "prometheus.yaml"),
         (Format::Prometheus, "prometheus-discoveries.yaml"),
         (Format::Promtail, "promtail.yaml"),

@@ -61,7 +61,7 @@ const SPANMETRICS: &[FieldMapping] = &[
     elsewhere("metrics_instance"),
     unsupported(
         "handler_endpoint",
-        "the metrics cannot be exposed for scraping; set `metrics_instance` to push them",
+        "add an `otelcol.exporter.prometheus_pull`, or set `metrics_instance` to push the metrics",
     ),
 ];
 

@@ -71,6 +71,7 @@ pub(super) fn stages(
     tag: &str,
     stages: &mut BlockBody,
 ) {
+    check_key_reuse(pipeline, converter, input, tag);
     let is_parsed = records::keys(pipeline, input, tag).is_none();
     // The key that holds the unmodified line, if there is one.
     let line_key = match input.text_of("name").to_lowercase().as_str() {
@@ -106,6 +107,54 @@ pub(super) fn stages(
                      unchanged: {alternative}"
                 );
                 converter.report.error(settings.line, message);
+            }
+        }
+    }
+}
+
+/// Reports rules that depend on whether an earlier filter set or removed their key. Stages always
+/// overwrite a value, and keep it after its label is dropped.
+fn check_key_reuse(
+    pipeline: &FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    input: &YamlNode,
+    tag: &str,
+) {
+    let (mut present, mut removed) = (
+        BTreeSet::from([path(input.text_of("path_key"))]),
+        BTreeSet::new(),
+    );
+    for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
+        for entry in filter.settings.entries() {
+            let operation = entry.key.as_str();
+            for rule in entry.value.elements() {
+                let (key, value) = (path(pair(rule).0), path(pair(rule).1));
+                let (read, written) = match operation {
+                    "regex" | "exclude" => (Some(&key), None),
+                    "add" | "record" | "set" => (None, Some(&key)),
+                    _ if COPIES.contains(&operation) => (Some(&key), Some(&value)),
+                    _ => (None, None),
+                };
+                let keeps_existing = matches!(operation, "add" | "record" | "copy" | "rename");
+                if read.is_some_and(|key| removed.contains(key))
+                    || written.is_some_and(|key| keeps_existing && present.contains(key))
+                {
+                    let message = format!(
+                        "`{operation}` is not converted exactly: an earlier rule sets or removes its key"
+                    );
+                    converter.report.inexact(rule.line, message);
+                }
+                if let Some(key) = written {
+                    removed.remove(key);
+                    present.insert(key.clone());
+                }
+                if matches!(
+                    operation,
+                    "remove" | "remove_key" | "rename" | "hard_rename"
+                ) {
+                    present.remove(&key);
+                    removed.insert(key);
+                }
             }
         }
     }

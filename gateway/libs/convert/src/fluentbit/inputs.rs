@@ -6,7 +6,9 @@ use super::{FluentBitPipeline, FluentBitPlugin, convert_settings, filters, is_on
 use crate::{
     body::{BlockBody, GeneratedBlock, list, quote},
     events::{self, name},
-    table::{Converter, FieldMapping, elsewhere, ignored, moved, sorted_object, text, unsupported},
+    table::{
+        Converter, FieldMapping, elsewhere, ignored, inexact, sorted_object, text, unsupported,
+    },
     wiring::{self, DataModel},
     yaml::YamlNode,
 };
@@ -179,7 +181,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
         ignored("watcher_interval", TEXT),
         ignored("inotify_watcher", TEXT),
         ignored("rotate_wait", TEXT),
-        moved("skip_long_lines", "lines longer than 2 MiB are split"),
+        inexact("skip_long_lines", "lines longer than 2 MiB are split"),
         unsupported("skip_empty_lines", "drop empty lines with a `stage.drop`"),
         ignored("truncate_long_lines", "lines longer than 2 MiB are split"),
         ignored("static_batch_size", TEXT),
@@ -383,7 +385,7 @@ fn journal(
         text("path"),
         elsewhere("systemd_filter"),
         elsewhere("systemd_filter_type"),
-        moved(
+        inexact(
             "read_from_tail",
             "the last 7 hours of the journal are read; see `max_age`",
         ),
@@ -759,7 +761,7 @@ fn scrape(
         settings.text_of("metrics_path")
     );
     let message = "the generated configuration adds `job` and `instance` labels, and the `up` and `scrape_*` series";
-    converter.report.warn(settings.line, message);
+    converter.report.inexact(settings.line, message);
     if let Some(target) = wiring::target(converter, settings.line, &url) {
         series(pipeline, converter, source, list(&[target]));
     }
@@ -770,6 +772,8 @@ fn node_exporter(
     converter: &mut Converter,
     source: &TaggedInput<'_>,
 ) {
+    let message = "`prometheus.exporter.unix` has other default collectors, and its series get `job` and `instance` labels";
+    converter.report.inexact(source.settings.line, message);
     exporter(pipeline, converter, source, "prometheus.exporter.unix");
 }
 

@@ -35,7 +35,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ),
     (
         "prometheus_exporter",
-        "metrics cannot be exposed for scraping; push them with `prometheus_remote_write`",
+        "add an `otelcol.receiver.prometheus` and an `otelcol.exporter.prometheus_pull`",
     ),
 ];
 
@@ -131,6 +131,10 @@ pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Conv
             "prometheus_remote_write" => remote_write(pipeline, converter, output),
             "stdout" => {
                 convert_settings(converter, STDOUT, output.settings);
+                if !has_only_lines(pipeline, output, &[], |_| false) {
+                    let message = format!("{AS_READ}, without the other keys of the record");
+                    converter.report.inexact(output.settings.line, message);
+                }
                 for component in ["loki.echo", "prometheus.echo"] {
                     if pipeline
                         .wiring
@@ -149,11 +153,9 @@ pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Conv
                     .add(DiagnosticLevel::Info, output.settings.line, message);
             }
             "prometheus_exporter" if exposes_own_metrics(pipeline, output) => {
-                let message = "the `prometheus_exporter` output is ignored: Corten exposes its own \
-                     metrics at `/metrics` on `--server.http.listen-addr`";
-                converter
-                    .report
-                    .add(DiagnosticLevel::Info, output.settings.line, message);
+                let message = "the port of the `prometheus_exporter` output is not opened: Corten \
+                    exposes its own metrics at `/metrics` on `--server.http.listen-addr`";
+                converter.report.inexact(output.settings.line, message);
             }
             plugin => {
                 let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == plugin);

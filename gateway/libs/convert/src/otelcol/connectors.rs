@@ -1,6 +1,6 @@
 //! Converts Collector connectors.
 
-use super::{CollectorComponent, agent};
+use super::{CollectorComponent, SIGNALS, agent, routing};
 use crate::{
     body::{BlockBody, quote},
     table::{
@@ -12,6 +12,14 @@ use crate::{
 
 pub(super) const ALL: &[CollectorComponent] = &[
     agent::SPANLOGS,
+    routing::CONNECTOR,
+    CollectorComponent {
+        names: &["forward"],
+        component: "otelcol.connector.forward",
+        fields: &[],
+        signals: SIGNALS,
+        companions: None,
+    },
     CollectorComponent {
         names: &["count"],
         component: "otelcol.connector.count",

@@ -2,13 +2,13 @@
 
 use super::{
     CollectorComponent, agent, kafka, loki, prometheus,
-    transport::{CLIENT_TLS, GRPC_CLIENT, HTTP_CLIENT, QUEUE, RETRY},
+    transport::{CLIENT_TLS, GRPC_CLIENT, HTTP_CLIENT, QUEUE, READ_ONLY_SERVER, RETRY},
 };
 use crate::{
     body::BlockBody,
     table::{
-        Converter, FieldMapping, also, block, boolean, custom, duration, map, moved, number,
-        section, text, texts, unsupported, within, word,
+        Converter, FieldMapping, also, block, boolean, custom, duration, group, ignored, map,
+        moved, number, section, text, texts, unsupported, within, word,
     },
     yaml::YamlNode,
 };
@@ -32,6 +32,11 @@ pub(super) const ALL: &[CollectorComponent] = &[
         &["otlphttp", "otlp_http"],
         "otelcol.exporter.otlphttp",
         OTLPHTTP,
+    ),
+    exporter(
+        &["prometheus"],
+        "otelcol.exporter.prometheus_pull",
+        PROMETHEUS_PULL,
     ),
     CollectorComponent {
         companions: Some(prometheus::write),
@@ -97,6 +102,24 @@ const OTLPHTTP: &[FieldMapping] = &[
         "profiles_endpoint",
         "OTLP profiles are not supported; send profiles with `pyroscope.write`",
     ),
+];
+
+const PROMETHEUS_PULL: &[FieldMapping] = &[
+    text("endpoint"),
+    text("namespace"),
+    map("const_labels"),
+    boolean("send_timestamps"),
+    duration("metric_expiration").default("5m"),
+    boolean("enable_open_metrics"),
+    boolean("add_metric_suffixes").default("true"),
+    text("translation_strategy"),
+    boolean("without_scope_info"),
+    group(
+        "resource_to_telemetry_conversion",
+        &[boolean("enabled").named("resource_to_telemetry_conversion")],
+    ),
+    ignored("sending_queue", "series are updated as requests arrive"),
+    also(READ_ONLY_SERVER),
 ];
 
 const SYSLOG: &[FieldMapping] = &[

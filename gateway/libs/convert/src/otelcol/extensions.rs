@@ -3,14 +3,14 @@
 
 use super::{
     CollectorComponent, known, label_of, prometheus,
-    transport::{CLIENT_TLS, GRPC_CLIENT, GRPC_SERVER, HTTP_SERVER},
+    transport::{CLIENT_TLS, GRPC_CLIENT, GRPC_SERVER, HTTP_SERVER, READ_ONLY_SERVER},
 };
 use crate::{
     body::{BlockBody, GeneratedBlock, quote},
     report::DiagnosticLevel,
     table::{
         Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
-        number, text, texts, texts_map,
+        inexact, number, text, texts, texts_map,
     },
     yaml::YamlNode,
 };
@@ -23,6 +23,11 @@ const ALL: &[CollectorComponent] = &[
         BEARER,
     ),
     extension(&["headers_setter"], "otelcol.auth.headers", HEADERS),
+    extension(
+        &["health_check", "healthcheckv2"],
+        "otelcol.extension.health_check",
+        HEALTH_CHECK,
+    ),
     extension(&["googleclientauth"], "otelcol.auth.google", GOOGLE),
     extension(
         &["jaegerremotesampling"],
@@ -36,14 +41,6 @@ const ALL: &[CollectorComponent] = &[
 
 /// Operational extensions and their built-in replacements.
 const NOT_NEEDED: &[(&str, &str)] = &[
-    (
-        "health_check",
-        "use `/-/ready` and `/-/healthy` on `--server.http.listen-addr`",
-    ),
-    (
-        "healthcheckv2",
-        "use `/-/ready` and `/-/healthy` on `--server.http.listen-addr`",
-    ),
     ("memory_ballast", "memory is limited by `--memory.budget`"),
     (
         "pprof",
@@ -120,6 +117,25 @@ fn header_value(converter: &mut Converter, header: &YamlNode, body: &mut BlockBo
         None => {}
     }
 }
+
+const ONLY_READINESS: &str =
+    "only the process's readiness is served, over HTTP at `endpoint` and `path`";
+
+const HEALTH_CHECK: &[FieldMapping] = &[
+    text("endpoint").default("localhost:13133"),
+    text("path").default("/"),
+    also(READ_ONLY_SERVER),
+    block("response_body", &[text("healthy"), text("unhealthy")]),
+    inexact(
+        "check_collector_pipeline",
+        "a failing exporter does not fail the probe, because its data is queued",
+    ),
+    inexact("port", "set `endpoint`"),
+    inexact("use_v2", ONLY_READINESS),
+    inexact("component_health", ONLY_READINESS),
+    inexact("http", ONLY_READINESS),
+    inexact("grpc", ONLY_READINESS),
+];
 
 const OAUTH2: &[FieldMapping] = &[
     text("client_id"),

@@ -6,8 +6,8 @@ use crate::{
     body::{BlockBody, GeneratedBlock, label_in, list},
     prometheus::{self, GeneratedComponents},
     table::{
-        Converter, FieldMapping, boolean, custom, duration, elsewhere, group, ignored, map, text,
-        unsupported, within,
+        Converter, FieldMapping, boolean, custom, duration, elsewhere, group, ignored, inexact,
+        map, text, unsupported, within,
     },
     yaml::YamlNode,
 };
@@ -108,6 +108,16 @@ pub(super) fn tls(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
         text("key_file"),
         boolean("insecure_skip_verify"),
         text("server_name_override").named("server_name"),
+        inexact(
+            "min_version",
+            "set `min_version` in the generated `tls_config` block",
+        ),
+        inexact("max_version", "the highest common TLS version is used"),
+        inexact("cipher_suites", "the default cipher suites are used"),
+        inexact(
+            "include_system_ca_certs_pool",
+            "only the configured CAs are trusted",
+        ),
     ];
     if let Some(tls) = exporter.get("tls") {
         let made = converter.part(TLS, tls);
@@ -172,11 +182,20 @@ fn credentials(
     id: &str,
     component: &str,
 ) -> Option<BlockBody> {
-    const BASIC: &[FieldMapping] = &[text("username"), text("password"), text("password_file")];
+    const BASIC: &[FieldMapping] = &[
+        text("username"),
+        text("password"),
+        text("password_file"),
+        inexact(
+            "username_file",
+            "set `username` in the generated `basic_auth` block",
+        ),
+    ];
     const BEARER: &[FieldMapping] = &[
         text("scheme").named("type"),
         text("token").named("credentials"),
         text("filename").named("credentials_file"),
+        inexact("header", "the token is sent in `Authorization`"),
     ];
     const SIGNATURE: &[FieldMapping] = &[
         text("region"),

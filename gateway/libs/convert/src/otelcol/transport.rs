@@ -3,8 +3,8 @@
 use crate::{
     body::BlockBody,
     table::{
-        Converter, FieldMapping, also, block, boolean, bytes, custom, duration, map, mebibytes,
-        number, section, text, texts,
+        Converter, FieldMapping, also, block, boolean, bytes, custom, duration, ignored, inexact,
+        map, mebibytes, number, section, text, texts,
     },
     yaml::YamlNode,
 };
@@ -122,6 +122,27 @@ pub(super) const HTTP_SETTINGS: &[FieldMapping] = &[
     duration("read_timeout"),
     boolean("keep_alives_enabled").default("true"),
     custom("auth", auth),
+];
+
+const NO_BODIES: &str = "this server accepts no data";
+
+/// The settings of a server for probes or scrapes.
+pub(super) const READ_ONLY_SERVER: &[FieldMapping] = &[
+    duration("idle_timeout").default("5m"),
+    duration("read_header_timeout").default("1m"),
+    boolean("keep_alives_enabled").default("true"),
+    map("response_headers"),
+    custom("auth", auth),
+    block("tls", SERVER_TLS),
+    inexact(
+        "cors",
+        "set `Access-Control-Allow-Origin` in `response_headers`",
+    ),
+    ignored("compression_algorithms", NO_BODIES),
+    ignored("include_metadata", NO_BODIES),
+    ignored("max_request_body_size", NO_BODIES),
+    ignored("read_timeout", NO_BODIES),
+    ignored("write_timeout", "the client's timeout applies"),
 ];
 
 pub(super) const GRPC_CLIENT: &[FieldMapping] = &[

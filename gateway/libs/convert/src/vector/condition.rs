@@ -18,6 +18,22 @@ pub(super) fn template(condition: &VrlExpr) -> Option<String> {
     convert(condition, true)
 }
 
+/// Whether a condition compares with a value that could be a number or a boolean. VRL distinguishes
+/// `1` from `"1"`, and a template does not.
+pub(super) fn depends_on_types(condition: &VrlExpr) -> bool {
+    let is_typed = |value: &VrlExpr| matches!(value, VrlExpr::Literal(text) if text.parse::<f64>().is_ok() || text.parse::<bool>().is_ok());
+    match condition.bare() {
+        VrlExpr::Not(inner) => depends_on_types(inner),
+        VrlExpr::Binary(left, "&&" | "||", right) => {
+            depends_on_types(left) || depends_on_types(right)
+        }
+        VrlExpr::Binary(left, _, right) => is_typed(left) || is_typed(right),
+        VrlExpr::Call(_, arguments) => arguments.iter().any(depends_on_types),
+        VrlExpr::List(values) => values.iter().any(is_typed),
+        _ => false,
+    }
+}
+
 /// A VRL function that fails on a missing field makes the whole condition false. A template can
 /// only make that one term false, which is equivalent if `false_decides` the whole condition.
 fn convert(condition: &VrlExpr, false_decides: bool) -> Option<String> {

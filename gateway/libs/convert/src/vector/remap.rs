@@ -84,6 +84,7 @@ pub(super) fn stages(
             });
         }
     }
+    check_deleted_fields(converter, &statements);
     for (line, statement) in statements {
         if matches!(&statement, VrlStatement::Do(VrlExpr::Call(call, _)) if call == "log") {
             let message = "`log` is ignored: stages do not write log messages";
@@ -94,6 +95,27 @@ pub(super) fn stages(
             );
             converter.report.error(line, message);
         }
+    }
+}
+
+/// Reports reads of deleted fields. Stages keep an extracted value after its label is dropped.
+fn check_deleted_fields(converter: &mut Converter, statements: &[(usize, VrlStatement)]) {
+    let mut deleted: Vec<String> = Vec::new();
+    for (line, statement) in statements {
+        match statement {
+VrlStatement::Do(VrlExpr::Call(call, fields)) if call == "del" => {
+for field in fields {
+field.paths(&mut |path| deleted.push(path.to_owned()));
+}
+}
+VrlStatement::Set(_, value) => value.paths(&mut |path| {
+if deleted.iter().any(|gone| gone == path || is_below(path, gone)) {
+let message = "this statement reads a deleted field, which still has its value in the generated configuration; remove the statement";
+converter.report.inexact(*line, message);
+}
+}),
+_ => {}
+}
     }
 }
 

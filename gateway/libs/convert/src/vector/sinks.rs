@@ -6,8 +6,8 @@ use crate::{
     events::{self, label_name, name},
     report::DiagnosticLevel,
     table::{
-        Converter, FieldMapping, also, custom, duration, elsewhere, ignored, map, moved,
-        sorted_object, text, unsupported, within,
+        Converter, FieldMapping, also, custom, duration, elsewhere, ignored, map, sorted_object,
+        text, unsupported, within,
     },
     wiring::{DataConsumer, DataModel},
     yaml::{MapEntry, YamlNode},
@@ -27,7 +27,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ("kafka", "add an `otelcol.exporter.kafka`"),
     (
         "prometheus_exporter",
-        "metrics cannot be exposed for scraping; push them with `prometheus_remote_write`",
+        "add an `otelcol.receiver.prometheus` and an `otelcol.exporter.prometheus_pull`",
     ),
     (
         "vector",
@@ -95,7 +95,7 @@ pub(super) fn convert<'a>(
             if encodes_fields(sink) {
                 let message =
                     "lines are printed as they were read, without the other fields of the event";
-                converter.report.warn(sink.line, message);
+                converter.report.inexact(sink.line, message);
             }
             let key = label(&sink.key);
             for (component, port) in CONSOLES {
@@ -113,10 +113,8 @@ pub(super) fn convert<'a>(
                 .add(DiagnosticLevel::Info, sink.line, message);
         }
         "prometheus_exporter" if vector.exposes_own_metrics(sink) => {
-            let message = format!("`{}` is ignored: {OWN_METRICS}", sink.key);
-            converter
-                .report
-                .add(DiagnosticLevel::Info, sink.line, message);
+            let message = format!("the port of `{}` is not opened: {OWN_METRICS}", sink.key);
+            converter.report.inexact(sink.line, message);
         }
         kind => {
             let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == kind);
@@ -274,10 +272,12 @@ fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         custom("request", request),
         custom("auth", auth),
         custom("tls", tls),
-        moved(
-            "out_of_order_action",
-            "lines are sent with their original timestamps, even if they are out of order",
-        ),
+        custom("out_of_order_action", |converter, sink, _| {
+            if sink.text_of("out_of_order_action") != "accept" {
+                let message = "`out_of_order_action` is converted exactly only if it is `accept`: lines are always sent with their original timestamps";
+                converter.report.inexact(sink.line, message);
+            }
+        }),
         ignored("remove_label_fields", "log lines have no named fields"),
         ignored(
             "remove_structured_metadata_fields",
@@ -423,10 +423,12 @@ fn keep<'a>(
                         .collect();
                     let text = format!("{{{{ if and true{present} }}}}{text}{{{{ end }}}}");
                     let mut made = BlockBody::default();
-                    made.set("source", quote(&target));
+                    // Another label may still need the field that has this label's name.
+                    let rendered = format!("rendered_{target}");
+                    made.set("source", quote(&rendered));
                     made.set("template", converter.variables.expression(&text));
                     stages.block("stage.template", made);
-                    found.push((target, quote("")));
+                    found.push((target, quote(&rendered)));
                 }
                 _ => fixed.push((target, converter.variables.expression(text))),
             }
@@ -512,6 +514,10 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         let message = "this sink is not converted exactly: the generated configuration builds \
             OTLP records from log lines and their labels, not from the event's fields";
         converter.report.error(sink.line, message);
+    }
+    if vector.source_kinds(sink).contains("fluent") {
+        let message = "this sink is not converted exactly: `otelcol.receiver.fluentforward` maps records to OTLP in its own way";
+        converter.report.inexact(sink.line, message);
     }
     let uri = protocol.text_of("uri");
     let mut client = BlockBody::default();

@@ -267,12 +267,18 @@ fn filter(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform:
 }
 
 /// Converts a condition to a template, if it is VRL and has an exact equivalent.
-fn template_of(converter: &Converter, node: &YamlNode) -> Option<String> {
+fn template_of(converter: &mut Converter, node: &YamlNode) -> Option<String> {
     let text = text_of_condition(node);
     if !matches!(node.text_of("type"), "" | "vrl") || converter.variables.affect(text) {
         return None;
     }
-    condition::template(&vrl::condition(text)?)
+    let parsed = vrl::condition(text)?;
+    let template = condition::template(&parsed)?;
+    if condition::depends_on_types(&parsed) {
+        let message = "this condition is not converted exactly: values are compared as strings, so `1` equals `\"1\"`";
+        converter.report.inexact(node.line, message);
+    }
+    Some(template)
 }
 
 fn unreadable(converter: &mut Converter, condition: &YamlNode, label: &str) {
@@ -352,7 +358,7 @@ fn sample(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform:
     match number("ratio").or(rate) {
         Some(rate) => {
             let message = "lines are sampled at random, so the rate holds only on average";
-            converter.report.warn(transform.line, message);
+            converter.report.inexact(transform.line, message);
             let mut stage = BlockBody::default();
             stage.set("rate", rate.to_string());
             stages.block("stage.sampling", stage);

@@ -7,8 +7,8 @@ use crate::{
     body::{BlockBody, label, list, quote},
     events::{self, choice, escape},
     table::{
-        Converter, FieldKind, FieldMapping, elsewhere, ignored, moved, number, sorted_object, text,
-        texts, unsupported,
+        Converter, FieldKind, FieldMapping, elsewhere, ignored, inexact, number, sorted_object,
+        text, texts, unsupported,
     },
     vector::{VectorTopology, block},
     wiring::DataModel,
@@ -76,11 +76,14 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         elsewhere("ignore_older"),
         elsewhere("ignore_older_secs"),
         elsewhere("multiline"),
-        elsewhere("start_at_beginning"),
+        inexact(
+            "start_at_beginning",
+            "reading always resumes from the position in the WAL",
+        ),
         elsewhere("file_key"),
         elsewhere("host_key"),
         ignored("fingerprint", "files are identified by their content"),
-        moved(
+        inexact(
             "ignore_checkpoints",
             "reading always resumes from the position in the WAL",
         ),
@@ -89,7 +92,7 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
             "glob_minimum_cooldown_ms",
             "set `sync_period` in `file_match`",
         ),
-        moved("max_line_bytes", "lines longer than 2 MiB are split"),
+        inexact("max_line_bytes", "lines longer than 2 MiB are split"),
         ignored("max_read_bytes", "files are read in round-robin order"),
         ignored("oldest_first", "files are read in round-robin order"),
         ignored("rotate_wait_secs", "a rotated file is read to its end"),
@@ -136,7 +139,7 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
     }
     let mut body = BlockBody::default();
     body.set("targets", list(&targets));
-    if source.value.text_of("read_from") == "end" {
+    if converter.constant(&source.value, "read_from") == "end" {
         body.set("tail_from_end", "true");
     }
     let mut encoding = source.value.get("encoding");
@@ -250,7 +253,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
             "kube_config_file",
             "set `kubeconfig_file` of `discovery.kubernetes`",
         ),
-        moved("max_line_bytes", "lines longer than 2 MiB are split"),
+        inexact("max_line_bytes", "lines longer than 2 MiB are split"),
         ignored("max_read_bytes", "files are read in round-robin order"),
         elsewhere("read_from"),
         unsupported(
@@ -275,7 +278,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
         "set `tail_from_end` in the generated configuration",
     );
     let message = "the `vector.dev/exclude` namespace label and the `vector.dev/exclude-containers` annotation are not honoured; if you use them, add relabel rules";
-    converter.report.warn(source.line, message);
+    converter.report.inexact(source.line, message);
     let mut selector = BlockBody::default();
     let mut node = match source.value.get("self_node_name") {
         Some(node) => converter.text(node),
@@ -385,7 +388,7 @@ pub(super) fn journal(
         converter.report.error(source.line, message);
     }
     let message = "on the first start, the last 7 hours of the journal are read rather than the current boot; see `max_age`";
-    converter.report.warn(source.line, message);
+    converter.report.inexact(source.line, message);
     if !matches.is_empty() {
         body.set(
             "matches",
@@ -601,7 +604,7 @@ pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         "smallest" | "earliest" | "beginning"
     ) {
         let message = "a consumer group without committed offsets starts at the oldest message, not the newest";
-        converter.report.warn(source.line, message);
+        converter.report.inexact(source.line, message);
     }
     let rules = events::rules(&vector.read, META);
     relabel(vector, source, rules, &mut body);

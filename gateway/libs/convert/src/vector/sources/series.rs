@@ -65,7 +65,7 @@ pub(super) fn scrape(
         "rename the label with a relabel rule",
     );
     let message = "the generated configuration adds `job` and `instance` labels, and the `up` and `scrape_*` series";
-    converter.report.warn(source.line, message);
+    converter.report.inexact(source.line, message);
     let mut targets = Vec::new();
     for url in source
         .value

@@ -1,0 +1,158 @@
+//! Converts `service.telemetry.metrics`, the port with the Collector's own metrics.
+
+use crate::{
+    body::{BlockBody, GeneratedBlock, quote},
+    table::{Converter, FieldMapping, boolean, inexact, sorted_object},
+    yaml::{NodeContent, YamlNode},
+};
+
+const COMPONENT: &str = "otelcol.extension.internal_metrics";
+
+const METRICS: &[FieldMapping] = &[inexact(
+    "views",
+    "all metrics are served; filter them in the scraper",
+)];
+
+/// Unlike the default reader, an explicit one adds suffixes unless they are disabled.
+const READER: &[FieldMapping] = &[
+    boolean("without_type_suffix")
+        .default("true")
+        .absent("false"),
+    boolean("without_units").default("true").absent("false"),
+    inexact(
+        "with_resource_constant_labels",
+        "add the labels in the scraper",
+    ),
+    inexact(
+        "translation_strategy",
+        "set `without_type_suffix` and `without_units`",
+    ),
+];
+
+/// The Collector's IDs of the generated components, which dashboards have as label values.
+#[derive(Default)]
+pub(super) struct CollectorNames {
+    receivers: Vec<(String, String)>,
+    exporters: Vec<(String, String)>,
+}
+
+impl CollectorNames {
+    /// Records the components that the entry `id` of a section became.
+    pub(super) fn add(&mut self, section: &str, id: &str, blocks: &BlockBody) {
+        let names = match section {
+            "receivers" => &mut self.receivers,
+            "exporters" => &mut self.exporters,
+            _ => return,
+        };
+        let counts_items = |name: &String| {
+            !name.starts_with("discovery.") && !name.starts_with("prometheus.relabel.")
+        };
+        names.extend(
+            blocks
+                .ids()
+                .filter(counts_items)
+                .map(|name| (name, quote(id))),
+        );
+    }
+}
+
+/// Adds a server for each pull reader. The default port is opened only if the file configures or
+/// scrapes it, because a Collector on the same host has it too.
+pub(super) fn convert(
+    converter: &mut Converter,
+    root: &YamlNode,
+    names: &CollectorNames,
+    body: &mut BlockBody,
+) {
+    let servers = match descend(root, ["service", "telemetry", "metrics"]) {
+        Some(metrics) => configured_servers(converter, metrics),
+        None if root.get("receivers").is_some_and(scrapes_default_port) => {
+            vec![BlockBody::default()]
+        }
+        None => Vec::new(),
+    };
+    for (index, mut server) in servers.into_iter().enumerate() {
+        server.set("receiver_names", sorted_object(names.receivers.clone()));
+        server.set("exporter_names", sorted_object(names.exporters.clone()));
+        let label = match index {
+            0 => "default".to_owned(),
+            _ => format!("reader_{}", index + 1),
+        };
+        body.push(GeneratedBlock::new(COMPONENT, &label, server));
+    }
+}
+
+fn configured_servers(converter: &mut Converter, metrics: &YamlNode) -> Vec<BlockBody> {
+    if metrics.text_of("level").eq_ignore_ascii_case("none") {
+        return Vec::new();
+    }
+    converter.part(METRICS, metrics);
+    let mut servers = Vec::new();
+    for reader in metrics
+        .get("readers")
+        .map(YamlNode::elements)
+        .unwrap_or_default()
+    {
+        match descend(reader, ["pull", "exporter", "prometheus"]) {
+            Some(settings) => servers.push(pull_reader(converter, settings)),
+            None => {
+                let message = "this reader is not converted; to push Corten's own metrics, scrape a `prometheus.exporter.self`";
+                converter.report.inexact(reader.line, message);
+            }
+        }
+    }
+    let address = metrics.get("address").filter(|address| !address.is_off());
+    if servers.is_empty() && (address.is_some() || metrics.get("readers").is_none()) {
+        let mut server = BlockBody::default();
+        if let Some(address) = address {
+            server.set("endpoint", converter.text(address));
+        }
+        servers.push(server);
+    }
+    if !servers.is_empty() {
+        let message =
+            format!("only the main `otelcol_*` metrics are served; see `corten docs {COMPONENT}`");
+        converter.report.warn(metrics.line, message);
+    }
+    servers
+}
+
+fn pull_reader(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
+    let or = |key, default| {
+        settings
+            .get(key)
+            .and_then(YamlNode::text)
+            .unwrap_or(default)
+    };
+    let (host, port) = (or("host", "localhost"), or("port", "8888"));
+    let endpoint = match host.parse::<std::net::Ipv6Addr>() {
+        Ok(_) => format!("[{host}]:{port}"),
+        Err(_) => format!("{host}:{port}"),
+    };
+    let mut server = BlockBody::default();
+    server.set("endpoint", converter.variables.expression(&endpoint));
+    server.append(converter.part(READER, settings));
+    server
+}
+
+fn descend<'a>(node: &'a YamlNode, path: [&str; 3]) -> Option<&'a YamlNode> {
+    path.into_iter().try_fold(node, YamlNode::get)
+}
+
+fn scrapes_default_port(node: &YamlNode) -> bool {
+    let is_default = |target: &YamlNode| {
+        matches!(
+            target.text(),
+            Some("localhost:8888" | "127.0.0.1:8888" | "0.0.0.0:8888")
+        )
+    };
+    match &node.content {
+        NodeContent::Scalar { .. } => false,
+        NodeContent::List(elements) => elements
+            .iter()
+            .any(|it| is_default(it) || scrapes_default_port(it)),
+        NodeContent::Map(entries) => entries
+            .iter()
+            .any(|entry| scrapes_default_port(&entry.value)),
+    }
+}

@@ -1,0 +1,213 @@
+//! Runs Collector configurations with probes, internal metrics and routing.
+
+use http::Method;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use test_support::{Gateway, free_address, http_request};
+
+/// A gateway whose configuration has the addresses `$OTLP`, `$A` and `$B`.
+pub(crate) struct TestCollector {
+    pub(crate) gateway: Gateway,
+    directory: TempDir,
+    otlp: String,
+    pub(crate) a: String,
+    b: String,
+}
+
+impl TestCollector {
+    pub(crate) async fn start(format: &str, config: &str) -> Self {
+        let [otlp, a, b] = [(); 3].map(|()| free_address().to_string());
+        let config = config
+            .replace("$OTLP", &otlp)
+            .replace("$A", &a)
+            .replace("$B", &b);
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = Gateway::start(directory.path(), &config, &["--config.format", format])
+            .await
+            .unwrap();
+        Self {
+            gateway,
+            directory,
+            otlp,
+            a,
+            b,
+        }
+    }
+
+    async fn with_pipelines(yaml: &str) -> Self {
+        let receiver =
+            "receivers: {otlp: {protocols: {http: {endpoint: '$OTLP', include_metadata: true}}}}";
+        Self::start("otelcol", &[receiver, yaml].concat()).await
+    }
+
+    pub(crate) async fn reload(&self, edit: impl FnOnce(String) -> String) {
+        let path = self.directory.path().join("config.alloy");
+        std::fs::write(&path, edit(std::fs::read_to_string(&path).unwrap())).unwrap();
+        let (status, text) = http_request(&self.gateway.admin, Method::POST, "/-/reload", &[], "")
+            .await
+            .unwrap();
+        assert_eq!(status, 200, "{text}");
+    }
+
+    /// Posts one `ResourceMetrics` and returns the status.
+    pub(crate) async fn post(&self, tenant: &str, resource: Value) -> u16 {
+        let headers = [
+            ("content-type", "application/json"),
+            ("x-scope-orgid", tenant),
+        ];
+        let body = json!({ "resourceMetrics": [resource] }).to_string();
+        http_request(&self.otlp, Method::POST, "/v1/metrics", &headers, body)
+            .await
+            .unwrap()
+            .0
+    }
+
+    pub(crate) async fn send(&self, metrics: &[Value]) {
+        assert_eq!(self.post("a", bare_resource(metrics)).await, 200);
+    }
+}
+
+pub(crate) fn bare_resource(metrics: &[Value]) -> Value {
+    json!({ "scopeMetrics": [{ "metrics": metrics }] })
+}
+
+pub(crate) fn gauge(name: &str, value: u64) -> Value {
+    json!({ "name": name, "gauge": { "dataPoints": [{ "asInt": value, "timeUnixNano": 1 }] } })
+}
+
+pub(crate) async fn get(address: &str, path: &str, accept: &str) -> (u16, String) {
+    http_request(address, Method::GET, path, &[("accept", accept)], "")
+        .await
+        .unwrap()
+}
+
+/// Scrapes an address and returns the lines that are not comments.
+pub(crate) async fn samples(address: &str) -> Vec<String> {
+    let (status, page) = get(address, "/metrics", "*/*").await;
+    assert_eq!(status, 200, "{page}");
+    page.lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(str::to_owned)
+        .collect()
+}
+
+#[tokio::test]
+async fn health_check_serves_default_and_custom_bodies() {
+    let yaml = "
+extensions:
+  health_check: {endpoint: '$A'}
+  health_check/own: {endpoint: '$B', path: /live, response_body: {healthy: fine}}
+exporters: {debug: {}}
+service:
+  extensions: [health_check, health_check/own]
+  pipelines: {metrics: {receivers: [otlp], exporters: [debug]}}";
+    let collector = TestCollector::with_pipelines(yaml).await;
+    let (status, body) = get(&collector.a, "/any/path", "*/*").await;
+    assert_eq!(status, 200);
+    assert_eq!(
+        serde_json::from_str::<Value>(&body).unwrap()["status"],
+        "Server available"
+    );
+    assert_eq!(
+        get(&collector.b, "/live", "*/*").await,
+        (200, "fine".to_owned())
+    );
+    assert_eq!(get(&collector.b, "/", "*/*").await.0, 404);
+}
+
+#[tokio::test]
+async fn health_check_fails_while_a_component_cannot_start() {
+    let config = "otelcol.extension.health_check \"a\" { endpoint = \"$A\" }\n";
+    let collector = TestCollector::start("alloy", config).await;
+    let _taken = std::net::TcpListener::bind(&collector.b).unwrap();
+    let second = config.replace("$A", &collector.b).replace("\"a\"", "\"b\"");
+    collector.reload(|config| config + &second).await;
+    test_support::eventually(async || get(&collector.a, "/", "*/*").await.0 == 503).await;
+}
+
+#[tokio::test]
+async fn internal_metrics_have_the_collectors_names() {
+    let yaml = "
+exporters: {debug: {}, otlphttp/down: {endpoint: 'http://$B'}}
+service:
+  telemetry: {metrics: {address: '$A'}}
+  pipelines: {metrics: {receivers: [otlp], exporters: [debug, otlphttp/down]}}";
+    let collector = TestCollector::with_pipelines(yaml).await;
+    collector.send(&[gauge("a", 1), gauge("b", 1)]).await;
+    let page = samples(&collector.a).await.join("\n");
+    for expected in [
+        "otelcol_receiver_accepted_metric_points{receiver=\"otlp\"} 2\n",
+        "otelcol_exporter_sent_metric_points{exporter=\"debug\"} 2\n",
+        "otelcol_exporter_queue_size{data_type=\"metrics\",exporter=\"otlphttp/down\"} 2\n",
+        "otelcol_process_memory_rss ",
+        "otelcol_process_uptime ",
+        "corten_build_info",
+    ] {
+        assert!(page.contains(expected), "{expected}: {page}");
+    }
+}
+
+#[tokio::test]
+async fn routes_move_or_copy_their_matches() {
+    let yaml = r#"
+exporters: {prometheus/a: {endpoint: '$A'}, prometheus/b: {endpoint: '$B'}}
+connectors:
+  forward:
+  routing:
+    error_mode: silent
+    default_pipelines: [metrics/rest]
+    table:
+      - {context: request, condition: 'request["X-Scope-OrgID"] != "a"', pipelines: [metrics/a]}
+      - {context: metric, statement: 'route() where name == "moved"', pipelines: [metrics/a]}
+      - {condition: datapoint.value_int == 2, action: copy, pipelines: [metrics/copies]}
+      - {context: metric, condition: 'Substring(name, 50, 1) == "x"', pipelines: [metrics/a]}
+service:
+  pipelines:
+    metrics: {receivers: [otlp], exporters: [routing]}
+    metrics/a: {receivers: [routing], exporters: [prometheus/a]}
+    metrics/copies: {receivers: [routing], exporters: [prometheus/a]}
+    metrics/rest: {receivers: [routing], exporters: [forward]}
+    metrics/b: {receivers: [forward], exporters: [prometheus/b]}"#;
+    let collector = TestCollector::with_pipelines(yaml).await;
+    collector
+        .send(&[gauge("moved", 1), gauge("copied", 2), gauge("rest", 3)])
+        .await;
+    assert_eq!(
+        collector
+            .post("b", bare_resource(&[gauge("header", 4)]))
+            .await,
+        200
+    );
+    assert_eq!(
+        samples(&collector.a).await,
+        ["copied 2", "header 4", "moved 1"]
+    );
+    assert_eq!(samples(&collector.b).await, ["copied 2", "rest 3"]);
+}
+
+#[tokio::test]
+async fn full_queue_on_one_route_refuses_the_whole_request() {
+    let yaml = r#"
+exporters:
+  otlphttp/small: {endpoint: 'http://$B', sending_queue: {queue_size: 1}}
+  otlphttp/large: {endpoint: 'http://$B'}
+  prometheus: {endpoint: '$A'}
+connectors:
+  routing:
+    default_pipelines: [metrics/large]
+    table: [{context: metric, condition: name == "small", pipelines: [metrics/small]}]
+service:
+  pipelines:
+    metrics: {receivers: [otlp], exporters: [routing]}
+    metrics/small: {receivers: [routing], exporters: [otlphttp/small]}
+    metrics/large: {receivers: [routing], exporters: [otlphttp/large, prometheus]}"#;
+    let collector = TestCollector::with_pipelines(yaml).await;
+    collector
+        .send(&[gauge("small", 1), gauge("large", 1)])
+        .await;
+    let status = collector
+        .post("a", bare_resource(&[gauge("small", 2), gauge("large", 2)]))
+        .await;
+    assert!([429, 503].contains(&status), "{status}");
+    assert_eq!(samples(&collector.a).await, ["large 1"]);
+}

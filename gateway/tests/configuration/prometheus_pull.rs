@@ -1,0 +1,200 @@
+//! Sends OTLP to `otelcol.exporter.prometheus_pull` and scrapes it.
+
+use serde_json::{Value, json};
+use test_support::eventually;
+
+use crate::collector::{TestCollector, bare_resource, gauge, get, samples};
+
+async fn start(arguments: &str) -> TestCollector {
+    let config = r#"
+otelcol.receiver.otlp "a" {
+    http { endpoint = "$OTLP" }
+    tenant { }
+    output { metrics = [otelcol.exporter.prometheus_pull.a.input] }
+}
+otelcol.auth.bearer "a" { token = "sesame" }
+otelcol.exporter.prometheus_pull "a" {
+    endpoint = "$A"
+    ARGUMENTS
+}"#;
+    TestCollector::start("alloy", &config.replace("ARGUMENTS", arguments)).await
+}
+
+fn attributes(pairs: &[(&str, &str)]) -> Value {
+    pairs
+        .iter()
+        .map(|(key, value)| json!({ "key": key, "value": { "stringValue": value } }))
+        .collect()
+}
+
+fn sum(name: &str, temporality: u8, point: Value) -> Value {
+    json!({ "name": name, "sum": {
+        "aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": [point],
+    } })
+}
+
+async fn assert_dropped(collector: &TestCollector, reason: &str) {
+    collector
+        .gateway
+        .until("/metrics", &format!("reason=\"{reason}\""))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn resource_and_scope_become_labels_and_one_target_info() {
+    let collector = start("namespace = \"app\"\nconst_labels = {env = \"prod\"}").await;
+    for host in ["old", "new"] {
+        let resource = attributes(&[
+            ("service.namespace", "eu"),
+            ("service.name", "shop"),
+            ("service.instance.id", "1"),
+            ("host.name", host),
+        ]);
+        let scope = json!({ "name": "lib", "attributes": attributes(&[("a.b", "c")]) });
+        let resource = json!({
+            "resource": { "attributes": resource },
+            "scopeMetrics": [{ "scope": scope, "metrics": [gauge("up", 1)] }],
+        });
+        assert_eq!(collector.post("a", resource).await, 200);
+    }
+    assert_eq!(
+        samples(&collector.a).await,
+        [
+            r#"app_target_info{host_name="new",instance="1",job="eu/shop"} 1"#,
+            r#"app_up{env="prod",instance="1",job="eu/shop",otel_scope_a_b="c",otel_scope_name="lib"} 1"#,
+        ]
+    );
+}
+
+#[tokio::test]
+async fn names_follow_the_strategy_and_the_scrapers_escaping() {
+    let labels = attributes(&[("a.b", "1"), ("a_b", "2")]);
+    let mut metric = sum(
+        "io:disk.read",
+        2,
+        json!({ "asInt": 1, "timeUnixNano": 1, "attributes": labels }),
+    );
+    metric["unit"] = "By".into();
+    for (strategy, utf8, escaped) in [
+        (
+            "UnderscoreEscapingWithSuffixes",
+            r#"io:disk_read_bytes_total{a_b="1;2"} 1"#,
+            "_bytes_total",
+        ),
+        (
+            "UnderscoreEscapingWithoutSuffixes",
+            r#"io:disk_read{a_b="1;2"} 1"#,
+            "",
+        ),
+        (
+            "NoUTF8EscapingWithSuffixes",
+            r#"{"io:disk.read_bytes_total","a.b"="1",a_b="2"} 1"#,
+            "_bytes_total",
+        ),
+        (
+            "NoTranslation",
+            r#"{"io:disk.read","a.b"="1",a_b="2"} 1"#,
+            "",
+        ),
+    ] {
+        let collector = start(&format!("translation_strategy = {strategy:?}")).await;
+        collector.send(std::slice::from_ref(&metric)).await;
+        let (_, page) = get(&collector.a, "/metrics", "text/plain;escaping=allow-utf-8").await;
+        assert_eq!(page.lines().last(), Some(utf8));
+        assert_eq!(
+            samples(&collector.a).await,
+            [format!("io:disk_read{escaped}{{a_b=\"1;2\"}} 1")]
+        );
+    }
+}
+
+#[tokio::test]
+async fn adjacent_deltas_add_up_and_old_points_are_ignored() {
+    let collector = start("").await;
+    for (start, time, value, delta, cumulative) in [
+        (1, 2, 5, 5, 5),
+        (2, 3, 2, 7, 2),
+        (2, 3, 2, 7, 2),
+        (1, 2, 9, 7, 2),
+        (8, 9, 1, 1, 1),
+    ] {
+        let point = json!({ "asInt": value, "startTimeUnixNano": start, "timeUnixNano": time });
+        collector
+            .send(&[sum("c", 2, point.clone()), sum("d", 1, point)])
+            .await;
+        assert_eq!(
+            samples(&collector.a).await,
+            [format!("c_total {cumulative}"), format!("d_total {delta}")]
+        );
+    }
+    assert_dropped(&collector, "out_of_order").await;
+    collector
+        .send(&[sum("c", 2, json!({ "flags": 1, "timeUnixNano": 10 }))])
+        .await;
+    assert_eq!(samples(&collector.a).await, ["d_total 1"]);
+}
+
+#[tokio::test]
+async fn invalid_points_are_counted_and_do_not_affect_others() {
+    let collector = start("").await;
+    let point = |key, value| json!({ "asInt": 1, "timeUnixNano": 1, "attributes": attributes(&[(key, value)]) });
+    let long = "x".repeat(40_000);
+    collector
+        .send(&[
+            gauge("a_total", 1),
+            sum("a", 2, point("k", "v")),
+            sum("b", 2, point("__name__", "v")),
+            sum("c", 2, point("k", &long)),
+        ])
+        .await;
+    assert_eq!(samples(&collector.a).await, ["a_total 1"]);
+    for reason in ["type_conflict", "invalid_name", "too_large"] {
+        assert_dropped(&collector, reason).await;
+    }
+}
+
+#[tokio::test]
+async fn series_are_limited_survive_reloads_and_expire() {
+    let collector = start("max_memory = \"2KiB\"\nmetric_expiration = \"1h\"").await;
+    collector
+        .send(&[gauge("a", 1), gauge("b", 1), gauge("a", 2)])
+        .await;
+    assert_dropped(&collector, "too_many_series").await;
+    collector.reload(|config| config.replace("1h", "2h")).await;
+    assert_eq!(samples(&collector.a).await, ["a 2"]);
+    collector.reload(|config| config.replace("2h", "1ms")).await;
+    eventually(async || samples(&collector.a).await.is_empty()).await;
+    collector.reload(|config| config.replace("1ms", "1h")).await;
+    collector.send(&[gauge("b", 1)]).await;
+    assert_eq!(samples(&collector.a).await, ["b 1"]);
+}
+
+#[tokio::test]
+async fn tenant_label_separates_tenants() {
+    let collector = start("tenant_label = \"team\"").await;
+    for (tenant, value) in [("a", 1), ("b", 2)] {
+        assert_eq!(
+            collector
+                .post(tenant, bare_resource(&[gauge("m", value)]))
+                .await,
+            200
+        );
+    }
+    assert_eq!(
+        samples(&collector.a).await,
+        [r#"m{team="a"} 1"#, r#"m{team="b"} 2"#]
+    );
+}
+
+#[tokio::test]
+async fn auth_is_enforced() {
+    let collector = start("auth = otelcol.auth.bearer.a.handler").await;
+    for (token, expected) in [("Bearer other", 401), ("Bearer sesame", 200)] {
+        let headers = [("authorization", token)];
+        let response =
+            test_support::http_request(&collector.a, http::Method::GET, "/metrics", &headers, "")
+                .await;
+        assert_eq!(response.unwrap().0, expected);
+    }
+}
