@@ -78,11 +78,25 @@ fn queues(accounts: &[ledger::LedgerAccount], now: SystemTime) -> Value {
 
 fn describe(overview: &OverviewPage) -> Value {
     let (state, sentence) = overview.sentence();
+    let targets = overview
+        .targets_down
+        .iter()
+        .map(problem)
+        .map(|mut problem| {
+            problem["targetDown"] = true.into();
+            problem
+        });
+    let problems: Vec<_> = overview
+        .pipeline_problems
+        .iter()
+        .map(problem)
+        .chain(targets)
+        .collect();
     let mut status = json!({
         "state": state.word(),
         "summary": sentence,
         "components": overview.components,
-        "problems": overview.problems().map(problem).collect::<Vec<_>>(),
+        "problems": problems,
         "signals": overview.flows.iter().map(signal).collect::<Vec<_>>(),
         "destinations": overview.accounts.iter().map(destination).collect::<Vec<_>>(),
         "disk": {

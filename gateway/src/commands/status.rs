@@ -43,6 +43,11 @@ pub(super) fn describe(status: &Value, columns: usize) -> String {
     for problem in list(&status["problems"]) {
         let component = problem["component"].as_str().unwrap_or("this node");
         let (state, message) = (word(&problem["state"]), word(&problem["message"]));
+        let state = if problem["targetDown"] == true {
+            "target down"
+        } else {
+            &state
+        };
         let _ = writeln!(text, "  {state}: {}: {message}", plain(component));
     }
     text.extend([signals, destinations, queues].map(|table| table(status, columns)));

@@ -226,7 +226,11 @@ impl Arguments {
             ));
         }
         if self.scrape_timeout.is_zero() || self.scrape_timeout > self.scrape_interval {
-            let why = "must be greater than 0 and not above scrape_interval";
+            let [timeout, interval] =
+                [self.scrape_timeout, self.scrape_interval].map(syntax::format_duration);
+            let why = format!(
+                "must be greater than 0 and not above scrape_interval ({interval}), but is {timeout}"
+            );
             return Err(ArgumentError::new("scrape_timeout", why));
         }
         if !matches!(self.scheme.as_str(), "http" | "https") {

@@ -157,9 +157,13 @@ impl QueueConsumer {
             self.context.health.record_outage(self.queue.end());
         }
         let (message, key) = (&failure.message, &self.context.key);
+        let queued_items = self.queue.stats().ok().map(|stats| stats.items);
+        let tenant = Some(key.tenant.as_str()).filter(|tenant| !tenant.is_empty());
         tracing::warn!(
-            component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
-            retry_in = ?backoff, ?failing_for, "data not delivered, will retry: {message}"
+            component = %self.ctx.id(), signal = %key.signal, tenant, queued_items,
+            retry_in = %format!("{backoff:.1?}"),
+            failing_for = %format!("{}s", failing_for.as_secs()),
+            "data not delivered, will retry: {message}"
         );
         let reported = ledger::RetryableFailure {
             message: message.clone(),
