@@ -8,6 +8,13 @@ const OPERATOR_RESOURCES: &str = "an empty `replacement` or `separator` in a res
 const GOOGLE_SOURCES: &str =
     "Google credentials with an AWS or executable `credential_source` are not supported";
 
+const SCOPE_NAME: &str = "the scope name has no Go module path";
+
+const EDGE_CASES: &str = "some edge cases have other results; see docs/process/transform.md";
+
+const PERSISTENT_CONNECTION: &str =
+    "the connection is persistent, so scrapes do not increase the server's connection counters";
+
 /// Differences by component name, sorted.
 const DIFFERENCES: &[(&str, &str)] = &[
     (
@@ -18,8 +25,22 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "discovery.consul",
         "Consul is polled instead of watched, and `server` cannot be a Unix socket",
     ),
+    (
+        "import.git",
+        "symbolic links, submodules and `git://` are not supported",
+    ),
     ("loki.source.gcplog", GOOGLE_SOURCES),
+    (
+        "loki.source.kafka",
+        "a `job` label is added if there are no `labels` and no relabeling rules",
+    ),
     ("otelcol.auth.google", GOOGLE_SOURCES),
+    ("otelcol.connector.count", SCOPE_NAME),
+    (
+        "otelcol.connector.servicegraph",
+        "a span that ends before it starts has the duration 0",
+    ),
+    ("otelcol.connector.signaltometrics", SCOPE_NAME),
     ("otelcol.exporter.kafka", KAFKA_PARTITIONS),
     (
         "otelcol.exporter.prometheus",
@@ -27,8 +48,28 @@ const DIFFERENCES: &[(&str, &str)] = &[
          at most one sample every 30 seconds",
     ),
     (
+        "otelcol.processor.batch",
+        "exporters merge the data after it is on disk, so processors after this one see the \
+         original requests",
+    ),
+    ("otelcol.processor.cumulativetodelta", EDGE_CASES),
+    ("otelcol.processor.deltatocumulative", EDGE_CASES),
+    ("otelcol.processor.metric_start_time", EDGE_CASES),
+    ("otelcol.processor.redaction", "span links are redacted too"),
+    (
         "otelcol.processor.resourcedetection",
         "the `eks` detector does not set `k8s.cluster.name`",
+    ),
+    (
+        "otelcol.processor.tail_sampling",
+        "`policy_order` and `invert_match` always take effect, and traces beyond `num_traces` \
+         are decided early instead of dropped",
+    ),
+    ("otelcol.processor.transform", EDGE_CASES),
+    ("otelcol.receiver.otlp", "spans without IDs are refused"),
+    (
+        "prometheus.exporter.apache",
+        "`apache_up` is also 0 if the status page returns an error",
     ),
     (
         "prometheus.exporter.blackbox",
@@ -48,7 +89,12 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "prometheus.exporter.consul",
         "of Consul's environment variables, only `CONSUL_HTTP_TOKEN` and `CONSUL_HTTP_TOKEN_FILE` \
-         are read",
+         are read; `require_consistent` overrides `allow_stale`",
+    ),
+    ("prometheus.exporter.dnsmasq", "`dnsmasq_up` is added"),
+    (
+        "prometheus.exporter.elasticsearch",
+        "all node roles are exported, and data tier roles set `es_data_node`",
     ),
     (
         "prometheus.exporter.github",
@@ -60,6 +106,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "groups that use the KIP-848 protocol have a member count of zero, and ZooKeeper metrics \
          are not exported",
     ),
+    ("prometheus.exporter.memcached", PERSISTENT_CONNECTION),
     (
         "prometheus.exporter.mongodb",
         "servers before 4.4 and AWS, Kerberos and OIDC authentication are not supported; URI \
@@ -71,22 +118,55 @@ const DIFFERENCES: &[(&str, &str)] = &[
          adds to the system's CAs, and `encrypt=false` does not verify the server",
     ),
     (
+        "prometheus.exporter.mysql",
+        "replication metrics that MySQL 8.4 renamed also have their old names",
+    ),
+    (
         "prometheus.exporter.oracledb",
         "features that need Instant Client, such as Native Network Encryption and Kerberos, are \
          not supported",
     ),
     (
+        "prometheus.exporter.postgres",
+        "replication slot metrics have both their old and new names, and `slot_name` is never a \
+         PID",
+    ),
+    (
+        "prometheus.exporter.process",
+        "counters do not decrease when threads exit, and a process is matched again after \
+         `exec`",
+    ),
+    ("prometheus.exporter.redis", PERSISTENT_CONNECTION),
+    (
         "prometheus.exporter.snmp",
         "vendor modules are not built in, and the exporter's own `snmp_*` metrics are not exported",
+    ),
+    (
+        "prometheus.exporter.squid",
+        "`squid_info_Page_faults_with_physical_i_o` has no slash in its name",
     ),
     (
         "prometheus.exporter.statsd",
         "native histograms and abstract sockets are not supported",
     ),
+    (
+        "prometheus.exporter.unix",
+        "some collectors, such as `drm`, `ethtool` and `perf`, export other series; see \
+         docs/collect/exporters.md",
+    ),
     ("prometheus.operator.podmonitors", OPERATOR_RESOURCES),
     ("prometheus.operator.probes", OPERATOR_RESOURCES),
     ("prometheus.operator.scrapeconfigs", OPERATOR_RESOURCES),
     ("prometheus.operator.servicemonitors", OPERATOR_RESOURCES),
+    (
+        "prometheus.remote_write",
+        "metric metadata and samples from before startup are sent",
+    ),
+    (
+        "prometheus.scrape",
+        "a scrape that fails partway writes no samples, and the series of a removed target are \
+         marked stale immediately",
+    ),
     (
         "pyroscope.ebpf",
         "Python, Java, Node.js, Ruby, PHP, Perl and .NET functions are named only if the process \
@@ -97,13 +177,21 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "async-profiler is not embedded in the binary: install it, or use the container image",
     ),
     (
+        "pyroscope.receive_http",
+        "debug information is not forwarded",
+    ),
+    (
+        "pyroscope.scrape",
+        "delta profiles are forwarded unchanged, and the `otel.scope.*` labels identify Corten",
+    ),
+    (
         "remote.vault",
         "`VAULT_AGENT_ADDR`, `VAULT_HEADERS`, `VAULT_RATE_LIMIT` and `VAULT_SRV_LOOKUP` are not read",
     ),
 ];
 
 /// Returns how the component differs from Alloy's, whatever its arguments.
-pub(super) fn known_difference(component: &str) -> Option<&'static str> {
+pub(crate) fn known_difference(component: &str) -> Option<&'static str> {
     let found = DIFFERENCES.iter().find(|(name, _)| *name == component);
     found.map(|(_, difference)| *difference)
 }
@@ -112,6 +200,26 @@ pub(super) fn known_difference(component: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
     use crate::alloy::BLOCKS;
+
+    #[test]
+    fn exporters_with_documented_differences_are_listed() {
+        let page = include_str!("../../../docs/collect/exporters.md");
+        let (_, section) = page.split_once("## Differences from upstream").unwrap();
+        let lines = section.lines().take_while(|line| !line.starts_with("## "));
+        let names = lines.filter_map(|line| {
+            line.strip_prefix("| `")
+                .or(line.strip_prefix("### `"))?
+                .split('`')
+                .next()
+        });
+        let names: Vec<_> = names
+            .map(|name| format!("prometheus.exporter.{name}"))
+            .collect();
+        assert!(names.len() > 10, "{names:?}");
+        for name in names {
+            assert!(known_difference(&name).is_some(), "{name}");
+        }
+    }
 
     #[test]
     fn table_is_sorted_and_names_components_of_alloy() {

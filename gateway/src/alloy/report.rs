@@ -20,6 +20,8 @@ pub struct ComponentReport {
 #[derive(Debug, PartialEq)]
 enum Compatibility {
     Same,
+    /// Alloy has no such component.
+    CortenOnly,
     /// An improvement over Alloy's component.
     Better(&'static str),
     /// Diagnostics about its arguments, and its known differences.
@@ -126,7 +128,11 @@ fn body(
         said.extend(known_difference(&name).map(str::to_owned));
         let fate = if REGISTRY.has(&name) {
             match (said.is_empty(), about(BETTER, &name)) {
-                (false, _) => Compatibility::Different(said),
+                _ if REGISTRY.known(&name).is_none() => Compatibility::CortenOnly,
+                (false, better) => {
+                    said.extend(better.map(str::to_owned));
+                    Compatibility::Different(said)
+                }
                 (true, Some(words)) => Compatibility::Better(words),
                 (true, None) => Compatibility::Same,
             }
@@ -149,6 +155,7 @@ impl fmt::Display for ComponentReport {
         let Self { place, id, fate } = self;
         match fate {
             Compatibility::Same => write!(formatter, "{place}: {id}: same as Alloy"),
+            Compatibility::CortenOnly => write!(formatter, "{place}: {id}: not in Alloy"),
             Compatibility::Better(words) => {
                 write!(formatter, "{place}: {id}: better than Alloy: {words}")
             }

@@ -136,6 +136,9 @@ fn missing(out: &mut String, definition: &Definition) {
         return;
     };
     out.push_str("\n## Differences from Alloy\n\n");
+    if let Some(difference) = alloy::known_difference(definition.name) {
+        let _ = writeln!(out, "In Corten, {difference}.\n");
+    }
     if missing.is_empty() {
         return out.push_str(
             "Corten accepts all arguments of the Alloy block. An argument that is ignored or \

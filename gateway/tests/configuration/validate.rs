@@ -372,3 +372,39 @@ discovery.azure \"e\" { }
         assert!(line.starts_with(expected), "{line}");
     }
 }
+
+#[cfg(feature = "ebpf")]
+#[test]
+fn default_that_cannot_be_honoured_is_a_warning() {
+    let warnings = |arguments: &str| {
+        let text = format!("pyroscope.ebpf \"a\" {{\nforward_to = []\n{arguments}}}\n");
+        app::check(
+            Stability::GenerallyAvailable,
+            &[SourceFile::new("t.alloy", text)],
+        )
+        .render()
+    };
+    assert!(warnings("").contains("is true by default"));
+    let languages = ["python", "ruby", "perl", "php", "hotspot", "v8", "dotnet"];
+    assert_eq!(
+        warnings(
+            &languages
+                .map(|it| format!("{it}_enabled = false\n"))
+                .concat()
+        ),
+        ""
+    );
+}
+
+#[test]
+fn unknown_prober_is_a_warning() {
+    let text = r#"prometheus.exporter.blackbox "a" {
+        config  = "modules: {http_2xx: {prober: HTTP}}"
+        targets = [{name = "a", address = "127.0.0.1:1"}]
+    }"#;
+    let found = app::check(
+        Stability::GenerallyAvailable,
+        &[SourceFile::new("t.alloy", text)],
+    );
+    assert!(!found.has_errors() && found.render().contains("whose prober is not"));
+}

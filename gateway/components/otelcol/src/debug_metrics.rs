@@ -9,9 +9,8 @@ pub struct DebugMetrics {
         unused = "Corten has no per-connection address or port labels"
     )]
     pub disable_high_cardinality_metrics: bool,
-    /// Level of detail. Accepted for compatibility with Alloy: Corten always exposes all of its
-    /// metrics.
-    #[attr(default = DetailLevel::Detailed)]
+    /// Level of detail.
+    #[attr(default = DetailLevel::Detailed, unused = "Corten always exposes all of its metrics")]
     pub level: DetailLevel,
 }
 

@@ -71,29 +71,32 @@ pub struct Arguments {
     /// a container.
     #[attr(default)]
     targets: Vec<Target>,
-    /// Has no effect, because Corten does not correlate profiles with Beyla traces.
-    #[attr(default = "/sys/fs/bpf/")]
+    /// Root of the BPF file system.
+    #[attr(
+        default = "/sys/fs/bpf/",
+        unused = "profiles are not correlated with Beyla traces"
+    )]
     bpf_fs_root: String,
-    /// Has no effect, as in Alloy.
-    #[attr(default = 64)]
+    /// Deprecated.
+    #[attr(default = 64, unused = "Alloy ignores it too")]
     build_id_cache_size: i64,
-    /// Has no effect, as in Alloy.
-    #[attr(default)]
+    /// Deprecated.
+    #[attr(default, unused = "Alloy ignores it too")]
     cache_rounds: i64,
     /// How often to forward profiles.
     #[attr(default = "15s")]
     collect_interval: Duration,
-    /// Has no effect, as in Alloy: see `kernel_frames`.
-    #[attr(default = true)]
+    /// Deprecated.
+    #[attr(default = true, unused = "use `kernel_frames`")]
     collect_kernel_profile: bool,
-    /// Has no effect, as in Alloy.
-    #[attr(default = true)]
+    /// Deprecated.
+    #[attr(default = true, unused = "Alloy ignores it too")]
     collect_user_profile: bool,
     /// How to report thread names: `none`, `label`, `stackframe` or `both`.
     #[attr(default = "none")]
     comm: String,
-    /// Has no effect, as in Alloy.
-    #[attr(default = 1024)]
+    /// Deprecated.
+    #[attr(default = 1024, unused = "Alloy ignores it too")]
     container_id_cache_size: i64,
     /// Configures symbolization.
     #[block(default)]
@@ -108,8 +111,8 @@ pub struct Arguments {
     /// Has no effect, because Go functions are always symbolized.
     #[attr(default = true)]
     go_enabled: bool,
-    /// Has no effect, as in Alloy.
-    #[attr(default)]
+    /// Deprecated.
+    #[attr(default, unused = "Alloy ignores it too")]
     go_table_fallback: bool,
     /// Requests Java frames. See `python_enabled`.
     #[attr]
@@ -117,17 +120,20 @@ pub struct Arguments {
     /// Includes kernel frames.
     #[attr(default = true)]
     kernel_frames: bool,
-    /// Has no effect, because nothing is sampled without targets.
-    #[attr(default)]
+    /// Whether to start only once there are targets.
+    #[attr(default, unused = "nothing is sampled without targets")]
     lazy_mode: bool,
     /// Has no effect, because probes are not supported.
     #[attr(default)]
     load_probe: bool,
-    /// Has no effect, because Corten loads no eBPF program.
-    #[attr(default)]
+    /// Whether to skip the kernel version check.
+    #[attr(default, unused = "no eBPF program is loaded")]
     no_kernel_version_check: bool,
-    /// Has no effect, because Corten does not correlate profiles with Beyla traces.
-    #[attr(default = true)]
+    /// Whether to read trace context from Beyla.
+    #[attr(
+        default = true,
+        unused = "profiles are not correlated with Beyla traces"
+    )]
     obi_process_context_enabled: bool,
     /// Has no effect: only on-CPU time is profiled.
     #[attr(default)]
@@ -138,14 +144,14 @@ pub struct Arguments {
     /// Requests PHP frames. See `python_enabled`.
     #[attr]
     php_enabled: Option<bool>,
-    /// Has no effect, as in Alloy.
-    #[attr(default = 32)]
+    /// Deprecated.
+    #[attr(default = 32, unused = "Alloy ignores it too")]
     pid_cache_size: i64,
     /// Adds the process ID to samples as the `pid` label.
     #[attr(default)]
     pid_label: bool,
-    /// Has no effect, as in Alloy.
-    #[attr(default = 2048)]
+    /// Deprecated.
+    #[attr(default = 2048, unused = "Alloy ignores it too")]
     pid_map_size: i64,
     /// Has no effect, because probes are not supported.
     #[attr(default)]
@@ -160,20 +166,23 @@ pub struct Arguments {
     /// Requests Ruby frames. See `python_enabled`.
     #[attr]
     ruby_enabled: Option<bool>,
-    /// Has no effect, as in Alloy.
-    #[attr(default = 8)]
+    /// Deprecated.
+    #[attr(default = 8, unused = "Alloy ignores it too")]
     same_file_cache_size: i64,
     /// Samples per second on each busy CPU.
     #[attr(default = 19)]
     sample_rate: u32,
-    /// Has no effect: symbols are read directly from binaries.
-    #[attr(default = "/tmp/symb-cache")]
+    /// Directory of the symbol cache.
+    #[attr(
+        default = "/tmp/symb-cache",
+        unused = "symbols are read directly from binaries"
+    )]
     symb_cache_path: String,
-    /// Has no effect: symbols are read directly from binaries.
-    #[attr(default = 2048)]
+    /// Size of the symbol cache.
+    #[attr(default = 2048, unused = "symbols are read directly from binaries")]
     symb_cache_size: i64,
-    /// Has no effect, as in Alloy.
-    #[attr(default = 16384)]
+    /// Deprecated.
+    #[attr(default = 16384, unused = "Alloy ignores it too")]
     symbols_map_size: i64,
     /// Skips processes that match no target. If false, they are grouped under the service
     /// `ebpf/unspecified`.
@@ -185,31 +194,31 @@ pub struct Arguments {
     /// Requests Node.js frames. See `python_enabled`.
     #[attr]
     v8_enabled: Option<bool>,
-    /// Has no effect.
-    #[attr(default)]
+    /// Whether the eBPF profiler logs details.
+    #[attr(default, unused = "no eBPF program is loaded")]
     verbose_mode: bool,
 }
 
 /// Configures symbolization.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DebugInfo {
-    /// Has no effect, because Corten does not upload debug information.
-    #[attr(default = 262144)]
+    /// Size of the cache of uploaded files.
+    #[attr(default = 262144, unused = "debug information is not uploaded")]
     cache_size: i64,
     /// Symbolizes profiles locally. If false, Pyroscope needs the binaries.
     #[attr(default = true)]
     on_target_symbolization: bool,
-    /// Has no effect, because Corten does not upload debug information.
-    #[attr(default = 256)]
+    /// Size of the upload queue.
+    #[attr(default = 256, unused = "debug information is not uploaded")]
     queue_size: i64,
-    /// Has no effect, because Corten does not upload debug information.
-    #[attr(default)]
+    /// Whether to strip code before an upload.
+    #[attr(default, unused = "debug information is not uploaded")]
     strip_text_section: bool,
     /// Has no effect, because Corten does not upload debug information.
     #[attr(default)]
     upload: bool,
-    /// Has no effect, because Corten does not upload debug information.
-    #[attr(default = 16)]
+    /// Number of concurrent uploads.
+    #[attr(default = 16, unused = "debug information is not uploaded")]
     worker_num: i64,
 }
 
@@ -248,10 +257,17 @@ impl Arguments {
         // One warning covers all interpreters.
         let no_interpreters = "has no effect: frames of Python, Ruby, Perl, PHP, Java, Node.js and \
                                .NET are shown as those of the interpreter";
-        let wanted = interpreters
+        let by_default = "is true by default, but frames of Python, Ruby, Perl, PHP, Java, Node.js \
+                          and .NET are shown as those of the interpreter; set their `_enabled` \
+                          arguments to false to silence this warning";
+        let wanted = [(Some(true), no_interpreters), (None, by_default)]
             .into_iter()
-            .find(|(_, wanted)| *wanted == Some(true))
-            .map(|(name, _)| (name, no_interpreters));
+            .find_map(|(value, why)| {
+                let (name, _) = interpreters
+                    .into_iter()
+                    .find(|(_, given)| *given == value)?;
+                Some((name, why))
+            });
         let no_probes = "has no effect: only on-CPU time is profiled";
         let rest = [
             (
@@ -622,8 +638,8 @@ mod tests {
     #[test]
     fn warns_about_unsupported_options() {
         let found = |text: &str| warnings::<Arguments>(&format!("forward_to = []\n{text}"));
-        assert!(found("").is_empty());
-        assert!(found("python_enabled = false").is_empty());
+        assert!(found("")[0].contains("python_enabled is true by default"));
+        assert!(found("python_enabled = false")[0].contains("ruby_enabled"));
         let all = found("python_enabled = true\nruby_enabled = true\nprobe_links = [\"a\"]");
         assert_eq!(all.len(), 2, "{all:?}");
     }

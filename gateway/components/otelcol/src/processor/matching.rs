@@ -119,11 +119,11 @@ pub(super) struct SeverityBlock {
 /// like a cache lookup, and gives the same results.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct RegexpBlock {
-    /// Has no effect: results are not cached.
-    #[attr(default = false)]
+    /// Whether to cache match results.
+    #[attr(default = false, unused = "results are not cached")]
     cache_enabled: bool,
-    /// Has no effect: results are not cached.
-    #[attr(default = 0)]
+    /// Size of the cache.
+    #[attr(default = 0, unused = "results are not cached")]
     cache_max_num_entries: u64,
 }
 

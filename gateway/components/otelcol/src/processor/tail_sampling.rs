@@ -96,9 +96,11 @@ pub struct Arguments {
     /// do not count the trace.
     #[attr(default = false)]
     sample_on_first_match: bool,
-    /// Whether to drop undecided traces on shutdown instead of deciding them early. Corten does
-    /// neither: they stay in the WAL and are decided after the restart.
-    #[attr(default = false)]
+    /// Whether to drop undecided traces on shutdown.
+    #[attr(
+        default = false,
+        unused = "they are handed off, decided early or recovered after the restart"
+    )]
     drop_pending_traces_on_shutdown: bool,
     /// Traces larger than this many bytes are not sampled, regardless of the policies. 0 means no
     /// limit.

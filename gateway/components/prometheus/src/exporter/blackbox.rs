@@ -178,6 +178,12 @@ impl Arguments {
                 );
                 found.push((self.list(), why));
             }
+            if modules.has_unknown_prober(module) {
+                let why = format!(
+                    "{name:?} uses the module {module:?}, whose prober is not http, tcp, unix, icmp, dns or grpc"
+                );
+                found.push((self.list(), why));
+            }
             if seen.contains(&probed) {
                 let why = format!("{name:?} is a duplicate and is probed only once");
                 found.push((self.list(), why));

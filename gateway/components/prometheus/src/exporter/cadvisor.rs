@@ -97,14 +97,23 @@ pub struct Arguments {
     /// Exposes only containers and the root cgroup.
     #[attr(default)]
     docker_only: bool,
-    /// Has no effect.
-    #[attr(default = "ca.pem")]
+    /// CA certificate for the Docker daemon.
+    #[attr(
+        default = "ca.pem",
+        unused = "TLS connections to Docker are not supported"
+    )]
     docker_tls_ca: String,
-    /// Has no effect.
-    #[attr(default = "cert.pem")]
+    /// Client certificate for the Docker daemon.
+    #[attr(
+        default = "cert.pem",
+        unused = "TLS connections to Docker are not supported"
+    )]
     docker_tls_cert: String,
-    /// Has no effect.
-    #[attr(default = "key.pem")]
+    /// Client key for the Docker daemon.
+    #[attr(
+        default = "key.pem",
+        unused = "TLS connections to Docker are not supported"
+    )]
     docker_tls_key: String,
     /// Metric kinds to enable. If set, all other kinds are disabled.
     #[attr(default)]
@@ -118,11 +127,11 @@ pub struct Arguments {
     /// Path prefixes of cgroups to expose although they are not containers.
     #[attr(default)]
     raw_cgroup_prefix_allowlist: Vec<String>,
-    /// Has no effect: resctrl metrics are not collected.
-    #[attr(default = "0s")]
+    /// How often to update resctrl groups.
+    #[attr(default = "0s", unused = "resctrl metrics are not collected")]
     resctrl_interval: Duration,
-    /// Has no effect: no data is stored between scrapes.
-    #[attr(default = "2m")]
+    /// How long to keep data in memory.
+    #[attr(default = "2m", unused = "no data is stored between scrapes")]
     storage_duration: Duration,
     /// Converts all container labels to metric labels.
     #[attr(default = true)]

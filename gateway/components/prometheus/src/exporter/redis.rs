@@ -109,8 +109,8 @@ pub struct Arguments {
     /// for TLS, or `unix:///path`.
     #[attr]
     redis_addr: String,
-    /// Has no effect: only Redis metrics are exposed.
-    #[attr(default)]
+    /// Whether to omit Go runtime metrics.
+    #[attr(default, unused = "only Redis metrics are exposed")]
     redis_metrics_only: bool,
     /// Password, unless `redis_addr` contains one.
     #[attr]

@@ -51,14 +51,14 @@ pub struct Arguments {
     /// `lru` or `random`. Has no effect: the whole cache is cleared when it is full.
     #[attr(default = "lru")]
     cache_type: String,
-    /// Has no effect: events are applied immediately.
-    #[attr(default = "200ms")]
+    /// How often to flush queued events.
+    #[attr(default = "200ms", unused = "events are applied immediately")]
     event_flush_interval: Duration,
-    /// Has no effect: events are applied immediately.
-    #[attr(default = 1000)]
+    /// Number of queued events that causes a flush.
+    #[attr(default = 1000, unused = "events are applied immediately")]
     event_flush_threshold: i64,
-    /// Has no effect: events are applied immediately.
-    #[attr(default = 10000)]
+    /// Size of the event queue.
+    #[attr(default = 10000, unused = "events are applied immediately")]
     event_queue_size: i64,
     /// TCP address to listen on, as `host:port`. An empty string disables TCP.
     #[attr(default = ":9125")]

@@ -155,8 +155,11 @@ pub struct ArpConfig {
     /// Regular expression for devices to include.
     #[attr(default)]
     device_include: String,
-    /// Has no effect: entries are read from `/proc/net/arp`, which gives the same result.
-    #[attr(default)]
+    /// Whether to read entries through netlink.
+    #[attr(
+        default,
+        unused = "entries are read from `/proc/net/arp`, which gives the same result"
+    )]
     netlink: bool,
 }
 

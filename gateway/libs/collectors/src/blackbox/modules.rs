@@ -45,6 +45,16 @@ pub(super) struct ProbeModule {
 }
 
 impl ProbeModules {
+    /// Whether a module exists but cannot probe. This does not invalidate the other modules.
+    pub fn has_unknown_prober(&self, module: &str) -> bool {
+        self.modules.get(module).is_some_and(|module| {
+            !matches!(
+                &*module.prober,
+                "http" | "tcp" | "unix" | "icmp" | "dns" | "grpc"
+            )
+        })
+    }
+
     /// Parses a configuration.
     ///
     /// # Errors

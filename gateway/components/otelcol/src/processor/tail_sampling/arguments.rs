@@ -218,8 +218,8 @@ pub(super) struct StringAttribute {
     /// Whether `values` are regular expressions.
     #[attr(default = false)]
     enabled_regex_matching: bool,
-    /// Has no effect: matching is as fast as a cache lookup, so results are not cached.
-    #[attr]
+    /// Size of the cache of match results.
+    #[attr(unused = "results are not cached")]
     cache_max_size: Option<u64>,
     /// Whether to sample the traces without a match instead.
     #[attr(default = false)]

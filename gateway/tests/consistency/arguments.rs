@@ -1,0 +1,273 @@
+//! Checks that no argument or keyword is accepted and then ignored without a warning.
+//!
+//! The compiler's dead code lint cannot find these, because the derived `PartialEq` reads every
+//! field. This test instead looks for a use of each name in the code that can access it. It does not
+//! resolve types, so a field of the same name in that code hides an unread one.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use syn::{
+    Attribute, Expr, Member, Token, Visibility,
+    punctuated::Punctuated,
+    visit::{self, Visit},
+};
+
+/// Names that need not be read, as `FILE TYPE` or `FILE TYPE.MEMBER`. `FILE` is the end of a path.
+const EXEMPT: &[&str] = &[
+    // The whole block is an error or a warning.
+    "blocks/server_tls.rs WindowsCertificateFilter",
+    "blocks/server_tls.rs WindowsClientFilter",
+    "blocks/server_tls.rs WindowsServerFilter",
+    "http_server/unused.rs GrpcServer",
+    "http_server/unused.rs Http2Block",
+    "loadbalancing/resolver.rs AwsCloudMap",
+    "receiver/operators.rs RetryOnFailure",
+    "receiver/syslog.rs AsyncBlock",
+    "src/kafka.rs KerberosBlock",
+    "src/tls.rs TpmBlock",
+    "storage/file.rs CompactionBlock",
+    // Every value but the default is a warning.
+    "debug_metrics.rs DetailLevel",
+    // The value is read as a number.
+    "processor/span.rs SpanStatusCode",
+    "tail_sampling/arguments.rs SpanStatusCode",
+    // It is the remaining case after the others are tested for.
+    "redaction/summary.rs SummaryLevel.Info",
+    // It only describes the block.
+    "process/matcher.rs MatchStage.pipeline_name",
+    // Every value gives the same data, because the client adapts to each broker.
+    "exporter/kafka.rs Arguments.allow_concurrency",
+    "exporter/kafka.rs Arguments.kafka_version",
+    "exporter/kafka.rs Arguments.protocol_version",
+    "receiver/kafka.rs Arguments.protocol_version",
+    "receiver/kafka.rs Arguments.use_leader_epoch",
+    "source/kafka.rs Arguments.version",
+];
+
+/// An argument or a keyword.
+struct Declaration {
+    owner: String,
+    name: String,
+    is_private: bool,
+    /// The other variant of an enum with two, since testing for one also handles the other.
+    complement: Option<String>,
+}
+
+/// The declarations and uses in one file, outside its tests.
+#[derive(Default)]
+struct SourceIndex {
+    declared: Vec<Declaration>,
+    used: BTreeSet<String>,
+}
+
+/// Returns the identifiers in a token string, without the contents of string literals.
+fn identifiers(tokens: &str) -> Vec<String> {
+    let tokens = tokens.replace("\\\\", "").replace("\\\"", "");
+    let code = tokens.split('"').step_by(2);
+    code.flat_map(|code| code.split(|it: char| !it.is_alphanumeric() && it != '_'))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Whether there is an attribute `#[name(.., word, ..)]`.
+fn has(attributes: &[Attribute], name: &str, word: &str) -> bool {
+    let lists = attributes
+        .iter()
+        .filter_map(|attribute| attribute.meta.require_list().ok());
+    lists.filter(|list| list.path.is_ident(name)).any(|list| {
+        identifiers(&list.tokens.to_string())
+            .iter()
+            .any(|it| it == word)
+    })
+}
+
+impl<'a> Visit<'a> for SourceIndex {
+    fn visit_item_mod(&mut self, item: &'a syn::ItemMod) {
+        if !has(&item.attrs, "cfg", "test") {
+            visit::visit_item_mod(self, item);
+        }
+    }
+
+    fn visit_item_struct(&mut self, item: &'a syn::ItemStruct) {
+        if !has(&item.attrs, "derive", "Arguments") {
+            return;
+        }
+        for field in &item.fields {
+            let is_attribute = field.attrs.iter().any(|it| it.path().is_ident("attr"));
+            if is_attribute && !has(&field.attrs, "attr", "unused") {
+                self.declared.push(Declaration {
+                    owner: item.ident.to_string(),
+                    name: field.ident.as_ref().unwrap().to_string(),
+                    is_private: field.vis == Visibility::Inherited,
+                    complement: None,
+                });
+            }
+        }
+    }
+
+    fn visit_item_enum(&mut self, item: &'a syn::ItemEnum) {
+        if !has(&item.attrs, "derive", "Keyword") {
+            return;
+        }
+        let names: Vec<_> = item
+            .variants
+            .iter()
+            .map(|it| it.ident.to_string())
+            .collect();
+        for (index, name) in names.iter().enumerate() {
+            self.declared.push(Declaration {
+                owner: item.ident.to_string(),
+                name: name.clone(),
+                is_private: item.vis == Visibility::Inherited,
+                complement: (names.len() == 2).then(|| names[1 - index].clone()),
+            });
+        }
+    }
+
+    fn visit_field_value(&mut self, field: &'a syn::FieldValue) {
+        // Initialising a field does not read it.
+        self.visit_expr(&field.expr);
+    }
+
+    fn visit_member(&mut self, member: &'a Member) {
+        if let Member::Named(name) = member {
+            self.used.insert(name.to_string());
+        }
+    }
+
+    fn visit_path(&mut self, path: &'a syn::Path) {
+        let names = path
+            .segments
+            .iter()
+            .skip(1)
+            .map(|segment| segment.ident.to_string());
+        self.used
+            .extend(names.filter(|name| name.starts_with(char::is_uppercase)));
+    }
+
+    fn visit_macro(&mut self, call: &'a syn::Macro) {
+        match call.parse_body_with(Punctuated::<Expr, Token![,]>::parse_terminated) {
+            Ok(arguments) if !call.path.is_ident("matches") => {
+                arguments.iter().for_each(|it| self.visit_expr(it))
+            }
+            _ => self.used.extend(identifiers(&call.tokens.to_string())),
+        }
+    }
+}
+
+fn index(source: &str) -> SourceIndex {
+    let mut index = SourceIndex::default();
+    index.visit_file(&syn::parse_file(source).unwrap());
+    index
+}
+
+fn index_directory(directory: &Path, files: &mut Vec<(PathBuf, SourceIndex)>) {
+    for path in fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
+        if path.file_stem().is_some_and(|stem| stem == "tests") {
+            continue;
+        }
+        if path.is_dir() {
+            index_directory(&path, files);
+        } else if path.extension().is_some_and(|it| it == "rs") {
+            let index = index(&fs::read_to_string(&path).unwrap());
+            files.push((path, index));
+        }
+    }
+}
+
+/// Returns the path, without an extension, below which a declaration in `file` can be used.
+fn scope(file: &Path, is_private: bool) -> PathBuf {
+    let source = file.ancestors().find(|it| it.ends_with("src")).unwrap();
+    match (is_private, file.ends_with("mod.rs")) {
+        (true, true) => file.parent().unwrap().to_owned(),
+        (true, false) => file.with_extension(""),
+        _ if source.ends_with("common/src") || source.ends_with("engine/src") => PathBuf::new(),
+        _ => source.to_owned(),
+    }
+}
+
+fn unread(files: &[(PathBuf, SourceIndex)]) -> Vec<String> {
+    let mut unread = Vec::new();
+    for (file, index) in files {
+        for Declaration {
+            owner,
+            name,
+            is_private,
+            complement,
+        } in &index.declared
+        {
+            let scope = scope(file, *is_private);
+            let is_used = |name: &String| {
+                files.iter().any(|(path, other)| {
+                    other.used.contains(name) && path.with_extension("").starts_with(&scope)
+                })
+            };
+            let owner = format!("{} {owner}", file.display());
+            let member = format!("{owner}.{name}");
+            let is_exempt = EXEMPT
+                .iter()
+                .any(|it| owner.ends_with(it) || member.ends_with(it));
+            if !(is_exempt || is_used(name) || complement.iter().any(is_used)) {
+                unread.push(member);
+            }
+        }
+    }
+    unread
+}
+
+#[test]
+fn every_argument_and_keyword_is_read() {
+    let mut files = Vec::new();
+    for directory in ["components", "engine/src"] {
+        index_directory(
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join(directory),
+            &mut files,
+        );
+    }
+    let declared: usize = files.iter().map(|(_, index)| index.declared.len()).sum();
+    assert!(
+        declared > 1000,
+        "found only {declared} arguments and keywords"
+    );
+    let unread = unread(&files);
+    assert!(
+        unread.is_empty(),
+        "implement these, or add `unused = \"REASON\"` to their #[attr]: {unread:#?}"
+    );
+}
+
+#[test]
+fn unread_arguments_and_keywords_are_detected() {
+    let source = r#"
+        #[derive(syntax::Arguments)]
+        struct Block {
+            #[attr] mode: Mode,
+            #[attr] forgotten: u8,
+            #[attr(unused = "reason")] declared: u8,
+        }
+        #[derive(syntax::Keyword)]
+        enum Mode { Fast, Slow, Ignored }
+        fn run(block: Block) -> Other {
+            println!("forgotten {}", matches!(block.mode, Mode::Fast | Mode::Slow));
+            Other { forgotten: 1 }
+        }
+        #[cfg(test)]
+        mod tests { fn read(block: Block) -> u8 { block.forgotten } }
+    "#;
+    let sibling = "fn read(other: Other) -> u8 { other.forgotten }";
+    let files = [
+        ("src/a.rs".into(), index(source)),
+        ("src/b.rs".into(), index(sibling)),
+    ];
+    assert_eq!(
+        unread(&files),
+        ["src/a.rs Block.forgotten", "src/a.rs Mode.Ignored"]
+    );
+}
