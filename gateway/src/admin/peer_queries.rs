@@ -27,6 +27,10 @@ const HANDLER: &str = "?";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum PeerQuery {
+    /// Requests a member's largest sources of data in the last `seconds`.
+    Cost { seconds: u64, order: ui::CostOrder },
+    /// Requests a member's [`ui::OverviewPage`].
+    Overview,
     /// Requests a member's counts for a tenant, as a [`TenantCounts`].
     Tenant(String),
     /// Requests a member's [`findings::TraceFinding`]s for a hexadecimal trace ID.
@@ -94,6 +98,41 @@ pub(super) async fn query_all<T: DeserializeOwned>(
     PeerResponses { given, silent }
 }
 
+/// Queries the members that a page has selected, and records those that did not respond.
+pub(super) async fn query_selected<T: DeserializeOwned>(
+    app: &App,
+    question: &PeerQuery,
+    selection: &mut ui::PageSelection,
+) -> BTreeMap<String, T> {
+    let standing = app.services().tier().standing();
+    let (peers, missing) = standing
+        .map(|it| (it.peers, it.missing))
+        .unwrap_or_default();
+    selection.members = peers.iter().map(|peer| peer.name.clone()).collect();
+    let Some(peer) = peers
+        .iter()
+        .find(|peer| Some(&peer.name) == selection.node.as_ref())
+    else {
+        let PeerResponses { given, silent } = query_all(app, question).await;
+        selection.node = None;
+        selection.unreachable = [silent, missing].concat();
+        return given;
+    };
+    let text = if peer.is_self {
+        Some(answer(app, question).await)
+    } else {
+        send(app, &peer.name, question).await
+    };
+    let response = text.and_then(|text| serde_json::from_str(&text).ok());
+    if response.is_none() {
+        selection.unreachable.push(peer.name.clone());
+    }
+    response
+        .map(|response| (peer.name.clone(), response))
+        .into_iter()
+        .collect()
+}
+
 /// Queries one other member, and returns its response as JSON.
 pub(super) async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
     let peer_request = PeerRequest {
@@ -117,6 +156,10 @@ pub(super) async fn send(app: &App, member: &str, question: &PeerQuery) -> Optio
 /// Returns this node's response as JSON.
 async fn answer(app: &App, question: &PeerQuery) -> String {
     let answer = match question {
+        PeerQuery::Cost { seconds, order } => {
+            serde_json::to_string(&super::pages::node_cost(app, *seconds, *order))
+        }
+        PeerQuery::Overview => serde_json::to_string(&super::pages::overview(app).await),
         PeerQuery::Tenant(name) => serde_json::to_string(&holding(app, name)),
         PeerQuery::Usage(first) => serde_json::to_string(&UsagePage::of(app, first)),
         PeerQuery::Trace(id) => match trace_id(id) {

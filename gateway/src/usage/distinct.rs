@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 const HASHES_MAX: usize = 256;
 
 /// A k-minimum-values sketch. The denser the smallest hashes are, the more values there were.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct DistinctCount {
     smallest: BTreeSet<u64>,
 }
@@ -21,6 +21,12 @@ impl DistinctCount {
 
     pub(super) fn merge(&mut self, other: &Self) {
         other.smallest.iter().for_each(|hash| self.insert(*hash));
+    }
+
+    /// Whether a label value was counted. Beyond [`HASHES_MAX`] values, most are not retained.
+    pub(crate) fn contains(&self, value: &str) -> bool {
+        self.smallest
+            .contains(&xxhash_rust::xxh3::xxh3_64(value.as_bytes()))
     }
 
     /// Returns the estimated number of distinct values.

@@ -122,9 +122,14 @@ impl UsageTracker {
 
     /// Returns the totals for the last hour.
     pub fn totals(&self) -> UsageTotals {
+        self.totals_within(Duration::MAX)
+    }
+
+    /// Returns the totals for the last `range`, rounded up to whole buckets.
+    pub fn totals_within(&self, range: Duration) -> UsageTotals {
         let mut hour = self.hour.lock().unwrap_or_else(PoisonError::into_inner);
         hour.rotate();
-        hour.totals()
+        hour.totals(range)
     }
 }
 

@@ -18,7 +18,7 @@ const BUCKETS: usize = 12;
 const KEYS_MAX: usize = 4000;
 
 /// The totals of one group.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct GroupTotals {
     /// Number of log records, data points, profiles or spans.
     pub items: f64,
@@ -54,7 +54,7 @@ impl GroupTotals {
     }
 
     /// Adds another total, scaled by `weight`.
-    pub(super) fn add(&mut self, other: &Self, weight: f64) {
+    pub fn add(&mut self, other: &Self, weight: f64) {
         self.items += other.items * weight;
         self.bytes += other.bytes * weight;
         self.values.merge(&other.values);
@@ -93,13 +93,18 @@ impl UsageWindow {
         sums.entry(key.clone()).or_default().add(sum, weight);
     }
 
-    pub(super) fn totals(&self) -> UsageTotals {
-        let lasted = self.parts.front().map(|(begun, _)| begun.elapsed());
+    /// Returns the totals of the buckets that overlap the last `range`.
+    pub(super) fn totals(&self, range: Duration) -> UsageTotals {
+        let parts = self
+            .parts
+            .iter()
+            .filter(|(begun, _)| begun.elapsed().saturating_sub(BUCKET) < range);
+        let lasted = parts.clone().next().map(|(begun, _)| begun.elapsed());
         let mut totals = UsageTotals {
             lasted: lasted.unwrap_or_default(),
             sums: HashMap::new(),
         };
-        for (key, sum) in self.parts.iter().flat_map(|(_, sums)| sums) {
+        for (key, sum) in parts.flat_map(|(_, sums)| sums) {
             totals.sums.entry(key.clone()).or_default().add(sum, 1.0);
         }
         totals
@@ -128,7 +133,7 @@ mod tests {
             hour.add(&key(0), &GroupTotals::new(1, 100), 1.0);
             hour.add(&key(number), &GroupTotals::new(1, 1), 1.0);
         }
-        let sums = hour.totals().sums;
+        let sums = hour.totals(Duration::MAX).sums;
         assert!(sums.len() <= KEYS_MAX, "{}", sums.len());
         assert_eq!(sums[&key(0)].items, 3.0 * KEYS_MAX as f64 + 1.0);
     }

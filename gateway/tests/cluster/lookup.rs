@@ -111,6 +111,13 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
             .await;
         }
     }
+    for path in ["/", "/?node=node-0", "/cost"] {
+        until("every member reports its totals", async || {
+            let page = nodes[2].get(path).await;
+            page.contains("Whole cluster") && !page.contains("did not respond")
+        })
+        .await;
+    }
     let page = nodes[2].get("/clustering?q=team-a").await;
     assert!(page.contains("id=\"holders\""), "{page}");
 }

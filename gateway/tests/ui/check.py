@@ -18,6 +18,7 @@ import threading
 import time
 import urllib.request
 import zipfile
+from collections.abc import Callable
 
 from browser import Browser, Page
 
@@ -33,6 +34,7 @@ PAGES = {
     "component": "/component/prometheus.scrape.shop",
     "inside": "/component/pipe.traces/otelcol.exporter.otlphttp.tempo",
     "destination": "/component/prometheus.remote_write.mimir",
+    "reference": "/reference/prometheus.relabel",
     "queues": "/queues",
     "choice": "/live",
     "live": "/live/otelcol.receiver.otlp.apps",
@@ -281,6 +283,22 @@ def attempt(page, origin, see):
     see("tried")
 
 
+def explain(page: Page, origin: str, see: Callable[[str], None]) -> None:
+    """Searches for missing data, and opens a dead letter."""
+    for name, query, expected in [
+        ("missing-rule", "10.0.4.3", "because the whole value"),
+        ("missing-metric", "go_threads", "of prometheus.relabel.trim drops it"),
+        ("missing-files", "nonexistent", "No file matches /nonexistent/*.log"),
+    ]:
+        page.open(f"{origin}/missing?q={query}")
+        page.until(f"document.body.textContent.includes({json.dumps(expected)})")
+        see(name)
+    page.open(origin + "/queues")
+    page.open(page.run("document.querySelector('a[href*=\"/dead-letter?\"]').href"))
+    page.until("document.querySelector('pre').textContent.includes('alert(')")
+    see("dead-letter")
+
+
 def use(page, origin, otlp, profiles, see):
     """Tests the interactive features."""
     page.open(origin + "/graph")
@@ -292,6 +310,7 @@ def use(page, origin, otlp, profiles, see):
     watch(page, origin, otlp, profiles, see)
     attempt(page, origin, see)
     pause(page, origin, see)
+    explain(page, origin, see)
     page.open(origin + "/queues")
     button = "document.querySelector('form[action*=\"/queues/remove?id\"] button')"
     page.until(f"{button} !== null")

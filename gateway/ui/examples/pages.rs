@@ -73,6 +73,7 @@ fn cost() -> CostPage {
         more: 12,
     };
     CostPage {
+        selection: ui::PageSelection::default(),
         lasted: Duration::from_secs(3600),
         parts: vec![
             part(
@@ -134,8 +135,7 @@ fn overview(frame: &PageContext) -> OverviewPage {
             dropped: Vec::new(),
             dead_lettered: vec![("invalid".into(), letters)],
         };
-    OverviewPage {
-        range: None,
+    OverviewPage { dead_letter_nodes: Vec::new(), selection: ui::PageSelection::default(),
         pipeline_problems: vec![HealthProblem {
             state: DisplayState::Waiting,
             component: Some("otelcol.exporter.otlphttp.loki".into()),

@@ -6,7 +6,8 @@ use crate::{DisplayState, PageContext, frame::name, units};
 
 /// The totals for one destination and signal: accepted = delivered + queued + dropped +
 /// dead-lettered.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub struct DestinationAccount {
     /// The component ID, followed by `#endpoint` if it has several endpoints.
     pub destination: String,

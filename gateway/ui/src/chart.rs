@@ -17,7 +17,7 @@ const POINTS_MAX: usize = 60;
 const SPANS: [u64; 6] = [60, 120, 300, 900, 1800, 3600];
 
 /// Values at equal intervals, oldest first.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct TimeSeries(pub Vec<f64>);
 
 /// A chart's time range and the number of values per point.

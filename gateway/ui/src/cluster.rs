@@ -3,15 +3,15 @@
 use maud::{Markup, html};
 
 use crate::{
-    DisplayState, OwnerQuery, PageContext,
+    CostOrder, DisplayState, OwnerQuery, PageContext,
     frame::{NavigationTab, nothing, verdict},
-    units,
+    selection, units,
 };
 
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterPage {
-    /// The dead letter's ID.
+    /// The cluster's name.
     pub name: String,
     /// The known members.
     pub members: Vec<MemberRow>,
@@ -28,7 +28,7 @@ pub struct ClusterPage {
 /// A member.
 #[derive(Clone, Debug, Default)]
 pub struct MemberRow {
-    /// The dead letter's ID.
+    /// The node's name.
     pub name: String,
     /// The gossip address.
     pub address: String,
@@ -105,7 +105,7 @@ impl ClusterPage {
                             th.number { "Backlog" } th.number { "Memory" } th.number { "Throughput" }
                         }
                     }
-                    tbody { @for member in &self.members { (member.row()) } }
+                    tbody { @for member in &self.members { (member.row(frame)) } }
                 }
             }
             (self.sought.draw(frame))
@@ -114,7 +114,9 @@ impl ClusterPage {
 }
 
 impl MemberRow {
-    fn row(&self) -> Markup {
+    fn row(&self, frame: &PageContext) -> Markup {
+        let overview =
+            frame.link("/") + &selection::query(Some(&self.name), None, CostOrder::default());
         let (state, word) = match self.state.as_str() {
             "participant" => (DisplayState::Good, "active"),
             "viewer" => (DisplayState::Unknown, "joining"),
@@ -126,7 +128,7 @@ impl MemberRow {
             .unwrap_or(&self.configuration);
         html! {
             tr {
-                td.id { (self.name) @if self.is_self { " " span.label { "this node" } } }
+                td.id { a href=(overview) { (self.name) } @if self.is_self { " " span.label { "this node" } } }
                 td.nowrap { (state.mark()) " " (word) }
                 td.nowrap { (self.address) }
                 td { (self.version) }

@@ -124,7 +124,7 @@ impl ComponentDetails {
             .first()
             .map_or(DisplayState::Unknown, |health| health.state);
         let more = html! {
-            @if !self.purpose.is_empty() { p { (inline_code(&self.purpose)) " Reference: " code { "corten docs " (self.name) } } }
+            @if !self.purpose.is_empty() { p { (inline_code(&self.purpose)) " " a href={ (frame.link("/reference/")) (self.name) } { "Reference" } } }
             @if let Some(health) = self.health.first() {
                 p { (inline_code(&health.message)) " (since " (frame.ago(health.at)) " ago)" }
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 
 use crate::{
-    PageContext,
+    PageContext, PageSelection,
     chart::tenths,
     frame::{NavigationTab, nothing},
     units,
@@ -16,6 +16,8 @@ use crate::{
 pub struct CostPage {
     /// The time covered, at most one hour.
     pub lasted: Duration,
+    /// The selected nodes, time range and order.
+    pub selection: PageSelection,
     /// The tables.
     pub parts: Vec<CostTable>,
 }
@@ -38,7 +40,7 @@ pub struct CostTable {
 pub struct CostEntry {
     /// The name, which may be empty.
     pub name: String,
-    /// `logs`, `metrics`, `profiles` or `traces`.
+    /// `logs`, `metrics`, `profiles`, `traces` or `all`.
     pub signal: String,
     /// The number of items.
     pub items: u64,
@@ -58,15 +60,17 @@ impl CostPage {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
         let content = html! {
-            h1 { "Cost" }
+            div.head.ranges { h1 { "Cost" } (self.selection.range_links(self.selection.range.unwrap_or(3600))) }
+            (self.selection.node_links())
             @if self.parts.is_empty() {
-                (nothing("No destination has received data in the last hour. Results appear within \
+                (nothing("No destination has received data in this time range. Results appear within \
                      a minute of the first data."))
             } @else {
                 p.note {
-                    "Data that this node accepted for its destinations in the last " (units::duration(self.lasted))
+                    "Data accepted for destinations in the last " (units::duration(self.lasted))
                     ". Sizes are uncompressed, and all values are estimated from samples. Counts of series and values include only the sampled batches, so they can be too low."
                 }
+                (self.selection.order_links())
             }
             @for part in &self.parts { (part.table()) }
         };
@@ -153,6 +157,7 @@ mod tests {
         let cost = CostPage {
             lasted: Duration::from_secs(1800),
             parts: vec![part],
+            ..CostPage::default()
         };
         let page = cost.render(&frame());
         for expected in [

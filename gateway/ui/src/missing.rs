@@ -1,10 +1,12 @@
 //! The "Why missing?" page: where a target, metric, log stream, service or trace was seen, and what
 //! dropped it.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 
 use crate::{
-    DisplayState, DisplayStatement, PageContext, TraceReport,
+    DisplayState, DisplayStatement, DisplayValue, PageContext, TraceReport,
     frame::{NavigationTab, name, verdict},
     units,
     value::{code, labels, moment},
@@ -28,6 +30,10 @@ pub struct MissingDataPage {
     pub asked: Vec<ScrapedTarget>,
     /// The matching metrics and services that reached a destination in the last hour.
     pub recent: Vec<RecentData>,
+    /// A matching file pattern without files, and the ID of its component.
+    pub unmatched: Option<(String, String)>,
+    /// Possible causes if the data was not found: items by component ID and outcome.
+    pub losses: BTreeMap<(String, String), u64>,
     /// Whether the results were truncated.
     pub is_cut: bool,
     /// The result of the trace lookup, if the query is a trace ID.
@@ -41,7 +47,7 @@ pub struct RecentData {
     pub label: (String, String),
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
-    /// The estimated number of items in the last hour.
+    /// The estimated number of items in the last hour, or 0 if it is not known.
     pub items: u64,
 }
 
@@ -124,6 +130,7 @@ impl MissingDataPage {
                 (self.relabelled(frame))
                 (self.asked(frame))
                 (self.recent())
+                (self.loss_list(frame))
                 @if self.is_cut { p.note { "Some results are not shown. Refine the search to see them." } }
             }
         };
@@ -132,6 +139,14 @@ impl MissingDataPage {
 
     /// Returns the headline.
     pub(crate) fn sentence(&self) -> (DisplayState, String) {
+        if let Some((pattern, component)) = &self.unmatched
+            && self.recent.is_empty()
+        {
+            return (
+                DisplayState::Bad,
+                format!("No file matches {pattern} in {component}."),
+            );
+        }
         let dropped = self.relabelled.iter().find(|way| way.output.is_none());
         let rule = |way: &RelabelExplanation| way.steps.last().map_or(0, |step| step.number);
         let down = self
@@ -197,7 +212,21 @@ impl MissingDataPage {
                 h2 { "Accepted for destinations in the last hour" }
                 ul.ways {
                     @for data in &self.recent {
-                        li { (labels(std::slice::from_ref(&data.label))) "about " (units::items(data.items, &data.signal)) }
+                        li { (labels(std::slice::from_ref(&data.label))) @if data.items > 0 { "about " (units::items(data.items, &data.signal)) } @else { "seen in " (data.signal) } }
+                    }
+                }
+            }
+        }
+    }
+
+    fn loss_list(&self, frame: &PageContext) -> Markup {
+        html! {
+            @if !self.losses.is_empty() {
+                h2 { "Components that dropped or refused data" }
+                p.note { "These counts cover all data, not only this search." }
+                ul.ways {
+                    @for ((component, outcome), items) in &self.losses {
+                        li { a.id href=(frame.component(component)) { (name(component)) } " " (outcome) ": " (units::items(*items, "")) }
                     }
                 }
             }
@@ -229,7 +258,7 @@ impl MissingDataPage {
                             @for step in &way.steps { (step.draw()) }
                             @match &way.output {
                                 Some(output) => div { (DisplayState::Good.mark()) " kept as " (labels(output)) },
-                                None => div { (DisplayState::Bad.mark()) " dropped" },
+                                None => div { (DisplayState::Bad.mark()) " dropped" (way.cause().unwrap_or_default()) },
                             }
                         }
                     }
@@ -257,6 +286,55 @@ impl MissingDataPage {
                 }
             }
         }
+    }
+}
+
+impl RelabelExplanation {
+    /// Returns the comparison that made the last rule drop the labels.
+    fn cause(&self) -> Option<String> {
+        let (last, earlier) = self.steps.split_last()?;
+        let DisplayStatement::Block { body, .. } = last.rule.first()? else {
+            return None;
+        };
+        let argument = |wanted: &str| {
+            body.iter().find_map(|statement| match statement {
+                DisplayStatement::Attribute(name, value) if name == wanted => Some(value),
+                _ => None,
+            })
+        };
+        let verb = match text(argument("action")?)? {
+            "keep" => "does not match",
+            "drop" => "matches",
+            _ => return None,
+        };
+        let DisplayValue::Array(sources) = argument("source_labels")? else {
+            return None;
+        };
+        let mut labels: BTreeMap<&str, &str> = self
+            .labels
+            .iter()
+            .map(|(name, value)| (&**name, &**value))
+            .collect();
+        for (name, value) in earlier.iter().flat_map(|step| &step.changed) {
+            labels.insert(name, value.as_deref().unwrap_or_default());
+        }
+        let values: Vec<_> = sources
+            .iter()
+            .filter_map(text)
+            .map(|name| labels.get(name).copied().unwrap_or_default())
+            .collect();
+        let value = values.join(argument("separator").and_then(text).unwrap_or(";"));
+        let regex = argument("regex").and_then(text).unwrap_or("(.*)");
+        Some(format!(
+            ", because the whole value {value:?} {verb} {regex:?}"
+        ))
+    }
+}
+
+fn text(value: &DisplayValue) -> Option<&str> {
+    match value {
+        DisplayValue::Text(text) => Some(text),
+        _ => None,
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use maud::{Markup, html};
 
 use crate::{
-    DestinationAccount, DisplayState, PageContext, account,
+    DestinationAccount, DisplayState, PageContext, PageSelection, account,
     chart::{ChartRange, TimeSeries},
     frame::{NavigationTab, name, nothing, verdict},
     units,
@@ -17,11 +17,9 @@ const ROOM_SHORT: Duration = Duration::from_secs(3600);
 /// Number of problems shown without expanding the list. The rest usually have the same cause.
 const PROBLEMS_SHOWN: usize = 6;
 
-/// The time ranges that can be selected for the charts, in seconds.
-const RANGES: [(u64, &str); 3] = [(300, "5 min"), (900, "15 min"), (3600, "1 h")];
-
-/// The data for the overview page.
-#[derive(Clone, Debug, Default)]
+/// The data for the overview page. Cluster members exchange it as JSON, so field names must stay.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub struct OverviewPage {
     /// The current problems.
     pub pipeline_problems: Vec<HealthProblem>,
@@ -36,18 +34,21 @@ pub struct OverviewPage {
     pub flows: Vec<SignalFlow>,
     /// The interval between the values of a [`SignalFlow`].
     pub interval: Duration,
-    /// The time range of the charts. By default, they show all available history.
-    pub range: Option<Duration>,
+    /// The selected nodes and time range.
+    #[serde(skip)]
+    pub selection: PageSelection,
     /// The delivery totals by destination and signal.
     pub accounts: Vec<DestinationAccount>,
     /// The WAL's disk usage.
     pub room: DiskCapacity,
     /// The number of items currently stored as dead letters.
     pub dead_letters: u64,
+    /// The members that store them, if the page covers several.
+    pub dead_letter_nodes: Vec<String>,
 }
 
 /// A problem with the node or a component.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct HealthProblem {
     /// The severity.
     pub state: DisplayState,
@@ -60,7 +61,8 @@ pub struct HealthProblem {
 }
 
 /// The rates and backlog of one signal over the last hour.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub struct SignalFlow {
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
@@ -77,7 +79,8 @@ pub struct SignalFlow {
 }
 
 /// The WAL's disk usage and remaining capacity.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub struct DiskCapacity {
     /// Bytes queued for destinations.
     pub owed: u64,
@@ -93,10 +96,11 @@ impl OverviewPage {
     pub fn render(&self, frame: &PageContext) -> String {
         let (state, sentence) = self.sentence();
         let content = html! {
+            (self.selection.node_links())
             (verdict(state, &sentence, &self.more()))
             (self.summary_tiles(frame))
             @if self.problems().next().is_some() || self.dead_letters > 0 { (self.problem_list(frame)) }
-            (self.charts(frame))
+            (self.charts())
             section {
                 h2 { "Delivery" }
                 @if self.accounts.is_empty() {
@@ -192,12 +196,12 @@ impl OverviewPage {
         let healthy = match self
             .pipeline_problems
             .iter()
-            .filter(|problem| problem.component.is_some() && problem.state != DisplayState::Paused)
+            .filter(|problem| problem.component.is_some() && problem.state == DisplayState::Bad)
             .count()
         {
             0 => format!("{} components are running", self.components),
-            1 => format!("1 of {} components is failing", self.components),
-            ill => format!("{ill} of {} components are failing", self.components),
+            1 => format!("1 of {} components is unhealthy", self.components),
+            ill => format!("{ill} of {} components are unhealthy", self.components),
         };
         let cluster = match self.members {
             None => String::new(),
@@ -244,6 +248,7 @@ impl OverviewPage {
                             div {
                                 a.id href=(frame.link("/queues#dead-letters")) { "Dead letters" }
                                 p { "Destinations rejected " (units::items(self.dead_letters, "")) "." }
+                                @if !self.dead_letter_nodes.is_empty() { p { "See the Queues page on " (self.dead_letter_nodes.join(", ")) "." } }
                             }
                         }
                     }
@@ -258,11 +263,12 @@ impl OverviewPage {
         }
     }
 
-    fn charts(&self, frame: &PageContext) -> Markup {
+    fn charts(&self) -> Markup {
         let known = self.flows.iter().map(|flow| flow.queued.0.len()).max();
         let chosen = self
+            .selection
             .range
-            .map(|range| (range.as_secs().min(3600) / self.interval.as_secs().max(1)) as usize);
+            .map(|range| (range.min(3600) / self.interval.as_secs().max(1)) as usize);
         let span = ChartRange::of(chosen.or(known).unwrap_or_default(), self.interval);
         let title = match span.seconds {
             3600 => "The last hour".to_owned(),
@@ -273,12 +279,7 @@ impl OverviewPage {
             section {
                 div.head.ranges {
                     h2 { (title) }
-                    nav aria-label="Time range" {
-                        @for (seconds, name) in RANGES {
-                            a href={ (frame.link("/")) "?range=" (seconds) }
-                                aria-current=[(span.seconds == seconds).then_some("true")] { (name) }
-                        }
-                    }
+                    (self.selection.range_links(span.seconds))
                 }
                 @if self.flows.is_empty() {
                     (nothing("No data has been received yet."))

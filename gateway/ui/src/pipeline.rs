@@ -48,6 +48,10 @@ pub struct PipelineNode {
     pub message: String,
     /// Items received per second, or emitted for a source. `None` if it handles no data.
     pub rate: Option<f64>,
+    /// The number of targets that it exports, if it exports any.
+    pub targets: Option<usize>,
+    /// The number of items that it has dropped.
+    pub dropped: u64,
     /// The local IDs of the components that it sends data to.
     pub sends_to: Vec<String>,
     /// The IDs of the modules that it contains.
@@ -57,10 +61,9 @@ pub struct PipelineNode {
 /// A graph up to this width is scaled to fit. A wider one scrolls.
 const WIDTH_FITTED: f64 = 1700.0;
 
-/// Approximate character limits for a node's label with and without a rate, and for its type.
-/// Wide fonts are clipped.
-const LABEL_WITH_RATE_MAX: usize = 19;
-const LABEL_MAX: usize = 25;
+/// Approximate character limits for a node's label with its figures, and for its type. Wide fonts
+/// are clipped.
+const LABEL_MAX: usize = 26;
 const NAME_MAX: usize = 31;
 
 impl PipelinePage {
@@ -214,7 +217,7 @@ impl PipelinePage {
         html! {
             div.scroll {
                 table.components #components {
-                    thead { tr { th { "Component" } th.number { "Items/s" } th { "Health" } } }
+                    thead { tr { th { "Component" } th.number { "Items/s" } th.number { "Targets" } th.number { "Dropped" } th { "Health" } } }
                     tbody {
                         @for node in self.nodes.iter().filter(|node| node.matches(&self.search)) {
                             tr {
@@ -229,6 +232,8 @@ impl PipelinePage {
                                     }
                                 }
                                 td.number { (node.rate.map(units::short).unwrap_or_default()) }
+                                td.number { @if let Some(targets) = node.targets { (targets) } }
+                                td.number { @if node.dropped > 0 { (units::short(node.dropped as f64)) } }
                                 td { @if node.state != DisplayState::Good { (node.message) } }
                             }
                         }
@@ -271,6 +276,24 @@ impl PipelineNode {
             .all(|word| texts.iter().any(|text| text.contains(word)))
     }
 
+    /// Returns the target count, or the rate and the drops.
+    fn figures(&self) -> String {
+        let direction = if self.state == DisplayState::Good {
+            ""
+        } else {
+            "in "
+        };
+        match (self.targets, self.rate.map(units::short), self.dropped) {
+            (Some(1), ..) => "1 target".to_owned(),
+            (Some(targets), ..) => format!("{targets} targets"),
+            (None, None, _) => String::new(),
+            (None, Some(rate), 0) => format!("{direction}{rate}/s"),
+            (None, Some(rate), dropped) => {
+                format!("{rate}/s, {} dropped", units::short(dropped as f64))
+            }
+        }
+    }
+
     /// Renders the node. A component with a single module links to that module's graph.
     fn draw(&self, frame: &PageContext, x: f64, y: f64, search: &str) -> Markup {
         let address = match self.modules.as_slice() {
@@ -287,18 +310,21 @@ impl PipelineNode {
             _ if !self.modules.is_empty() => Some("module"),
             _ => None,
         };
-        let (room, clip) = match self.rate {
-            Some(_) => (LABEL_WITH_RATE_MAX, "url(#s)"),
-            None => (LABEL_MAX, "url(#l)"),
-        };
         let is_good = self.state == DisplayState::Good;
+        let figures = self.figures();
+        let room = LABEL_MAX.saturating_sub(figures.chars().count());
+        let clip = if figures.is_empty() {
+            "url(#l)"
+        } else {
+            "url(#s)"
+        };
         html! {
             a href=(address) class=[class] transform=(format!("translate({} {})", x.round(), y.round())) {
                 title { (self.local) @if !is_good { ": " (self.message) } }
                 use href="#n" {}
                 @if !is_good { g.(self.state.class()) transform="translate(-6 -5)" { (self.state.shape()) } }
                 text x="11" y="18" clip-path="url(#l)" { (cut(&self.name, NAME_MAX)) }
-                @if let Some(rate) = self.rate { text.r x="194" y="33" { @if !is_good { "in " } (units::short(rate)) "/s" } }
+                @if !figures.is_empty() { text.r x="194" y="33" { (figures) } }
                 text.t x="11" y="33" clip-path=(clip) { (cut(&self.label, room)) }
             }
         }

@@ -39,13 +39,13 @@ pub struct QueueRow {
     pub tenant: String,
     /// The number of queued items.
     pub items: u64,
-    /// Stored bytes delivered per second, over the last minute.
+    /// The stored size of the queued items.
     pub bytes: u64,
     /// When the oldest queued item was accepted.
     pub oldest: Option<SystemTime>,
-    /// Items delivered per second, over the last minute.
+    /// Items delivered per second, over the last two minutes.
     pub items_rate: f64,
-    /// Stored bytes delivered per second, over the last minute.
+    /// Stored bytes delivered per second, over the last two minutes.
     pub bytes_rate: f64,
     /// The fraction of the queue's budget in use, if it has a budget.
     pub used: Option<f64>,
@@ -149,7 +149,7 @@ impl QueuesPage {
                             th.number { "Items" }
                             th.number { "Size" }
                             th.number { "Oldest" }
-                            th.number title="Over the last minute" { "Delivered" }
+                            th.number title="Over the last two minutes" { "Delivered" }
                             th { "Capacity" }
                             th { "State" }
                         }
@@ -177,7 +177,7 @@ impl QueuesPage {
         html! {
             section.letters {
                 div.head {
-                    h3 { a.id href=(frame.component(component(destination))) { (name(destination)) } " rejected " (units::whole(items)) " items" }
+                    h3 { a.id href=(frame.component(component(destination))) { (name(destination)) } " rejected " (units::items(items, "")) }
                     (actions(frame, &all, "all"))
                 }
                 div.scroll {
@@ -318,7 +318,10 @@ impl DeadLetterRow {
             tr {
                 td { (self.words) " " span.label { (self.reason) } }
                 td {
-                    (units::items(self.items, &self.signal)) ", " (units::bytes(self.bytes))
+                    a href={ (frame.link("/queues/dead-letter")) "?id=" (escaped(&self.id)) "&component=" (escaped(&self.destination)) } {
+                        (units::items(self.items, &self.signal))
+                    }
+                    ", " (units::bytes(self.bytes))
                     @if !self.tenant.is_empty() { p.note { "of " (self.tenant) } }
                 }
                 td.nowrap { (frame.ago(self.refused)) " ago" }

@@ -42,7 +42,7 @@ pub(super) async fn page(
     let mut view = detail.view;
     with_remote(&mut view);
     let mut accounts = app.services().ledger().accounts();
-    let rates = app.rates(std::slice::from_ref(&view), &accounts);
+    let rates = app.rates(std::slice::from_ref(&view));
     let rates = Signal::ALL.into_iter().zip(rates.into_iter().flatten());
     accounts.retain(|account| owner(&account.component) == &*view.id);
     let around = |names: &[String]| neighbours(&views, view.module_id(), names);
@@ -56,7 +56,7 @@ pub(super) async fn page(
         health: waits(&accounts)
             .filter(|_| view.health.state == HealthState::Healthy)
             .into_iter()
-            .chain(detail.healths.into_iter().map(change))
+            .chain(history(detail.healths))
             .collect(),
         rates: rates
             .filter(|(_, rate)| *rate > 0.0)
@@ -79,6 +79,22 @@ pub(super) async fn page(
         can_be_tried: App::can_be_tried(&view.name),
     };
     visit.answer(details.render(&visit.frame))
+}
+
+/// Shows the reference of a component type.
+pub(super) async fn reference_page(visit: PageRequest, Path(name): Path<String>) -> Response {
+    let Some(definition) = App::definition(&name) else {
+        return visit.missing("No component type has this name.");
+    };
+    let text = reference::terminal::plain_text(&reference::component(definition));
+    visit.answer(visit.frame.reference(&name, &text))
+}
+
+/// Omits the exits of earlier instances, which were replaced because their arguments changed.
+fn history(newest_first: impl IntoIterator<Item = Health>) -> impl Iterator<Item = HealthChange> {
+    let all = newest_first.into_iter().enumerate();
+    all.filter(|(index, health)| *index == 0 || health.state != HealthState::Exited)
+        .map(|(_, health)| change(health))
 }
 
 fn source(block: Option<BlockSource>, name: &str) -> SourceExcerpt {

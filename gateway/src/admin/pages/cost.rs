@@ -1,86 +1,238 @@
 //! The cost page: the largest sources of data, estimated by sampling what destinations accept.
 
-use std::collections::HashMap;
+use std::{cmp::Ordering, collections::BTreeMap, time::Duration};
 
-use axum::response::Response;
-use ui::{CostEntry, CostPage, CostTable};
+use axum::{extract::Query, response::Response};
+use serde::{Deserialize, Serialize};
+use ui::{CostEntry, CostOrder, CostPage, CostTable, PageSelection};
 
 use super::PageRequest;
 use crate::{
-    admin::redact,
+    admin::{
+        peer_queries::{PeerQuery, query_selected},
+        redact,
+    },
+    app::App,
     usage::{GroupTotals, UsageDimension, UsageKey, rule},
 };
 
 /// Maximum number of rows per table.
 const SHOWN: usize = 20;
 
-pub(super) async fn page(visit: PageRequest) -> Response {
-    let totals = visit.app.usage().totals();
-    let cost = CostPage {
-        lasted: totals.lasted,
-        parts: parts(&totals.sums),
-    };
-    visit.answer(cost.render(&visit.frame))
+/// Number of rows per table that each node reports. It exceeds [`SHOWN`], because a row can rank
+/// higher in the cluster than on one node.
+const REPORTED: usize = 60;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum TableKind {
+    ServiceTotals,
+    Services,
+    Metrics,
+    Labels,
+    Tenants,
 }
 
-fn parts(sums: &HashMap<UsageKey, GroupTotals>) -> Vec<CostTable> {
-    let of_tenants = sums
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct RowKey {
+    name: String,
+    signal: String,
+    /// The component type and the text of a rule that drops the data.
+    rule: Option<(String, String)>,
+}
+
+type Tables = BTreeMap<TableKind, BTreeMap<RowKey, GroupTotals>>;
+
+/// The largest sources of data on one node.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct NodeCost {
+    lasted: Duration,
+    bytes: f64,
+    rows: Vec<(TableKind, RowKey, GroupTotals)>,
+    /// The number of rows of each table before truncation.
+    lengths: BTreeMap<TableKind, usize>,
+}
+
+pub(super) async fn page(
+    visit: PageRequest,
+    Query(mut selection): Query<PageSelection>,
+) -> Response {
+    let query = PeerQuery::Cost {
+        seconds: selection.range.unwrap_or(u64::MAX),
+        order: selection.sort,
+    };
+    let nodes = query_selected(&visit.app, &query, &mut selection).await;
+    visit.answer(merge(nodes.into_values().collect(), selection).render(&visit.frame))
+}
+
+/// Returns this node's rows for the last `seconds`.
+pub(in crate::admin) fn node_cost(app: &App, seconds: u64, order: CostOrder) -> NodeCost {
+    let totals = app.usage().totals_within(Duration::from_secs(seconds));
+    let (mut tables, mut bytes) = (Tables::new(), 0.0);
+    for (key, sum) in totals
+        .sums
         .iter()
-        .filter(|(key, _)| key.kind == UsageDimension::Tenant);
-    let (tenants, whole) = of_tenants.fold((0, 0.0), |(tenants, bytes), (_, sum)| {
-        (tenants + 1, bytes + sum.bytes)
+        .filter(|(key, _)| &*key.name != protos::prometheus::NAME)
+    {
+        let row = row_key(key);
+        let kind = match key.kind {
+            UsageDimension::Service(_) => {
+                let total = RowKey {
+                    name: row.name.clone(),
+                    signal: "all".to_owned(),
+                    rule: None,
+                };
+                add(&mut tables, TableKind::ServiceTotals, total, sum);
+                TableKind::Services
+            }
+            UsageDimension::Metric => TableKind::Metrics,
+            UsageDimension::Label | UsageDimension::Resource => TableKind::Labels,
+            UsageDimension::Tenant => {
+                bytes += sum.bytes;
+                TableKind::Tenants
+            }
+        };
+        add(&mut tables, kind, row, sum);
+    }
+    let lengths = tables
+        .iter()
+        .map(|(kind, rows)| (*kind, rows.len()))
+        .collect();
+    let rows = tables.into_iter().flat_map(|(kind, rows)| {
+        sorted(rows, order)
+            .take(REPORTED)
+            .map(move |(key, sum)| (kind, key, sum))
     });
-    let part = |title: &str, count_heading: &str, is_meant: &dyn Fn(UsageDimension) -> bool| {
-        let meant = sums
+    NodeCost {
+        lasted: totals.lasted,
+        bytes,
+        rows: rows.collect(),
+        lengths,
+    }
+}
+
+fn row_key(key: &UsageKey) -> RowKey {
+    RowKey {
+        name: redact::text(&key.name).into_owned(),
+        signal: key.signal.to_string(),
+        rule: rule(key).map(|rule| {
+            (
+                rule.component.to_owned(),
+                redact::text(&rule.text).into_owned(),
+            )
+        }),
+    }
+}
+
+fn add(tables: &mut Tables, kind: TableKind, key: RowKey, sum: &GroupTotals) {
+    tables
+        .entry(kind)
+        .or_default()
+        .entry(key)
+        .or_default()
+        .add(sum, 1.0);
+}
+
+fn sorted(
+    rows: BTreeMap<RowKey, GroupTotals>,
+    order: CostOrder,
+) -> impl Iterator<Item = (RowKey, GroupTotals)> {
+    let mut rows: Vec<_> = rows.into_iter().collect();
+    rows.sort_by(|(_, a), (_, b)| {
+        let first = match order {
+            CostOrder::Cardinality => b.values.estimate().cmp(&a.values.estimate()),
+            CostOrder::Items => b.items.total_cmp(&a.items),
+            CostOrder::Size => Ordering::Equal,
+        };
+        first.then(b.bytes.total_cmp(&a.bytes))
+    });
+    rows.into_iter()
+}
+
+fn merge(mut nodes: Vec<NodeCost>, selection: PageSelection) -> CostPage {
+    let mut tables = Tables::new();
+    for (kind, key, sum) in nodes.iter_mut().flat_map(|node| node.rows.drain(..)) {
+        add(&mut tables, kind, key, &sum);
+    }
+    let bytes: f64 = nodes.iter().map(|node| node.bytes).sum();
+    let parts = tables.into_iter().map(|(kind, rows)| {
+        let (title, count_heading) = match kind {
+            TableKind::ServiceTotals => ("Services", ""),
+            TableKind::Services => ("Services by signal", ""),
+            TableKind::Metrics => ("Metrics", "Series"),
+            TableKind::Labels => ("Labels", "Values"),
+            TableKind::Tenants => ("Tenants", ""),
+        };
+        let lengths = nodes
             .iter()
-            .filter(|(key, _)| is_meant(key.kind) && &*key.name != protos::prometheus::NAME);
-        let mut meant: Vec<(&UsageKey, &GroupTotals)> = meant.collect();
-        // Metrics are billed by series, so cardinality ranks above size.
-        meant.sort_by(|(one, a), (other, b)| {
-            let by_count = b.values.estimate().cmp(&a.values.estimate());
-            by_count
-                .then(b.bytes.total_cmp(&a.bytes))
-                .then(one.cmp(other))
-        });
+            .filter_map(|node| node.lengths.get(&kind).copied());
         CostTable {
             title: title.to_owned(),
             count_heading: count_heading.to_owned(),
-            more: meant.len().saturating_sub(SHOWN),
-            spenders: meant
-                .into_iter()
+            more: lengths.fold(rows.len(), usize::max).saturating_sub(SHOWN),
+            spenders: sorted(rows, selection.sort)
                 .take(SHOWN)
-                .map(|(key, sum)| spender(key, sum, whole))
+                .map(|(key, sum)| entry(key, &sum, bytes))
                 .collect(),
         }
-    };
-    let mut parts = vec![
-        part("Services", "", &|kind| {
-            matches!(kind, UsageDimension::Service(_))
-        }),
-        part("Metrics", "Series", &|kind| kind == UsageDimension::Metric),
-        part("Labels", "Values", &is_label),
-    ];
-    if tenants > 1 {
-        parts.push(part("Tenants", "", &|kind| kind == UsageDimension::Tenant));
+    });
+    CostPage {
+        lasted: nodes
+            .iter()
+            .map(|node| node.lasted)
+            .max()
+            .unwrap_or_default(),
+        parts: parts.collect(),
+        selection,
     }
-    parts.retain(|part| !part.spenders.is_empty());
-    parts
 }
 
-fn is_label(kind: UsageDimension) -> bool {
-    matches!(kind, UsageDimension::Label | UsageDimension::Resource)
-}
-
-fn spender(key: &UsageKey, sum: &GroupTotals, whole: f64) -> CostEntry {
-    let rule = rule(key);
+fn entry(key: RowKey, sum: &GroupTotals, whole: f64) -> CostEntry {
+    let (component, rule) = key.rule.unzip();
     CostEntry {
-        name: redact::text(&key.name).into_owned(),
-        signal: key.signal.to_string(),
+        name: key.name,
+        signal: key.signal,
         items: sum.items as u64,
         bytes: sum.bytes as u64,
         share: if whole > 0.0 { sum.bytes / whole } else { 0.0 },
         values: Some(sum.values.estimate()),
-        component: rule.as_ref().map(|rule| rule.component.to_owned()),
-        rule: rule.map(|rule| redact::text(&rule.text).into_owned()),
+        component,
+        rule,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_of_all_nodes_are_added_before_they_are_sorted() {
+        let row = |name: &str, items, bytes| {
+            let key = RowKey {
+                name: name.into(),
+                signal: "logs".into(),
+                rule: None,
+            };
+            (TableKind::Services, key, GroupTotals::new(items, bytes))
+        };
+        let node = |other| NodeCost {
+            lasted: Duration::ZERO,
+            bytes: 100.0,
+            rows: vec![row(other, 9, 60), row("shop", 1, 40)],
+            lengths: BTreeMap::new(),
+        };
+        for (sort, expected) in [
+            (CostOrder::Size, ("shop", 0.4)),
+            (CostOrder::Items, ("a", 0.3)),
+        ] {
+            let page = merge(
+                vec![node("a"), node("b")],
+                PageSelection {
+                    sort,
+                    ..PageSelection::default()
+                },
+            );
+            let first = &page.parts[0].spenders[0];
+            assert_eq!((first.name.as_str(), first.share), expected);
+        }
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::{extract::Query, response::Response};
+use common::files::Glob;
 use protos::prometheus::LabelSet;
 use serde::Deserialize;
 use syntax::{FromValue, Object, Value};
@@ -34,7 +35,8 @@ pub(super) struct SearchQuery {
 }
 
 pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) -> Response {
-    let mut words = SearchTerms::new(&search.q);
+    let terms = missing_data::terms(&search.q);
+    let mut words = SearchTerms::new(&terms);
     let mut page = MissingDataPage {
         query: search.q,
         ..MissingDataPage::default()
@@ -56,6 +58,10 @@ pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) 
         page.recent = missing_data::recent(&visit.app, |label, name| {
             words.are_in([(label, name)].into_iter())
         });
+        if page.recent.is_empty() {
+            page.recent = missing_data::recent_labels(&visit.app, &terms);
+        }
+        page.unmatched = unmatched_patterns(&visit.app, &nodes, &words).await;
         // Problems come first.
         page.asked
             .sort_by_key(|asked| std::cmp::Reverse(asked.state));
@@ -74,17 +80,47 @@ pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) 
         page.recent.truncate(SHOWN_MAX);
         explain(&visit.app, &mut page.relabelled).await;
         let is_exact = |data: &RecentData| {
-            page.query
+            terms
                 .split_whitespace()
                 .any(|term| term.rsplit('=').next() == Some(&data.label.1))
         };
         let has_targets =
             !(page.found.is_empty() && page.relabelled.is_empty() && page.asked.is_empty());
         if !has_targets && !page.recent.iter().any(is_exact) {
-            page.relabelled = missing_data::dropped(&visit.app, &page.query).await;
+            page.relabelled = missing_data::dropped(&visit.app, &terms).await;
+            page.losses = missing_data::losses(&visit.app);
         }
     }
     visit.answer(page.render(&visit.frame))
+}
+
+/// Returns a file pattern and its component, if the terms match only patterns without files.
+async fn unmatched_patterns(
+    app: &App,
+    nodes: &[ComponentValues],
+    words: &SearchTerms,
+) -> Option<(String, String)> {
+    let mut matchers = app.engine().values("path_targets").await;
+    matchers.extend(app.remote().values("path_targets").await);
+    let mut patterns = Vec::new();
+    for node in matchers.iter().chain(nodes) {
+        for target in targets(node.argument.as_ref()) {
+            if let Some(path) = target
+                .get("__path__")
+                .filter(|_| words.are_in(target.iter()))
+            {
+                patterns.push((path.to_owned(), node.id.to_string()));
+            }
+        }
+    }
+    let search = tokio::task::spawn_blocking(move || {
+        let has_files = |(path, _): &(String, String)| {
+            Glob::new(path).is_ok_and(|glob| !glob.files().is_empty())
+        };
+        let is_unmatched = patterns.len() <= SHOWN_MAX && !patterns.iter().any(has_files);
+        patterns.into_iter().next().filter(|_| is_unmatched)
+    });
+    search.await.ok()?
 }
 
 /// Search terms, all of which must occur in the labels.

@@ -1,6 +1,6 @@
 //! Looks for metrics, log streams and services, as opposed to targets, for the "Why missing?" page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ui::{DisplayStatement, DisplayValue, RecentData, RelabelExplanation, RelabelStep};
 
@@ -31,6 +31,60 @@ pub(super) fn recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Vec<Rec
             .then(one.label.cmp(&other.label))
     });
     found
+}
+
+/// Rewrites a selector such as `up{job="a"}` as search terms.
+pub(super) fn terms(query: &str) -> String {
+    if query.contains("=\"") {
+        query.replace(['{', '}', ','], " ").replace('"', "")
+    } else {
+        query.to_owned()
+    }
+}
+
+/// Returns the `label=value` terms of `query` if each of them reached a destination, which finds
+/// log streams by any label.
+pub(super) fn recent_labels(app: &App, query: &str) -> Vec<RecentData> {
+    let totals = app.usage().totals();
+    let find = |term: &str| {
+        let (label, value) = term
+            .split_once('=')
+            .unwrap_or((protos::prometheus::NAME, term));
+        let found = totals.sums.iter().filter(|(key, sum)| match key.kind {
+            UsageDimension::Label | UsageDimension::Resource => {
+                &*key.name == label && sum.values.contains(value)
+            }
+            UsageDimension::Metric => label == protos::prometheus::NAME && &*key.name == value,
+            _ => false,
+        });
+        let signals: BTreeSet<_> = found.map(|(key, _)| key.signal.as_str()).collect();
+        (!signals.is_empty()).then(|| RecentData {
+            label: (label.to_owned(), value.to_owned()),
+            signal: Vec::from_iter(signals).join(", "),
+            items: 0,
+        })
+    };
+    query
+        .split_whitespace()
+        .map(find)
+        .collect::<Option<_>>()
+        .unwrap_or_default()
+}
+
+/// Returns the number of items that components dropped or refused, by component and reason.
+pub(super) fn losses(app: &App) -> BTreeMap<(String, String), u64> {
+    let mut losses = BTreeMap::new();
+    for account in app.services().ledger().accounts() {
+        for (outcome, reasons) in [("dropped", &account.dropped), ("refused", &account.refused)] {
+            for (reason, items) in reasons.iter().filter(|(_, items)| **items > 0) {
+                let what = format!("{outcome} {} ({reason})", account.signal);
+                *losses
+                    .entry((super::owner(&account.component).to_owned(), what))
+                    .or_default() += items;
+            }
+        }
+    }
+    losses
 }
 
 /// Returns the relabel components that would drop a series or stream with the labels in `query`.

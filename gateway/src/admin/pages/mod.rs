@@ -3,8 +3,10 @@
 
 mod batch;
 mod cluster;
+mod cluster_totals;
 mod component;
 mod cost;
+mod dead_letter;
 mod live;
 mod manage_queue;
 mod missing;
@@ -18,6 +20,7 @@ mod trial;
 mod trial_files;
 mod value;
 
+pub(super) use cost::node_cost;
 pub(super) use overview::overview;
 
 use std::{convert::Infallible, io::Write, sync::Arc, time::SystemTime};
@@ -93,7 +96,9 @@ pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
         .route(&at("/graph/{*module}"), get(pipeline::inside))
         .route(&at("/remotecfg"), get(pipeline::remote))
         .route(&at("/component/{*id}"), get(component::page))
+        .route(&at("/reference/{name}"), get(component::reference_page))
         .route(&at("/queues"), get(queues::page))
+        .route(&at("/queues/dead-letter"), get(dead_letter::page))
         .route(&at("/queues/replay"), post(queues::replay))
         .route(&at("/queues/remove"), post(queues::remove))
         .route(&at("/queues/manage"), get(manage_queue::page))

@@ -3,15 +3,18 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{extract::Query, response::Response};
-use serde::Deserialize;
+
 use ui::{
-    DestinationAccount, DiskCapacity, DisplayState, HealthProblem, OverviewPage, SignalFlow,
-    TimeSeries,
+    DestinationAccount, DiskCapacity, DisplayState, HealthProblem, OverviewPage, PageSelection,
+    SignalFlow, TimeSeries,
 };
 
-use super::{PageRequest, StallReason, owner, state};
+use super::{PageRequest, StallReason, cluster_totals, owner, state};
 use crate::{
-    admin::redact,
+    admin::{
+        peer_queries::{PeerQuery, query_selected},
+        redact,
+    },
     app::App,
     batch::Signal,
     delivery::DeadLetters,
@@ -33,22 +36,16 @@ const RATE_ROWS_MIN: usize = 24;
 /// soon after an incident.
 const FAILURE_RATE_ROWS: usize = 12;
 
-#[derive(Deserialize)]
-pub(super) struct OverviewParameters {
-    /// The time range of the charts, in seconds.
-    range: Option<u64>,
-}
-
 pub(super) async fn page(
     visit: PageRequest,
-    Query(parameters): Query<OverviewParameters>,
+    Query(mut selection): Query<PageSelection>,
 ) -> Response {
-    let mut overview = overview(&visit.app).await;
-    overview.range = parameters.range.map(Duration::from_secs);
+    let nodes = query_selected(&visit.app, &PeerQuery::Overview, &mut selection).await;
+    let overview = cluster_totals::sum(nodes, &visit.frame.node, selection);
     visit.answer(overview.render(&visit.frame))
 }
 
-/// Collects the data of the overview page, which the status API also returns.
+/// Collects this node's data for the overview page, which the status API also returns.
 pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
     let views = app.components().await;
     let accounts = app.services().ledger().accounts();
@@ -65,7 +62,8 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
         }),
         flows: flows(&history),
         interval: INTERVAL,
-        range: None,
+        selection: PageSelection::default(),
+        dead_letter_nodes: Vec::new(),
         accounts: destinations(&views, &accounts),
         room: room(app, &history),
         dead_letters: DeadLetters::new(app.services().log().clone())
@@ -222,7 +220,7 @@ pub(super) fn destinations(
     all.into_values().collect()
 }
 
-fn add(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>) {
+pub(super) fn add(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>) {
     for (reason, items) in reasons {
         match sum.iter_mut().find(|(known, _)| known == reason) {
             Some((_, sum)) => *sum += items,

@@ -7,10 +7,17 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
+use syntax::FromValue;
 use ui::{DisplayState, PipelineNode, PipelinePage};
 
 use super::{PageRequest, StallReason, owner, related_components, state, with_remote};
-use crate::{admin::redact, app::REMOTE, graph::NodeView, ledger::LedgerAccount};
+use crate::{
+    admin::redact,
+    app::{App, REMOTE},
+    discovery::Target,
+    graph::NodeView,
+    ledger::LedgerAccount,
+};
 
 #[derive(Deserialize)]
 pub(super) struct SearchQuery {
@@ -46,8 +53,13 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQue
         return visit.missing("No module has this ID.");
     }
     let accounts = visit.app.services().ledger().accounts();
-    let rates = visit.app.rates(&views, &accounts);
+    let rates = visit.app.rates(&views);
     let waits = waits(&accounts);
+    let targets = target_counts(&visit.app).await;
+    let mut dropped: HashMap<&str, u64> = HashMap::new();
+    for account in &accounts {
+        *dropped.entry(owner(&account.component)).or_default() += account.lost();
+    }
     let condition = |view: &NodeView| match state(view.health.state) {
         DisplayState::Good if waits.contains_key(&*view.id) => {
             let wait = &waits[&*view.id];
@@ -71,6 +83,8 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQue
             state,
             message: redact::text(&message).into_owned(),
             rate: view.can_be_watched.then(|| rates[number].iter().sum()),
+            targets: targets.get(&*view.id).copied(),
+            dropped: dropped.get(&*view.id).copied().unwrap_or_default(),
             sends_to: view.sends_to.clone(),
             modules: view
                 .modules
@@ -85,6 +99,21 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQue
         search: search.q,
     };
     visit.answer(pipeline.render(&visit.frame))
+}
+
+/// Returns the number of targets that each component exports.
+async fn target_counts(app: &App) -> HashMap<String, usize> {
+    let mut nodes = app.engine().exports().await;
+    nodes.extend(app.remote().exports().await);
+    let counts = nodes.iter().filter_map(|(id, exports)| {
+        let exports = exports.as_object()?;
+        let targets = exports.get("targets").or(exports.get("output"))?;
+        Some((
+            id.to_string(),
+            Vec::<Target>::from_value(targets).ok()?.len(),
+        ))
+    });
+    counts.collect()
 }
 
 /// Returns all components in a component's modules. The worst of their states is shown as its own.

@@ -113,6 +113,16 @@ impl Engine {
         })
     }
 
+    /// The exports of all components by ID.
+    pub async fn exports(&self) -> Vec<(Arc<str>, Value)> {
+        let state = self.state.lock().await;
+        state
+            .nodes
+            .values()
+            .map(|node| (node.planned.id.clone(), node.exports.clone()))
+            .collect()
+    }
+
     /// The values of all running components, including one named argument.
     #[boxed]
     pub async fn values(&self, argument: &str) -> Vec<ComponentValues> {

@@ -1,0 +1,101 @@
+//! The page with the payload of a dead letter.
+
+use std::num::NonZeroU64;
+
+use axum::{
+    extract::Query,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use protos::prometheus::Written;
+use serde::Deserialize;
+
+use super::{PageRequest, owner};
+use crate::{
+    admin::{auth::refuse_payloads, redact},
+    app::App,
+    batch::{Batch, BatchContext, OtlpPayload, Payload, PrometheusPayload},
+    delivery::{DeadLetter, DeadLetterSelection, DeadLetters},
+};
+
+/// Maximum number of items shown, as in the live view.
+const SHOWN: u64 = 100;
+
+const NOT_DECODED: &str =
+    "This payload cannot be shown here. Export it with: corten dead-letters show";
+
+#[derive(Deserialize)]
+pub(super) struct LetterQuery {
+    component: String,
+    id: String,
+}
+
+pub(super) async fn page(visit: PageRequest, Query(query): Query<LetterQuery>) -> Response {
+    if let Some(refusal) = refuse_payloads(&visit.app, &visit.headers) {
+        return refusal;
+    }
+    let selection = DeadLetterSelection {
+        component: Some(query.component.clone()),
+        ids: [query.id].into(),
+        ..DeadLetterSelection::default()
+    };
+    let store = DeadLetters::new(visit.app.services().log().clone());
+    let found = match store.list(&selection).await {
+        Ok(found) => found,
+        Err(error) => {
+            return (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response();
+        }
+    };
+    let Some(letter) = found.iter().flat_map(|kept| &kept.letters).next() else {
+        return visit.missing("This dead letter was replayed or deleted.");
+    };
+    let text = match describe(&query.component, letter) {
+        Some(text) if letter.items > SHOWN => {
+            format!("{text}\nShowing {SHOWN} of {} items.", letter.items)
+        }
+        Some(text) => text,
+        None => NOT_DECODED.to_owned(),
+    };
+    visit.answer(
+        visit
+            .frame
+            .dead_letter(&query.component, &redact::text(&letter.words), &text),
+    )
+}
+
+/// Formats the first items. A letter is in the wire format of its destination's family.
+fn describe(destination: &str, letter: &DeadLetter) -> Option<String> {
+    let body = letter.plain().ok()?;
+    let (family, _) = owner(destination).rsplit('/').next()?.split_once('.')?;
+    let payload = match family {
+        "loki" => return Some(log_lines(&body)),
+        "otelcol" => {
+            let signal = letter.key.signal.otlp()?;
+            let first = protos::split_items(signal, &body, NonZeroU64::new(SHOWN)?)
+                .into_iter()
+                .next()?;
+            Payload::Otlp(OtlpPayload::plain(signal, first.items, first.body))
+        }
+        "prometheus" => {
+            let first = protos::prometheus::select(&body, |item| item < SHOWN);
+            Payload::Prometheus(PrometheusPayload::new(first.into(), Written::default()))
+        }
+        _ => return None,
+    };
+    Some(App::describe(&Batch {
+        context: BatchContext::default(),
+        payload,
+    }))
+}
+
+fn log_lines(body: &[u8]) -> String {
+    let entries = protos::loki::streams(body)
+        .flat_map(|stream| stream.entries().map(move |entry| (stream, entry)));
+    let lines = entries.take(SHOWN as usize).map(|(stream, entry)| {
+        let time = jiff::Timestamp::from_nanosecond(entry.timestamp_nanoseconds().into())
+            .unwrap_or_default();
+        let [labels, line] = [stream.labels(), entry.line()].map(String::from_utf8_lossy);
+        format!("{time} {labels} {line}")
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
