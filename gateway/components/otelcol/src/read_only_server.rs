@@ -147,7 +147,7 @@ fn header((name, value): (&String, &String)) -> Option<(HeaderName, HeaderValue)
 }
 
 async fn respond(handler: &impl ReadHandler, clients: &ClientIdentifier, head: &Parts) -> Answer {
-    if let Err(refusal) = clients.identify(head).await {
+    if let Err(refusal) = clients.identify_headers(&head.headers).await {
         return refuse(&refusal);
     }
     // HAProxy's health checks use OPTIONS by default.

@@ -4,7 +4,6 @@ mod partition;
 
 use protos::{BufferCharge, MemoryMeter, Signal, Unmetered};
 
-
 use crate::compile::{CompileTarget, CompiledStatement, belongs, infer};
 use crate::context::{ClientInfo, ContextLevel, EvalContext};
 use crate::eval::{Condition, EvalScope};

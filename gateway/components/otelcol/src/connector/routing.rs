@@ -180,6 +180,8 @@ impl RoutingTable {
                     let body = rest.payload.otlp()?.bytes();
                     let body =
                         body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+                    let mut memory = self.ctx.working_memory(&rest);
+                    memory.reserve(body.len())?;
                     let split = filter.partition(&body, &client, &mut report);
                     let (matching, others) = split
                         .map_err(|error| Refusal::invalid("condition_failed", error.to_string()))?;
@@ -201,10 +203,9 @@ impl RoutingTable {
         let (mut part, signal) = (whole.clone(), whole.payload.otlp()?.signal());
         let items = count_items(signal, &body);
         if items < whole.items() {
-            let reservation = self.ctx.services().memory().reserve(body.len() as u64);
-            let reservation =
-                reservation.map_err(|error| Refusal::unavailable("memory", error.to_string()))?;
-            part.context.reservation = Some(Arc::new(reservation));
+            self.ctx
+                .working_memory(whole)
+                .attach(&mut part.context, body.len())?;
             part.payload = OtlpPayload::plain(signal, items, Bytes::from(body)).into();
         }
         Ok(part)

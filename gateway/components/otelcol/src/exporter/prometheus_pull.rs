@@ -186,12 +186,12 @@ impl Component {
         }
         let body = batch.payload.otlp()?.bytes();
         let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-        let (arguments, memory) = (self.arguments.clone(), self.ctx.services().memory().clone());
+        let (arguments, memory) = (self.arguments.clone(), self.ctx.working_memory(&batch));
         let owner = tenant.clone();
         let translated = offload(body.len(), move || {
             arguments
                 .translation
-                .translate(&body, owner.as_str(), &memory)
+                .translate(&body, owner.as_str(), memory)
         });
         let translated = translated
             .await

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use common::ArgumentError;
-use engine::batch::{MemoryBudget, MemoryReservation, Refusal, RefusalKind};
+use engine::batch::{Refusal, WorkingMemory};
 use prost::Message;
 use protos::{
     Attribute, DataPoint, Metric, MetricKind, Resource, Scope,
@@ -68,25 +68,7 @@ pub(super) struct TranslatedRequest {
     /// Updates of `target_info`, which are not items of the request.
     pub(super) targets: Vec<SeriesUpdate>,
     pub(super) dropped: DropCounts,
-    pub(super) reservation: MemoryReservation,
-}
-
-impl TranslatedRequest {
-    fn reserve(&mut self, bytes: u64, memory: &MemoryBudget) -> Result<(), Refusal> {
-        // The stored series and the request itself also use the budget, so a retry would not help.
-        if self.reservation.bytes() + bytes > memory.limit() / 2 {
-            let message =
-                "request is too large as Prometheus series; send fewer data points per request";
-            return Err(Refusal {
-                kind: RefusalKind::TooLarge,
-                reason: "too_large",
-                message: message.into(),
-            });
-        }
-        self.reservation
-            .grow(bytes)
-            .map_err(|error| Refusal::unavailable("memory", error.to_string()))
-    }
+    pub(super) reservation: WorkingMemory,
 }
 
 impl TranslationSettings {
@@ -115,13 +97,13 @@ impl TranslationSettings {
         &self,
         body: &[u8],
         tenant: &str,
-        memory: &MemoryBudget,
+        memory: WorkingMemory,
     ) -> Result<TranslatedRequest, Refusal> {
         let mut request = TranslatedRequest {
             updates: Vec::new(),
             targets: Vec::new(),
             dropped: DropCounts::new(),
-            reservation: memory.empty_reservation(None),
+            reservation: memory,
         };
         for resource in resources(body) {
             let before = request.updates.len();
@@ -133,7 +115,7 @@ impl TranslationSettings {
                     .and_then(|labels| self.with_scope(labels, scope));
                 for metric in scope.entries().map(Metric::new) {
                     match &shared {
-                        Ok(shared) => self.add_metric(metric, shared, &mut request, memory)?,
+                        Ok(shared) => self.add_metric(metric, shared, &mut request)?,
                         Err(reason) => {
                             *request.dropped.entry(*reason).or_default() += metric.count_points()
                         }
@@ -143,7 +125,7 @@ impl TranslationSettings {
             if request.updates.len() > before
                 && let Some(update) = self.target_info(resource, identity)
             {
-                request.reserve(update.point.size(), memory)?;
+                request.reservation.reserve(update.point.size() as usize)?;
                 request.targets.push(update);
             }
         }
@@ -155,7 +137,6 @@ impl TranslationSettings {
         metric: Metric<'_>,
         shared: &LabelMap,
         request: &mut TranslatedRequest,
-        memory: &MemoryBudget,
     ) -> Result<(), Refusal> {
         let family = self.family(metric).map(Arc::new);
         let is_delta = metric.temporality() == AggregationTemporality::Delta as i32;
@@ -172,7 +153,7 @@ impl TranslationSettings {
                 .and_then(|family| Ok((family, self.point(point, shared)?)))
             {
                 Ok((family, point)) => {
-                    request.reserve(point.size(), memory)?;
+                    request.reservation.reserve(point.size() as usize)?;
                     request.updates.push(SeriesUpdate {
                         family,
                         key: point.labels.clone(),
