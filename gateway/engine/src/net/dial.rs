@@ -21,7 +21,9 @@ use hyper_util::{
     },
     rt::TokioIo,
 };
-use rustls::{CertificateError, ClientConfig, InvalidMessage, pki_types::ServerName};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, InvalidMessage, pki_types::ServerName,
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader, BufWriter, ReadBuf},
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -367,6 +369,20 @@ fn explain(error: &io::Error) -> String {
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             ": the server does not use TLS on this port"
         }
+        Some(
+            rustls::Error::AlertReceived(
+                AlertDescription::HandshakeFailure
+                | AlertDescription::InsufficientSecurity
+                | AlertDescription::ProtocolVersion,
+            )
+            | rustls::Error::PeerIncompatible(_),
+        ) => {
+            ": the server may need a client certificate, or offer only CBC cipher suites, RSA key \
+             exchange or TLS before 1.2, which are not supported"
+        }
+        Some(rustls::Error::InvalidCertificate(CertificateError::BadSignature)) => {
+            ": the signature is invalid, or its RSA key is shorter than 2048 bits"
+        }
         _ => "",
     };
     format!("{error}{advice}")
@@ -460,5 +476,16 @@ impl AsyncWrite for DialedStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handshake_failure_names_unsupported_cipher_suites() {
+        let alert = rustls::Error::AlertReceived(AlertDescription::HandshakeFailure);
+        assert!(explain(&io::Error::other(alert)).contains("CBC cipher suites"));
     }
 }

@@ -193,6 +193,7 @@ impl ConnectionPool {
             .max_buf_size(HEADER_BYTES_MAX as usize)
             .max_headers(HEADERS_MAX)
             .allow_obsolete_multiline_headers_in_responses(true)
+            .ignore_invalid_headers_in_responses(true)
             .allow_spaces_after_header_name_in_responses(true);
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2

@@ -69,7 +69,7 @@ pub(crate) enum TlsError {
     Versions(rustls::Error),
     #[error("invalid TLS server name {0:?}")]
     ServerName(String),
-    #[error("TLS handshake: {0}")]
+    #[error("TLS handshake: {0}{hint}", hint = unsupported_hint(.0))]
     Handshake(#[source] io::Error),
 }
 
@@ -177,6 +177,18 @@ impl TlsSettings {
         };
         config.alpn_protocols = protocols.iter().map(|name| (*name).into()).collect();
         Ok(config)
+    }
+}
+
+/// Names the unsupported features that can make a server abort the handshake.
+fn unsupported_hint(error: &io::Error) -> &'static str {
+    use rustls::AlertDescription::{HandshakeFailure, InsufficientSecurity, ProtocolVersion};
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(
+            Error::AlertReceived(HandshakeFailure | InsufficientSecurity | ProtocolVersion)
+            | Error::PeerIncompatible(_),
+        ) => " (CBC cipher suites, RSA key exchange and TLS before 1.2 are not supported)",
+        _ => "",
     }
 }
 

@@ -309,6 +309,7 @@ async fn http_handshake(
         builder
             .title_case_headers(true)
             .allow_obsolete_multiline_headers_in_responses(true)
+            .ignore_invalid_headers_in_responses(true)
             .allow_spaces_after_header_name_in_responses(true)
             .max_headers(MAX_RESPONSE_HEADERS);
         let speaking = builder.handshake(stream).await;
