@@ -2,12 +2,17 @@
 
 use crate::{EntryError, Map, Value};
 
+/// Invalid query parameters are skipped, unless `text` is only a query.
+///
 /// # Errors
 /// Fails unless `text` is an absolute URI, a path or a query.
 pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
     let mut parts = Map::new();
     if let Some(query) = text.strip_prefix('?') {
-        add_query(&mut parts, query)?;
+        add_query(
+            &mut parts,
+            parameters(query).collect::<Result<Vec<_>, _>>()?,
+        );
         return Ok(parts.into());
     }
     let wrong = || EntryError::invalid(format!("parse {text:?}: invalid URI for request"));
@@ -17,12 +22,20 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
             parts.insert("scheme".to_owned(), scheme.to_ascii_lowercase().into());
             rest
         }
-        _ if before.starts_with('/') => {
-            parts.insert("path".to_owned(), before.into());
-            add_query(&mut parts, query)?;
+        _ if before.starts_with('/') || text == "*" => {
+            parts.insert("path".to_owned(), escaped_path(before)?.into());
+            add_query(&mut parts, parameters(query).flatten());
             return Ok(parts.into());
         }
-        _ => return Err(wrong()),
+        // No authority, as in `mailto:a@example.com` or the `host:443` of a CONNECT request.
+        _ => {
+            let (scheme, rest) = before
+                .split_once(':')
+                .filter(|(scheme, _)| is_scheme(scheme))
+                .ok_or_else(wrong)?;
+            parts.insert("scheme".to_owned(), scheme.to_ascii_lowercase().into());
+            if rest.starts_with('/') { rest } else { "" }
+        }
     };
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -39,13 +52,13 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
         ("user", decoded(user, false)?),
         ("host", decoded(host, false)?),
         ("port", port.to_owned()),
-        ("path", path.to_owned()),
+        ("path", escaped_path(path)?),
     ] {
         if !value.is_empty() {
             parts.insert(name.to_owned(), value.into());
         }
     }
-    add_query(&mut parts, query)?;
+    add_query(&mut parts, parameters(query).flatten());
     Ok(parts.into())
 }
 
@@ -54,23 +67,55 @@ fn is_scheme(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphabetic()) && text.bytes().all(is_part)
 }
 
+/// Encodes a path like Go's `URL.EscapedPath`, which keeps it unchanged if it is validly encoded.
+fn escaped_path(path: &str) -> Result<String, EntryError> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&byte);
+    let plain = decoded(path, false)?;
+    if path
+        .bytes()
+        .all(|byte| is_plain(byte) || b"!'()*[]%".contains(&byte))
+    {
+        return Ok(path.to_owned());
+    }
+    let mut escaped = String::new();
+    for byte in plain.bytes() {
+        if is_plain(byte) {
+            escaped.push(byte.into());
+        } else {
+            escaped.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    Ok(escaped)
+}
+
+/// Decodes the names and values of a query.
+fn parameters(query: &str) -> impl Iterator<Item = Result<(String, String), EntryError>> {
+    query
+        .split('&')
+        .filter(|pair| !pair.is_empty())
+        .map(|pair| {
+            if pair.contains(';') {
+                return Err(EntryError::invalid("a query cannot contain a semicolon"));
+            }
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            Ok((decoded(name, true)?, decoded(value, true)?))
+        })
+}
+
 /// Adds each query parameter with the list of its values.
-fn add_query(parts: &mut Map<String, Value>, query: &str) -> Result<(), EntryError> {
+fn add_query(parts: &mut Map<String, Value>, pairs: impl IntoIterator<Item = (String, String)>) {
     let mut parameters = Map::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let value = decoded(value, true)?.into();
+    for (name, value) in pairs {
         let values = parameters
-            .entry(decoded(name, true)?)
+            .entry(name)
             .or_insert_with(|| Value::Array(Vec::new()));
         if let Value::Array(values) = values {
-            values.push(value);
+            values.push(value.into());
         }
     }
     if !parameters.is_empty() {
         parts.insert("query".to_owned(), parameters.into());
     }
-    Ok(())
 }
 
 /// Decodes percent-encoding. In a query, `+` is a space.
@@ -122,7 +167,15 @@ mod tests {
             ),
             ("no address", None),
             ("http://host:port/", None),
-            ("/x?a=%zz", None),
+            (
+                "/x?a=100%&b=1;2&c=3",
+                Some(json!({"path": "/x", "query": {"c": ["3"]}})),
+            ),
+            ("?a=%zz", None),
+            ("/100%", None),
+            ("/ä (1)", Some(json!({"path": "/%C3%A4%20%281%29"}))),
+            ("*", Some(json!({"path": "*"}))),
+            ("example.com:443", Some(json!({"scheme": "example.com"}))),
         ] {
             assert_eq!(parse(text).ok(), expected, "{text}");
         }
