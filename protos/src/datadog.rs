@@ -23,7 +23,7 @@ use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 pub use self::logs::LogOptions;
 use self::{names::translated, span::DatadogSpan, tree::ValueTree};
 use crate::{
-    Budget,
+    Budget, Translated,
     translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder, ScopeId},
 };
 
@@ -325,6 +325,19 @@ pub fn metrics(
     now: u64,
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
+    translate_metrics(format, body, now, budget).map(|translated| translated.body)
+}
+
+/// Like [`metrics()`], and counts the invalid points that are skipped.
+///
+/// # Errors
+/// Fails if the body is malformed or exceeds `budget`.
+pub fn translate_metrics(
+    format: Metrics,
+    body: &[u8],
+    now: u64,
+    budget: &Budget,
+) -> Result<Translated, FormatError> {
     let mut elements = ElementCounter::new(budget);
     let mut items = RequestBuilder::new(budget);
     let text: Cow<'_, str>;
@@ -359,7 +372,7 @@ pub fn metrics(
             }
         }
     }
-    Ok(items.finish())
+    Ok(items.into_translated())
 }
 
 /// Translates JSON log records into an OTLP request.
@@ -367,6 +380,18 @@ pub fn metrics(
 /// # Errors
 /// Fails if the body is malformed or exceeds `budget`.
 pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>, FormatError> {
+    translate_logs(body, options, budget).map(|translated| translated.body)
+}
+
+/// Like [`logs()`], and counts the invalid records that are skipped.
+///
+/// # Errors
+/// Fails if the body is malformed or exceeds `budget`.
+pub fn translate_logs(
+    body: &[u8],
+    options: LogOptions,
+    budget: &Budget,
+) -> Result<Translated, FormatError> {
     let text = String::from_utf8_lossy(body);
     let mut elements = ElementCounter::new(budget);
     let body = ValueTree::json(&text, &mut elements)?;
@@ -374,7 +399,7 @@ pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>
     for record in one_or_more(&body)? {
         logs::add(record, options, elements.clone(), &mut items)?;
     }
-    Ok(items.finish())
+    Ok(items.into_translated())
 }
 
 /// Returns the elements of an array, or a single object as one element.

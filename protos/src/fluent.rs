@@ -160,7 +160,11 @@ pub fn event(
             elements: reader.elements,
         };
         while !reader.rest.is_empty() {
-            records.add_entry(&mut reader)?;
+            if let Err(error) = records.add_entry(&mut reader) {
+                // MessagePack has no marker at which parsing could resume.
+                records.items.drop_item(error)?;
+                break;
+            }
         }
     }
     let translated = records.items.into_translated();

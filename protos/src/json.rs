@@ -20,7 +20,7 @@ pub use error::{JsonError, Problem};
 pub(crate) use parser::JsonParser;
 
 use crate::schema::MessageName;
-use crate::{Budget, Signal, WireError, check};
+use crate::{Budget, Signal, Translated, WireError, check};
 
 /// Converts a JSON request to protobuf.
 ///
@@ -33,6 +33,23 @@ use crate::{Budget, Signal, WireError, check};
 pub fn to_protobuf(signal: Signal, json: &[u8], budget: &Budget) -> Result<Vec<u8>, JsonError> {
     let json = String::from_utf8_lossy(json);
     read::message(MessageName::request(signal), json.as_bytes(), budget)
+}
+
+/// Like [`to_protobuf`], but skips and counts log records, spans and data points with an invalid value.
+///
+/// # Errors
+/// Fails if the input is invalid outside of these items, has only invalid items, or exceeds `budget`.
+pub fn translate(signal: Signal, json: &[u8], budget: &Budget) -> Result<Translated, JsonError> {
+    let json = String::from_utf8_lossy(json);
+    let (body, skipped) = read::valid_items(MessageName::request(signal), json.as_bytes(), budget)?;
+    match skipped.first_error {
+        Some(error) if crate::count_items(signal, &body) == 0 => Err(error),
+        error => Ok(Translated {
+            body,
+            dropped: skipped.count,
+            reason: error.map(Into::into),
+        }),
+    }
 }
 
 /// Converts an encoded request to JSON, omitting unknown fields.

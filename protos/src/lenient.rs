@@ -39,6 +39,14 @@ pub fn float_timestamp(value: f64) -> Option<u64> {
     is_valid.then(|| (value * timestamp_unit(value as u64, SECOND) as f64) as u64)
 }
 
+/// Replaces invalid UTF-8 and lone surrogates in a JSON document, both of which `serde_json` rejects.
+pub fn repair_json(json: &[u8]) -> Cow<'_, str> {
+    match String::from_utf8_lossy(json) {
+        Cow::Borrowed(text) => replace_lone_surrogates(text),
+        Cow::Owned(text) => replace_lone_surrogates(&text).into_owned().into(),
+    }
+}
+
 /// Replaces each `\uXXXX` escape of a lone surrogate in a JSON document with U+FFFD.
 ///
 /// Loggers emit these when they truncate a UTF-16 string inside a character. Go's JSON decoders accept them, but
@@ -99,5 +107,11 @@ mod tests {
         ] {
             assert_eq!(replace_lone_surrogates(json), expected);
         }
+    }
+
+    #[test]
+    fn json_with_both_defects_is_repaired() {
+        assert_eq!(repair_json(b"\"\xff \\ud83d\""), "\"\u{fffd} \\ufffd\"");
+        assert!(matches!(repair_json(b"{}"), Cow::Borrowed(_)));
     }
 }

@@ -44,9 +44,13 @@ pub struct Events {
     pub body: Vec<u8>,
     /// Whether the body also has events of the other signal.
     pub has_others: bool,
+    /// Number of events of the other signal.
+    pub others: u64,
+    /// Number of invalid events of either signal that were skipped.
+    pub invalid: u64,
     /// Number of metric values that were skipped because they are missing or not numeric.
     pub dropped: u64,
-    /// Why the first of them was skipped.
+    /// Why the first value or event was skipped.
     pub reason: Option<FormatError>,
 }
 
@@ -145,7 +149,7 @@ struct HecEvent {
 /// Translates the events of one signal. Events are either concatenated or in an array.
 ///
 /// # Errors
-/// Fails if an event is malformed or `budget` is exceeded.
+/// Fails if the body is not JSON, every event is invalid, or `budget` is exceeded.
 pub fn events(
     signal: Signal,
     body: &[u8],
@@ -156,7 +160,8 @@ pub fn events(
     let body = String::from_utf8_lossy(body);
     let mut parser = JsonParser::new(body.as_bytes()).map_err(|error| fail(0)(error.into()))?;
     let mut elements = ElementCounter::new(budget);
-    let (mut items, mut has_others, mut count) = (RequestBuilder::new(budget), false, 0);
+    let (mut items, mut others, mut count) = (RequestBuilder::new(budget), 0, 0);
+    let (mut invalid, mut first_error) = (0, None);
     let is_list = parser.peek() == Some(b'[');
     if is_list {
         let opened = parser.open(b'[', "an array");
@@ -172,29 +177,40 @@ pub fn events(
             break;
         }
         elements.release();
-        let event = HecEvent::read(&mut parser, &mut elements).map_err(fail(count))?;
-        let is_metric = event.is_metric();
-        if is_metric != (signal == Signal::Metrics) {
-            has_others = true;
-        } else if is_metric {
-            event
-                .add_metrics(&mut items, options)
-                .map_err(|error| fail(count)(error.into()))?;
-        } else {
-            event.add_record(&mut items, options).map_err(fail(count))?;
-        }
+        let mut start = parser.clone();
+        let added = match HecEvent::read(&mut parser, &mut elements) {
+            Ok(event) if event.is_metric() != (signal == Signal::Metrics) => {
+                others += 1;
+                Ok(())
+            }
+            Ok(event) if signal == Signal::Metrics => event.add_metrics(&mut items, options),
+            Ok(event) => event.add_record(&mut items, options),
+            Err(HecErrorKind::Format(error)) if error.is_limit() => Err(error),
+            Err(reason) => {
+                if start.skip().is_err() {
+                    return Err(fail(count)(reason));
+                }
+                parser = start;
+                invalid += 1;
+                first_error.get_or_insert(fail(count)(reason));
+                Ok(())
+            }
+        };
+        added.map_err(|error| fail(count)(error.into()))?;
         count += 1;
     }
     parser.end().map_err(|error| fail(count)(error.into()))?;
-    if count == 0 {
-        return Err(fail(0)(HecErrorKind::NoData));
+    if count == invalid {
+        return Err(first_error.unwrap_or(fail(0)(HecErrorKind::NoData)));
     }
     let translated = items.into_translated();
     Ok(Events {
         body: translated.body,
-        has_others,
+        has_others: others > 0,
+        others,
+        invalid: invalid as u64,
         dropped: translated.dropped,
-        reason: translated.reason,
+        reason: translated.reason.or(first_error.map(Into::into)),
     })
 }
 
@@ -230,7 +246,11 @@ pub fn raw(
         for line in lines {
             elements.release();
             elements.count()?;
-            let record = event.record(Value::StringValue(line.to_owned()), Vec::new(), options);
+            let record = event.record(
+                Some(Value::StringValue(line.to_owned())),
+                Vec::new(),
+                options,
+            );
             items.push(scope, &record)?;
         }
         Ok(items.finish())
@@ -267,9 +287,13 @@ impl HecEvent {
             }
         }
         if event.fields.iter().any(|(_, value)| is_nested(value)) {
-            Err(HecErrorKind::Fields)
-        } else {
-            Ok(event)
+            return Err(HecErrorKind::Fields);
+        }
+        match &event.event {
+            _ if event.is_metric() => Ok(event),
+            None => Err(HecErrorKind::EventMissing),
+            Some(Value::StringValue(text)) if text.is_empty() => Err(HecErrorKind::EventBlank),
+            Some(_) => Ok(event),
         }
     }
 
@@ -294,11 +318,16 @@ impl HecEvent {
         }
     }
 
-    fn record(&self, body: Value, attributes: Vec<KeyValue>, options: &Options) -> LogRecord {
+    fn record(
+        &self,
+        body: Option<Value>,
+        attributes: Vec<KeyValue>,
+        options: &Options,
+    ) -> LogRecord {
         LogRecord {
             time_unix_nano: self.time.unwrap_or_default(),
             observed_time_unix_nano: options.now,
-            body: Some(AnyValue { value: Some(body) }),
+            body: Some(AnyValue { value: body }),
             attributes,
             ..LogRecord::default()
         }
@@ -308,14 +337,8 @@ impl HecEvent {
         mut self,
         items: &mut RequestBuilder,
         options: &Options,
-    ) -> Result<(), HecErrorKind> {
-        let body = match self.event.take() {
-            None => return Err(HecErrorKind::EventMissing),
-            Some(Value::StringValue(text)) if text.is_empty() => {
-                return Err(HecErrorKind::EventBlank);
-            }
-            Some(body) => body,
-        };
+    ) -> Result<(), FormatError> {
+        let body = self.event.take();
         let fields = std::mem::take(&mut self.fields).into_iter();
         let fields = fields.map(|(name, value)| attribute(name, value));
         let record = self.record(body, fields.collect(), options);
@@ -649,7 +672,7 @@ mod tests {
             (r#"{"event": "a", "time": "now"}"#, 6, 0),
             ("{}", 12, 0),
             (r#"{"event": null}"#, 12, 0),
-            (r#"{"event": "a"}{"event": ""}"#, 13, 1),
+            (r#"{"event": ""}{}"#, 13, 0),
             (r#"{"event": "a", "fields": {"b": {"c": 1}}}"#, 15, 0),
             (r#"{"event": "a", "fields": {"b": [[1]]}}"#, 15, 0),
         ] {

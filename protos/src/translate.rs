@@ -50,6 +50,11 @@ impl FormatError {
         self.kind == ErrorKind::MemoryLimit
     }
 
+    /// Whether the input exceeded a limit, in which case it may be valid.
+    pub fn is_limit(&self) -> bool {
+        self.kind != ErrorKind::Malformed
+    }
+
     pub(crate) fn memory_limit_if(mut self, is_memory_limit: bool) -> Self {
         if is_memory_limit {
             self.kind = ErrorKind::MemoryLimit;
@@ -242,7 +247,7 @@ impl RequestBuilder {
 
     /// Counts an invalid item as dropped. An exceeded limit is returned instead, because it fails the whole request.
     pub(crate) fn drop_item(&mut self, error: FormatError) -> Result<(), FormatError> {
-        if error.kind != ErrorKind::Malformed {
+        if error.is_limit() {
             return Err(error);
         }
         self.dropped += 1;

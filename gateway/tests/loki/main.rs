@@ -6,6 +6,7 @@ mod alloy;
 mod docker;
 mod filelog;
 mod files;
+mod invalid_items;
 mod k8sattributes;
 #[cfg(feature = "kafka")]
 mod kafka;

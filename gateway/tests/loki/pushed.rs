@@ -136,11 +136,8 @@ async fn splunk_hec_responses_match_splunk() {
         post("/event", "").await,
         r#"400 {"code":5,"text":"No data"}"#
     );
-    let blank = r#"400 {"code":13,"invalid-event-number":1,"text":"Event field cannot be blank"}"#;
-    assert_eq!(
-        post("/event", r#"{"event": "a"}{"event": ""}"#).await,
-        blank
-    );
+    let blank = r#"400 {"code":13,"invalid-event-number":0,"text":"Event field cannot be blank"}"#;
+    assert_eq!(post("/event", r#"{"event": ""}"#).await, blank);
     let metric = post(
         "/event",
         r#"{"event": "metric", "fields": {"metric_name:a": 1}}"#,

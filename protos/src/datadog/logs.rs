@@ -55,6 +55,9 @@ pub(super) fn add(
     mut elements: ElementCounter,
     items: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
+    if !matches!(record, ValueTree::Map(_)) {
+        return items.drop_item(FormatError::new("a log record must be an object"));
+    }
     if record.members().is_empty() {
         return Ok(());
     }

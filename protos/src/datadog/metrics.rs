@@ -57,7 +57,13 @@ impl SeriesIdentity {
     ) -> Result<()> {
         let mut content = Vec::new();
         for point in points {
-            let point = point?;
+            let point = match point {
+                Ok(point) => point,
+                Err(error) => {
+                    items.drop_item(error)?;
+                    continue;
+                }
+            };
             items.ensure_capacity(content.len() + point.encoded_len())?;
             prost::encoding::message::encode(1, &point, &mut content);
         }
@@ -111,7 +117,7 @@ pub(super) fn add_series(
     };
     let index = SeriesIdentity::new(series.get("host").text(), series.get("tags"), None);
     let points = series.get("points").elements().iter();
-    let points = points.filter_map(|point| match point.elements() {
+    let points = points.map(|point| match point.elements() {
         [time, value] => Some((time.uint(), value.double()?)),
         _ => None,
     });
@@ -146,7 +152,7 @@ pub(super) fn add_series_2(
     // Protobuf omits zero values.
     let points = points.map(|point| {
         let value = point.get("value").double().unwrap_or_default();
-        (point.get("timestamp").uint(), value)
+        Some((point.get("timestamp").uint(), value))
     });
     add(series, (kind, &index), points, elements, items)
 }
@@ -154,13 +160,15 @@ pub(super) fn add_series_2(
 fn add(
     series: &ValueTree<'_>,
     (kind, index): (MetricType, &SeriesIdentity),
-    points: impl Iterator<Item = (u64, f64)>,
+    points: impl Iterator<Item = Option<(u64, f64)>>,
     elements: &mut ElementCounter,
     items: &mut RequestBuilder,
 ) -> Result<()> {
     let interval = series.get("interval").uint();
-    let points = points.map(|(time, value)| {
+    let points = points.map(|point| {
         elements.count()?;
+        let (time, value) =
+            point.ok_or_else(|| FormatError::new("a point must be a timestamp and a number"))?;
         let time = lenient::timestamp(time, SECOND);
         let value = match (kind, interval) {
             (MetricType::Rate, 1..) => value * interval as f64,
@@ -225,13 +233,12 @@ pub(super) fn add_sketches(
 ) -> Result<()> {
     let index = SeriesIdentity::new(series.get("host").text(), series.get("tags"), None);
     let sketches = series.get("dogsketches").elements().iter();
-    let points = sketches.filter_map(|sketch| {
-        let point = point(sketch, elements).transpose()?;
-        Some(point.map(|mut point| {
-            point.attributes = index.attributes.clone();
-            point.time_unix_nano = lenient::timestamp(sketch.get("ts").uint(), SECOND);
-            point
-        }))
+    let points = sketches.map(|sketch| {
+        let mut point = point(sketch, elements)?
+            .ok_or_else(|| FormatError::new("a sketch bucket is out of range"))?;
+        point.attributes = index.attributes.clone();
+        point.time_unix_nano = lenient::timestamp(sketch.get("ts").uint(), SECOND);
+        Ok(point)
     });
     let histogram = ExponentialHistogram {
         aggregation_temporality: AggregationTemporality::Delta.into(),

@@ -724,3 +724,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn invalid_points_are_counted() {
+    let body = br#"{"series": [{"metric": "a", "points": [[1, null], [2, 1], [3]]}]}"#;
+    let found = translate_metrics(Metrics::Series1, body, 0, &Budget::default()).unwrap();
+    assert_eq!(crate::count_items(crate::Signal::Metrics, &found.body), 1);
+    assert_eq!(found.dropped, 2);
+}

@@ -20,6 +20,23 @@ pub(super) fn message(
     json: &[u8],
     budget: &Budget,
 ) -> Result<Vec<u8>, JsonError> {
+    let (body, skipped) = valid_items(root, json, budget)?;
+    skipped.first_error.map_or(Ok(body), Err)
+}
+
+/// The invalid items of a request.
+#[derive(Default)]
+pub(super) struct SkippedItems {
+    pub(super) count: u64,
+    pub(super) first_error: Option<JsonError>,
+}
+
+/// Converts a JSON message of type `root`, without its invalid items.
+pub(super) fn valid_items(
+    root: MessageName,
+    json: &[u8],
+    budget: &Budget,
+) -> Result<(Vec<u8>, SkippedItems), JsonError> {
     let mut reader = OtlpJsonReader {
         parser: JsonParser::new(json)?,
         out: Vec::with_capacity(json.len() / 2),
@@ -28,11 +45,12 @@ pub(super) fn message(
         elements_left: budget.elements,
         elements: budget.elements,
         bytes_max: budget.heap,
+        skipped: SkippedItems::default(),
     };
     reader.object(root, 0)?;
     reader.check_size()?;
     reader.parser.end()?;
-    Ok(reader.out)
+    Ok((reader.out, reader.skipped))
 }
 
 /// Marks a field that a later one replaced. No real field has this number.
@@ -56,6 +74,22 @@ struct OtlpJsonReader<'a> {
     elements_left: u64,
     elements: u64,
     bytes_max: u64,
+    skipped: SkippedItems,
+}
+
+/// Whether a field holds the items that requests are counted in.
+fn holds_items(field: &FieldDescriptor) -> bool {
+    matches!(
+        field.kind,
+        FieldKind::Message(
+            MessageName::LogRecord
+                | MessageName::Span
+                | MessageName::NumberDataPoint
+                | MessageName::HistogramDataPoint
+                | MessageName::ExponentialHistogramDataPoint
+                | MessageName::SummaryDataPoint
+        )
+    )
 }
 
 /// Looks up a field by its pre-0.15 name.
@@ -110,9 +144,13 @@ impl OtlpJsonReader<'_> {
                 continue;
             }
             self.replace(name, field, first_mark, &mut seen);
-            let mark = self.out.len();
+            let (mark, skipped) = (self.out.len(), self.skipped.count);
             self.field(field, level)
                 .map_err(|error| error.within(field.camel()))?;
+            if skipped == 0 && self.skipped.count > 0 {
+                let error = self.skipped.first_error.take();
+                self.skipped.first_error = error.map(|error| error.within(field.camel()));
+            }
             self.marks.push((field.number, mark));
         }
         self.sort_fields(start, first_mark);
@@ -140,10 +178,10 @@ impl OtlpJsonReader<'_> {
                 Some(earlier) if is_group => earlier.label == FieldLabel::Oneof,
                 _ => number == field.number,
             };
-            for (number, _) in &mut self.marks[first_mark..] {
-                if is_replaced(*number) {
-                    *number = REPLACED;
-                }
+            // Only the latest occurrence has not been replaced yet.
+            let mut earlier = self.marks[first_mark..].iter_mut().rev();
+            if let Some((number, _)) = earlier.find(|(number, _)| is_replaced(*number)) {
+                *number = REPLACED;
             }
         }
         *seen |= bit;
@@ -178,9 +216,30 @@ impl OtlpJsonReader<'_> {
         }
         let mut first = true;
         while self.parser.element(first)? {
-            self.value(field, level)?;
+            if holds_items(field) {
+                self.item(field, level)?;
+            } else {
+                self.value(field, level)?;
+            }
             first = false;
         }
+        Ok(())
+    }
+
+    /// Appends an item, or skips it if it is well-formed JSON with an invalid value.
+    fn item(&mut self, field: &FieldDescriptor, level: usize) -> Result<(), JsonError> {
+        let (mut start, length, marks) = (self.parser.clone(), self.out.len(), self.marks.len());
+        let Err(error) = self.value(field, level) else {
+            return Ok(());
+        };
+        if error.problem().is_limit() || start.skip().is_err() {
+            return Err(error);
+        }
+        self.parser = start;
+        self.out.truncate(length);
+        self.marks.truncate(marks);
+        self.skipped.count += 1;
+        self.skipped.first_error.get_or_insert(error);
         Ok(())
     }
 

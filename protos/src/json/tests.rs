@@ -396,3 +396,35 @@ fn pre_0_15_field_names_are_accepted() {
         assert_eq!(found, [expected], "{fields}");
     }
 }
+
+#[test]
+fn invalid_items_are_skipped_and_counted() {
+    let budget = Budget::default();
+    for (signal, request) in [
+        (
+            Signal::Logs,
+            r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[ITEMS]}]}]}"#,
+        ),
+        (
+            Signal::Traces,
+            r#"{"resourceSpans":[{"scopeSpans":[{"spans":[ITEMS]}]}]}"#,
+        ),
+        (
+            Signal::Metrics,
+            r#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"sum":{"dataPoints":[ITEMS]}}]}]}]}"#,
+        ),
+    ] {
+        let read = |items: &[&str]| {
+            let json = request.replace("ITEMS", &items.join(","));
+            super::translate(signal, json.as_bytes(), &budget)
+        };
+        let valid = r#"{"flags":1}"#;
+        let invalid = r#"{"flags":1,"attributes":[{"key":"a","value":{"intValue":1e30}}]}"#;
+        let mixed = read(&[valid, invalid, "7", valid]).unwrap();
+        assert_eq!(mixed.body, read(&[valid, valid]).unwrap().body);
+        assert_eq!(mixed.dropped, 2);
+        assert!(mixed.reason.unwrap().to_string().contains("does not fit"));
+        assert!(read(&[invalid]).is_err());
+        assert!(read(&[valid, "{"]).is_err());
+    }
+}

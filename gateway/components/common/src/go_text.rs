@@ -12,48 +12,6 @@ pub fn cut(text: &mut String, limit: usize) {
     }
 }
 
-/// Replaces lone surrogate escapes in JSON with U+FFFD. Programs write them when they truncate a
-/// string inside an emoji.
-pub fn json(text: &str) -> Cow<'_, str> {
-    let mut out = String::new();
-    let mut copied = 0;
-    let mut at = 0;
-    while let Some(found) = text[at..].find('\\') {
-        let start = at + found;
-        let Some(code) = unit(&text[start..]) else {
-            // Skip the escaped character, which cannot start another escape.
-            let next = text[start + 1..].chars().next().map_or(0, char::len_utf8);
-            at = start + 1 + next;
-            continue;
-        };
-        at = start + ESCAPE;
-        if !(0xd800..0xe000).contains(&code) {
-            continue;
-        }
-        let low = unit(&text[at..]).filter(|low| (0xdc00..0xe000).contains(low));
-        if code < 0xdc00 && low.is_some() {
-            at += ESCAPE;
-            continue;
-        }
-        out.push_str(&text[copied..start]);
-        out.push_str("\\ufffd");
-        copied = at;
-    }
-    match copied {
-        0 => Cow::Borrowed(text),
-        _ => Cow::Owned(out + &text[copied..]),
-    }
-}
-
-/// The length of `\uXXXX`.
-const ESCAPE: usize = 6;
-
-/// Parses the `\uXXXX` escape at the start of `text`.
-fn unit(text: &str) -> Option<u32> {
-    let digits = text.strip_prefix("\\u")?.get(..4)?;
-    u32::from_str_radix(digits, 16).ok()
-}
-
 /// Quotes integers in JSON that are too long for any numeric type, so that they keep their digits.
 pub fn long_numbers(text: &str) -> Cow<'_, str> {
     let bytes = text.as_bytes();
@@ -113,24 +71,6 @@ pub fn to_lower(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn lone_surrogates_are_replaced() {
-        for (text, expected) in [
-            (r#""a\n""#, r#""a\n""#),
-            (r#""\ud83d""#, r#""\ufffd""#),
-            (
-                r#""\ude00 x \ud83d\ude00 \uD83D\u0041""#,
-                r#""\ufffd x \ud83d\ude00 \ufffd\u0041""#,
-            ),
-            (r#""\ud83d\ud83d\ude00""#, r#""\ufffd\ud83d\ude00""#),
-            (r#""\\ud83d ä\ä""#, r#""\\ud83d ä\ä""#),
-            (r#""\ud8"#, r#""\ud8"#),
-            ("\\", "\\"),
-        ] {
-            assert_eq!(json(text), expected, "{text}");
-        }
-    }
 
     #[test]
     fn only_long_integers_are_quoted() {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::go_text;
+use protos::lenient;
 
 /// Returns all pairs, or `None` unless the whole text is valid logfmt.
 pub fn pairs(text: &str) -> Option<Vec<(String, String)>> {
@@ -80,7 +80,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
             return Some((key, inner.into()));
         }
         // logfmt uses JSON's escapes.
-        match serde_json::from_str(&go_text::json(&value[..end + 2])) {
+        match serde_json::from_str(&lenient::replace_lone_surrogates(&value[..end + 2])) {
             Ok(text) => Some((key, Cow::Owned(text))),
             Err(_) => {
                 self.give_up();

@@ -32,7 +32,8 @@ pub(super) fn read(
     if !answer.status().is_success() {
         return Err(format!("{url} returned {}", answer.status()).into());
     }
-    serde_json::from_slice(answer.body()).with_context(|| format!("invalid response from {url}"))
+    serde_json::from_str(&protos::lenient::repair_json(answer.body()))
+        .with_context(|| format!("invalid response from {url}"))
 }
 
 /// Appends a path and query parameters to a base URL.

@@ -89,9 +89,11 @@ impl HttpTransport {
     /// Decodes the JSON body of a 200 response.
     pub(crate) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, RequestError> {
         let body = self.get(path).await?;
-        serde_json::from_slice(&body).map_err(|source| RequestError::Decode {
-            path: path.to_owned(),
-            source,
+        serde_json::from_str(&protos::lenient::repair_json(&body)).map_err(|source| {
+            RequestError::Decode {
+                path: path.to_owned(),
+                source,
+            }
         })
     }
 }

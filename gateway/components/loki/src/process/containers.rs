@@ -3,11 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    go_text::{self, cut},
-    time,
-};
+use common::{ArgumentError, go_text::cut, time};
 use engine::batch::Labels;
 use prometheus_client::metrics::counter::Counter;
 use serde::Deserialize;
@@ -53,7 +49,7 @@ impl DockerLine {
 }
 
 fn docker(line: &str) -> Option<DockerLine> {
-    serde_json::from_str(&go_text::json(line)).ok()
+    serde_json::from_str(&protos::lenient::replace_lone_surrogates(line)).ok()
 }
 
 impl DockerStage {

@@ -77,7 +77,7 @@ impl LineStage for JsonExtractor {
         let Some(text) = line.text(self.source.as_deref()) else {
             return true;
         };
-        let text = go_text::json(&text);
+        let text = protos::lenient::replace_lone_surrogates(&text);
         let data = match serde_json::from_str(&go_text::long_numbers(&text)) {
             Ok(data @ Json::Object(_)) => data,
             // Go decodes null as an empty object.

@@ -36,7 +36,10 @@ use common::{
     tenant::TenantBlock,
 };
 use engine::{
-    batch::{Batch, BatchContext, Codec, Labels, LokiEntry, LokiPayload, Payload, Refusal, Signal},
+    batch::{
+        Batch, BatchContext, Codec, CodecError, Labels, LokiEntry, LokiPayload, Payload, Refusal,
+        Signal,
+    },
     graph::{self, ComponentContext, ComponentError},
     net::{
         credential::is_right,
@@ -50,6 +53,7 @@ use http::{
 };
 use http_body_util::Full;
 use hyper::body::Incoming;
+use protos::lenient;
 use serde::Deserialize;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
@@ -57,6 +61,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::LogsReceiver,
     UniqueTimestamps,
+    gcplog::or_default,
     labeler::{EntryLabeler, added_labels_size},
 };
 use crate::{fanout, now};
@@ -155,14 +160,18 @@ struct FirehoseRequest<'a> {
     #[serde(default)]
     timestamp: i64,
     #[serde(borrow)]
-    records: Vec<FirehoseRecord<'a>>,
+    records: Option<Vec<FirehoseRecord<'a>>>,
 }
 
 #[derive(Deserialize)]
 struct FirehoseRecord<'a> {
     #[serde(borrow)]
-    data: Cow<'a, str>,
+    data: Option<RecordData<'a>>,
 }
+
+/// Base64. Serde borrows a `Cow` only if it is a field of its own.
+#[derive(Deserialize)]
+struct RecordData<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The payload of a CloudWatch Logs subscription.
 #[derive(Deserialize)]
@@ -173,15 +182,19 @@ struct CloudWatchPayload {
     owner: String,
     log_group: String,
     log_stream: String,
+    #[serde(deserialize_with = "or_default")]
     subscription_filters: Vec<String>,
+    #[serde(deserialize_with = "or_default")]
     log_events: Vec<CloudWatchEvent>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct CloudWatchEvent {
+    #[serde(deserialize_with = "or_default")]
     message: String,
     /// Unix time in milliseconds.
+    #[serde(deserialize_with = "or_default")]
     timestamp: i64,
 }
 
@@ -241,7 +254,8 @@ impl FirehoseService {
             .read_gzip(&tenant, headers, body, BODY_BYTES_MAX);
         let (body, mut share) = read.await.map_err(refused)?;
         share.reserve(parsed_size(&body)).map_err(refused)?;
-        let request: FirehoseRequest<'_> = serde_json::from_slice(&body)
+        let body = lenient::repair_json(&body);
+        let request: FirehoseRequest<'_> = serde_json::from_str(&body)
             .map_err(|error| refused(Refusal::invalid("malformed", error.to_string())))?;
         let (lines, undecoded) = self.lines(headers, &request, &mut share).map_err(refused)?;
         // A retry would not fix these records.
@@ -277,8 +291,8 @@ impl FirehoseService {
         let common = common_labels(headers);
         let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut lines, mut undecoded) = (Vec::new(), 0);
-        for record in &request.records {
-            let Ok(data) = STANDARD.decode(&*record.data) else {
+        for record in request.records.iter().flatten() {
+            let Some(Ok(data)) = record.data.as_ref().map(|data| STANDARD.decode(&*data.0)) else {
                 undecoded += 1;
                 continue;
             };
@@ -286,13 +300,11 @@ impl FirehoseService {
             let subscription = if !data.starts_with(&[0x1f, 0x8b, 8]) {
                 None
             } else {
-                match serde_json::from_slice::<CloudWatchPayload>(&inflate(&data, share)?) {
-                    Ok(subscription) => Some(subscription),
-                    Err(_) => {
-                        undecoded += 1;
-                        continue;
-                    }
-                }
+                let Some(subscription) = read_subscription(&data, share)? else {
+                    undecoded += 1;
+                    continue;
+                };
+                Some(subscription)
             };
             let set = labeler.begin();
             common
@@ -351,15 +363,24 @@ fn entry(line: String, timestamp_nanoseconds: i64) -> LokiEntry {
 }
 
 fn nanoseconds(milliseconds: i64) -> i64 {
-    milliseconds.saturating_mul(1_000_000)
+    let unit = lenient::timestamp_unit(milliseconds.unsigned_abs(), lenient::MILLISECOND);
+    milliseconds.saturating_mul(unit.cast_signed())
 }
 
-/// Decompresses a record, and reserves the memory to parse it.
-fn inflate(body: &Bytes, share: &mut RequestReservation) -> Result<Bytes, Refusal> {
-    let inflated = Codec::Gzip.inflate(body, BODY_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
-    let json = inflated.map_err(|error| share.undo(&error))?.bytes;
-    share.reserve(parsed_size(&json))?;
-    Ok(json)
+/// Decodes a compressed record. Returns `None` if it is malformed.
+fn read_subscription(
+    record: &Bytes,
+    share: &mut RequestReservation,
+) -> Result<Option<CloudWatchPayload>, Refusal> {
+    let inflated = Codec::Gzip.inflate(record, BODY_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
+    match inflated {
+        Ok(json) => {
+            share.reserve(parsed_size(&json.bytes))?;
+            Ok(serde_json::from_str(&lenient::repair_json(&json.bytes)).ok())
+        }
+        Err(CodecError::Corrupt { .. }) => Ok(None),
+        Err(error) => Err(share.undo(&error)),
+    }
 }
 
 /// Returns the labels shared by all entries of a request.

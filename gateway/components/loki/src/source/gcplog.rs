@@ -27,6 +27,8 @@ mod entry;
 mod pull;
 mod push;
 
+pub(super) use entry::or_default;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{

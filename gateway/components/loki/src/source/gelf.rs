@@ -30,6 +30,7 @@ use engine::{
     relabel::RelabelRules,
 };
 use prometheus_client::metrics::counter::Counter;
+use protos::lenient;
 use serde_json::{Value as Json, value::RawValue};
 use tokio_util::sync::CancellationToken;
 
@@ -222,7 +223,7 @@ impl GelfDecoder {
         };
         let line = String::from_utf8_lossy(&plain);
         let line = line.trim_end_matches(['\0', '\n', '\r']);
-        let json = standard_fields(line).unwrap_or_default();
+        let json = standard_fields(&lenient::replace_lone_surrogates(line)).unwrap_or_default();
         self.errors.inc_by(u64::from(!json.is_object()));
         let text = |name: &str| json[name].as_str().unwrap_or_default();
         let level = json["level"]
@@ -247,11 +248,7 @@ impl GelfDecoder {
         let time = json["timestamp"]
             .as_f64()
             .filter(|time| self.keeps_time && *time > 0.0);
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "the timestamp is a float in the message"
-        )]
-        let time = time.map(|seconds| (seconds * 1e9) as i64);
+        let time = time.and_then(|time| i64::try_from(lenient::float_timestamp(time)?).ok());
         let entry = LokiEntry {
             timestamp_nanoseconds: time.unwrap_or_else(|| self.times.next()),
             line: line.to_owned(),

@@ -34,7 +34,7 @@ use common::{
     tenant::TenantBlock,
 };
 use engine::{
-    batch::{Batch, BatchContext, Labels, LokiEntry, LokiPayload, Payload, Refusal, Signal},
+    batch::{Batch, BatchContext, LokiEntry, LokiPayload, Payload, Refusal, Signal},
     graph::{self, ComponentContext, ComponentError},
     net::{
         reservation::RequestReservation,
@@ -182,11 +182,11 @@ impl DrainService {
         let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
         let (body, mut share) = read.map_err(refused)?;
         let lines = self.lines(head.uri.query().unwrap_or_default(), &body, &mut share);
-        let lines = LokiPayload::gather(lines.map_err(refused)?);
+        let (lines, malformed) = lines.map_err(refused)?;
         let count = lines.entries();
         if count > 0 {
             let context = BatchContext {
-                tenant,
+                tenant: tenant.clone(),
                 reservation: share.keep(),
                 ..BatchContext::default()
             };
@@ -195,25 +195,33 @@ impl DrainService {
                 .submit(&sender, Batch { context, payload })
                 .await?;
         }
+        self.entrance.rejected(&tenant, "malformed", malformed);
+        self.errors.inc_by(u64::from(malformed > 0));
         self.entries.inc_by(count);
         Ok(())
     }
 
+    /// Returns the entries and the number of malformed messages. Fails if there are only malformed ones.
     fn lines(
         &self,
         query: &str,
         body: &Bytes,
         share: &mut RequestReservation,
-    ) -> Result<Vec<(Arc<Labels>, LokiEntry)>, Refusal> {
-        let malformed = |why: String| {
-            self.errors.inc();
-            Refusal::invalid("malformed", why)
-        };
+    ) -> Result<(LokiPayload, u64), Refusal> {
         let parameters = parameters(query);
         let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut times, mut rest, mut lines) = (UniqueTimestamps::default(), &body[..], Vec::new());
         times.catch_up();
-        while let Some(message) = next(&mut rest).map_err(malformed)? {
+        let (mut malformed, mut first_error) = (0, None);
+        while let Some(message) = next(&mut rest).transpose() {
+            let message = match message {
+                Ok(message) => message,
+                Err(error) => {
+                    malformed += 1;
+                    first_error.get_or_insert(error);
+                    continue;
+                }
+            };
             let set = labeler.begin();
             for (name, value) in &parameters {
                 set.push(name, value);
@@ -234,7 +242,13 @@ impl DrainService {
             share.reserve((2 * entry.memory_size() + added_labels_size(&lines, &labels)) as u64)?;
             lines.push((labels, entry));
         }
-        Ok(lines)
+        match first_error {
+            Some(error) if lines.is_empty() => {
+                self.errors.inc();
+                Err(Refusal::invalid("malformed", error))
+            }
+            _ => Ok((LokiPayload::gather(lines), malformed)),
+        }
     }
 }
 
@@ -256,8 +270,9 @@ fn parameters(query: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Parses the next message and advances `rest`.
+/// Parses the next message and advances `rest`, also past a malformed one.
 fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<DrainMessage<'m>>, String> {
+    *rest = rest.trim_ascii_start();
     if rest.is_empty() {
         return Ok(None);
     }
@@ -265,9 +280,13 @@ fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<DrainMessage<'m>>, String> {
     let length = std::str::from_utf8(&rest[..digits]).ok();
     let length: Option<usize> = length.and_then(|length| length.parse().ok());
     let length = length.filter(|_| rest.get(digits) == Some(&b' '));
-    let length = length.ok_or("message does not start with a length prefix")?;
-    let message = rest[digits + 1..].split_at_checked(length);
-    let (message, behind) = message.ok_or("message is shorter than its length prefix")?;
+    let message = length.and_then(|length| rest[digits + 1..].split_at_checked(length));
+    let Some((message, behind)) = message else {
+        // Heroku ends each message with a newline, so the next one probably starts there.
+        let end = rest.iter().position(|byte| *byte == b'\n');
+        *rest = &rest[end.unwrap_or(rest.len())..];
+        return Err("message does not start with its length".to_owned());
+    };
     *rest = behind;
     let mut fields = message.splitn(7, |byte| *byte == b' ');
     let mut field = || {

@@ -184,7 +184,7 @@ impl IncomingRequest {
         let translated = match form {
             BodyFormat::Protobuf => None,
             BodyFormat::Json => Some(share.translate(plain.len(), |budget| {
-                Ok(complete(json::to_protobuf(signal, &plain, budget)?))
+                Ok(json::translate(signal, &plain, budget)?)
             })?),
             BodyFormat::Other(translate) => {
                 Some(share.translate(plain.len(), |budget| translate(&plain, budget))?)

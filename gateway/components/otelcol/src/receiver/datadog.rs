@@ -307,20 +307,20 @@ impl DatadogHandler {
                     datadog::Metrics::Series2Proto if is_json => datadog::Metrics::Series2Json,
                     format => format,
                 };
-                BodyFormat::all_or_nothing(move |body, budget| {
-                    datadog::metrics(format, body, clock::nanoseconds(), budget)
-                })
+                BodyFormat::Other(Arc::new(move |body, budget| {
+                    datadog::translate_metrics(format, body, clock::nanoseconds(), budget)
+                }))
             }
             PayloadKind::Logs => {
                 let decode_json_message = self.decode_json_message;
-                BodyFormat::all_or_nothing(move |body, budget| {
+                BodyFormat::Other(Arc::new(move |body, budget| {
                     let options = LogOptions {
                         decode_json_message,
                         now: clock::nanoseconds(),
                         date: clock::of_rfc3339,
                     };
-                    datadog::logs(body, options, budget)
-                })
+                    datadog::translate_logs(body, options, budget)
+                }))
             }
         }
     }

@@ -232,12 +232,28 @@ impl ForwardConnection {
         let mut start = 0;
         loop {
             let rest = &self.buffer[start..];
-            let end = self.scan.end(rest).map_err(|error| error.to_string())?;
+            let end = self.scan.end(rest).map_err(|error| {
+                self.dropped += 1;
+                error.to_string()
+            })?;
             let Some(end) = end else {
                 break;
             };
             let memory = &self.listener.way.memory;
             let event = translate(&rest[..end], memory, &mut self.translated)?;
+            if let Some(reason) = &event.reason
+                && let Some(times) = self
+                    .listener
+                    .failures
+                    .count("records", tokio::time::Instant::now())
+            {
+                let component = &*self.listener.component;
+                tracing::warn!(
+                    component,
+                    times,
+                    "skipping invalid Fluent Forward data: {reason}"
+                );
+            }
             self.dropped += event.dropped;
             self.body.extend(event.body);
             self.records += event.records;
@@ -273,8 +289,20 @@ fn translate(
 ) -> Result<Event, String> {
     let run = |budget: &Budget| {
         let mut inflated = RequestReservation::new(memory.clone());
-        let inflate = |name: &str, bytes: &[u8]| inflate(name, bytes, &mut inflated);
-        fluent::event(event, clock::nanoseconds(), budget, inflate)
+        // Anything but a short array is another protocol. Decompression can fail for lack of memory, and
+        // closing the connection then makes the client retry.
+        let mut can_skip = matches!(event, [0x90..=0x9f, ..]);
+        let inflate = |name: &str, bytes: &[u8]| {
+            inflate(name, bytes, &mut inflated).inspect_err(|_| can_skip = false)
+        };
+        match fluent::event(event, clock::nanoseconds(), budget, inflate) {
+            Err(error) if can_skip && !error.is_limit() => Ok(Event {
+                dropped: 1,
+                reason: Some(error),
+                ..Event::default()
+            }),
+            result => result,
+        }
     };
     if event.len() <= FREE_BYTES {
         let budget = Budget {

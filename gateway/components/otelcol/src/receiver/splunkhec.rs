@@ -273,16 +273,25 @@ impl HecHandler {
             BodyFormat::Other(Arc::new(move |body, budget| {
                 let events = splunk::events(signal, body, &options, budget);
                 let events = events.map_err(|failure| record_failure(&parse_failure, failure))?;
+                let (mut dropped, mut reason) = (events.dropped, events.reason);
+                // The body is translated once per signal, and each pass sees the invalid events.
+                if signal == first {
+                    dropped += events.invalid;
+                }
                 if events.has_others && !is_taken {
-                    return Err(FormatError::new(format!(
-                        "the request has events other than {signal}"
-                    )));
+                    let error =
+                        FormatError::new(format!("the request has events other than {signal}"));
+                    if events.body.is_empty() {
+                        return Err(error);
+                    }
+                    dropped += events.others;
+                    reason.get_or_insert(error);
                 }
                 has_others.store(events.has_others, Ordering::Relaxed);
                 Ok(Translated {
                     body: events.body,
-                    dropped: events.dropped,
-                    reason: events.reason,
+                    dropped,
+                    reason,
                 })
             }))
         };

@@ -393,21 +393,26 @@ impl FaroService {
         let read = self.logs.read_gzip(&tenant, headers, body, bytes_max).await;
         let (body, mut share) = read.map_err(refused)?;
         share.reserve(parsed_size(&body)).map_err(refused)?;
+        let body = protos::lenient::repair_json(&body);
         let payload: FaroPayload<'_> = parse(&body).map_err(refused)?;
         if !self.allows(&payload) {
             return Ok(false);
         }
-        let lines = self.lines(&payload, &mut share).await.map_err(refused)?;
+        let (lines, invalid_lines) = self.lines(&payload, &mut share).await.map_err(refused)?;
         let spans = payload.traces.filter(|_| self.traces.is_some());
         let spans = spans.map(|spans| spans_of(spans, &mut share));
-        let spans = spans.transpose().map_err(refused)?;
+        let (spans, invalid_spans) = match spans.transpose() {
+            Ok(spans) => spans.unwrap_or_default(),
+            Err(refusal) if refusal.reason == MALFORMED && lines.entries() > 0 => (None, 1),
+            Err(refusal) => return Err(refused(refusal)),
+        };
         let reservation = share.keep();
         let context = BatchContext {
             tenant: tenant.clone(),
             reservation,
             ..BatchContext::default()
         };
-        if let (Some(traces), Some(spans)) = (&self.traces, spans.flatten()) {
+        if let (Some(traces), Some(spans)) = (&self.traces, spans) {
             let (context, payload) = (context.clone(), batch::Payload::Otlp(spans));
             traces.submit(&sender, Batch { context, payload }).await?;
         }
@@ -416,6 +421,10 @@ impl FaroService {
             self.logs
                 .submit(&sender, Batch { context, payload })
                 .await?;
+        }
+        self.logs.rejected(&tenant, MALFORMED, invalid_lines);
+        if let Some(traces) = &self.traces {
+            traces.rejected(&tenant, MALFORMED, invalid_spans);
         }
         self.counters.logs.inc_by(payload.logs.len() as u64);
         self.counters
@@ -454,19 +463,24 @@ impl FaroService {
         bucket.take()
     }
 
-    /// Converts a request to log lines, and charges each line to `share`.
+    /// Converts a request to log lines, and charges each line to `share`. Also returns the number of
+    /// invalid items.
     async fn lines(
         &self,
         payload: &FaroPayload<'_>,
         share: &mut RequestReservation,
-    ) -> Result<LokiPayload, Refusal> {
+    ) -> Result<(LokiPayload, u64), Refusal> {
         let (meta, since) = (payload.meta.pairs(), Instant::now());
         let mut lines = LabeledLines::new(&self.arguments, &meta, share);
         for item in &payload.logs {
-            lines.add(item_of::<FaroLog>(item)?.pairs())?;
+            if let Some(log) = lines.parse::<FaroLog>(item) {
+                lines.add(log.pairs())?;
+            }
         }
         for item in &payload.exceptions {
-            let mut exception: FaroException = item_of(item)?;
+            let Some(mut exception) = lines.parse::<FaroException>(item) else {
+                continue;
+            };
             if let Some(trace) = &mut exception.stacktrace {
                 let release = &payload.meta.app.release;
                 self.maps.map(&mut trace.frames, release, since).await;
@@ -474,12 +488,19 @@ impl FaroService {
             lines.add(exception.pairs())?;
         }
         for item in &payload.measurements {
-            lines.add(item_of::<FaroMeasurement>(item)?.pairs())?;
+            if let Some(measurement) = lines.parse::<FaroMeasurement>(item) {
+                lines.add(measurement.pairs())?;
+            }
         }
         for item in &payload.events {
-            lines.add(item_of::<FaroEvent>(item)?.pairs())?;
+            if let Some(event) = lines.parse::<FaroEvent>(item) {
+                lines.add(event.pairs())?;
+            }
         }
-        Ok(LokiPayload::gather(lines.entries))
+        match lines.first_error {
+            Some(error) if lines.entries.is_empty() && payload.traces.is_none() => Err(error),
+            _ => Ok((LokiPayload::gather(lines.entries), lines.invalid)),
+        }
     }
 }
 
@@ -487,12 +508,15 @@ fn too_many() -> Answer {
     plain(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests\n")
 }
 
+/// The ledger reason for data that cannot be parsed.
+const MALFORMED: &str = "malformed";
+
 fn malformed(error: &serde_json::Error) -> Refusal {
-    Refusal::invalid("malformed", error.to_string())
+    Refusal::invalid(MALFORMED, error.to_string())
 }
 
-fn parse(body: &Bytes) -> Result<FaroPayload<'_>, Refusal> {
-    serde_json::from_slice(body).map_err(|error| malformed(&error))
+fn parse(body: &str) -> Result<FaroPayload<'_>, Refusal> {
+    serde_json::from_str(body).map_err(|error| malformed(&error))
 }
 
 fn item_of<T: DeserializeOwned>(item: &RawValue) -> Result<T, Refusal> {
@@ -500,21 +524,22 @@ fn item_of<T: DeserializeOwned>(item: &RawValue) -> Result<T, Refusal> {
     read.map_err(|error| malformed(&error))
 }
 
-/// The spans of a request, if there are any.
+/// Returns the valid spans of a request, if there are any, and the number of invalid ones.
 fn spans_of(
     traces: &RawValue,
     share: &mut RequestReservation,
-) -> Result<Option<OtlpPayload>, Refusal> {
+) -> Result<(Option<OtlpPayload>, u64), Refusal> {
     let (signal, budget) = (protos::Signal::Traces, Budget::default());
-    let invalid = |why: String| Refusal::invalid("malformed", why);
+    let invalid = |why: String| Refusal::invalid(MALFORMED, why);
     let json = traces.get().as_bytes();
-    let body = share.translate(json.len(), |budget| {
-        Ok(protos::json::to_protobuf(signal, json, budget)?)
+    let protos::Translated { body, dropped, .. } = share.translate(json.len(), |budget| {
+        Ok(protos::json::translate(signal, json, budget)?)
     })?;
     let accepted = protos::accept(signal, &body, &budget);
     let accepted = accepted.map_err(|error| invalid(error.to_string()))?;
     let (items, body) = (accepted.counts.items, accepted.body.unwrap_or(body));
-    Ok((items > 0).then(|| OtlpPayload::plain(signal, items, body.into())))
+    let spans = (items > 0).then(|| OtlpPayload::plain(signal, items, body.into()));
+    Ok((spans, dropped + accepted.rejected))
 }
 
 /// Lines with their labels.
@@ -525,6 +550,8 @@ struct LabeledLines<'a> {
     now: i64,
     entries: Vec<(Arc<Labels>, LokiEntry)>,
     bytes: usize,
+    invalid: u64,
+    first_error: Option<Refusal>,
 }
 
 impl<'a> LabeledLines<'a> {
@@ -540,6 +567,20 @@ impl<'a> LabeledLines<'a> {
             now: now(),
             entries: Vec::new(),
             bytes: 0,
+            invalid: 0,
+            first_error: None,
+        }
+    }
+
+    /// Parses an item, or counts it as invalid.
+    fn parse<T: DeserializeOwned>(&mut self, item: &RawValue) -> Option<T> {
+        match item_of(item) {
+            Ok(item) => Some(item),
+            Err(error) => {
+                self.invalid += 1;
+                self.first_error.get_or_insert(error);
+                None
+            }
         }
     }
 

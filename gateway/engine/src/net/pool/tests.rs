@@ -272,7 +272,12 @@ async fn certificate_change_replaces_connections() {
 #[tokio::test]
 async fn unusual_response_headers_are_accepted() {
     let many = "Set-Cookie: c=1\r\n".repeat(150);
-    for headers in ["X-Folded: a;\r\n  b\r\n", "X-Space : a\r\n", &many] {
+    for headers in [
+        "X-Folded: a;\r\n  b\r\n",
+        "X-Space : a\r\n",
+        "PHP Warning: a\r\n",
+        &many,
+    ] {
         let response = format!("HTTP/1.1 200 OK\r\n{headers}Content-Length: 0\r\n\r\n");
         let address = listen(move |mut stream, _| {
             let response = response.clone();

@@ -109,7 +109,8 @@ fn from_json(json: Json) -> CallResult {
 }
 
 fn read_json(args: Args<'_>) -> CallResult {
-    let json = serde_json::from_str(args[0].text()?).map_err(TemplateError::execute)?;
+    let text = protos::lenient::replace_lone_surrogates(args[0].text()?);
+    let json = serde_json::from_str(&text).map_err(TemplateError::execute)?;
     from_json(json)
 }
 

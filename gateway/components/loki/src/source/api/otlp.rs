@@ -8,7 +8,7 @@ use engine::batch::{Labels, LokiEntry, LokiStream, SERVICE_NAME};
 use engine::graph::ComponentError;
 use protos::{
     Accepted, Attribute, AttributeValue, Budget, FormatError, LogRecord, Resource, Scope, Signal,
-    json, resources,
+    Translated, json, resources,
 };
 
 use super::push::{DecodedPush, ENTRY_BYTES, PAIR_BYTES};
@@ -41,8 +41,8 @@ type Pairs = Vec<(String, String)>;
 ///
 /// # Errors
 /// If the request is invalid or exceeds `budget`.
-pub(super) fn read_json(body: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
-    Ok(json::to_protobuf(Signal::Logs, body, budget)?)
+pub(super) fn read_json(body: &[u8], budget: &Budget) -> Result<Translated, FormatError> {
+    Ok(json::translate(Signal::Logs, body, budget)?)
 }
 
 /// Validates a request, and removes invalid records.
@@ -279,7 +279,9 @@ mod tests {
 
     #[test]
     fn records_are_converted_as_in_loki() {
-        let body = read_json(REQUEST.as_bytes(), &Budget::default()).unwrap();
+        let body = read_json(REQUEST.as_bytes(), &Budget::default())
+            .unwrap()
+            .body;
         let push = read(&body, 99);
         let labels: Vec<String> = push.streams.iter().map(|s| s.labels.to_string()).collect();
         assert_eq!(
@@ -324,7 +326,7 @@ mod tests {
                 r#"{{"resourceLogs": [{{"resource": {{"attributes": [{{"key": "a", "value":
                     {{"stringValue": "{value}"}}}}]}}, "scopeLogs": [{{"logRecords": [{records}]}}]}}]}}"#
             );
-            read_json(json.as_bytes(), &Budget::default()).unwrap()
+            read_json(json.as_bytes(), &Budget::default()).unwrap().body
         };
         assert!(weigh(&request(1000)) > 1000 * 10_000);
         assert!(accept(b"nonsense").is_err());
@@ -339,7 +341,7 @@ mod tests {
             r#"{{"resourceLogs": [{{"scopeLogs": [{{"logRecords": [{{"attributes": [{{"key": "{name}",
                 "value": {{"kvlistValue": {{"values": [{members}]}}}}}}]}}]}}]}}]}}"#
         );
-        let request = read_json(json.as_bytes(), &Budget::default()).unwrap();
+        let request = read_json(json.as_bytes(), &Budget::default()).unwrap().body;
         assert!(weigh(&request) > 1000 * 10_000);
     }
 

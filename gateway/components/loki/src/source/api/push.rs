@@ -37,6 +37,8 @@ pub(super) struct DecodedPush {
     pub(super) fault: Option<String>,
     /// The number of entries in refused streams.
     pub(super) refused: u64,
+    /// The number of entries that could not be parsed.
+    pub(super) malformed: u64,
     /// The number of entries dropped by relabeling.
     pub(super) dropped: u64,
 }
@@ -63,6 +65,7 @@ pub(super) fn weigh_json(body: &[u8]) -> u64 {
             _ if in_string => {}
             // `n` starts a null, which takes the space of an entry in a list of values.
             b'[' | b'{' | b'n' => weight += JSON_BYTES,
+            b',' => weight += 2 * size_of::<&RawValue>() as u64,
             b':' => weight += 2 * PAIR_BYTES,
             _ => {}
         }
@@ -104,9 +107,11 @@ pub(super) fn read_protobuf(body: &[u8]) -> DecodedPush {
 /// # Errors
 /// If it is not a valid push request.
 pub(super) fn read_json(body: &[u8]) -> Result<DecodedPush, JsonError> {
-    // Invalid UTF-8 in a line is replaced instead of failing the request.
-    let text = String::from_utf8_lossy(body);
-    let request: JsonPushRequest = serde_json::from_str(&text).map_err(JsonError)?;
+    let text = protos::lenient::repair_json(body);
+    let request: JsonPushRequest<JsonStream> = match serde_json::from_str(&text) {
+        Ok(request) => request,
+        Err(error) => return read_valid_entries(&text, JsonError(error)),
+    };
     let mut push = DecodedPush::default();
     for stream in request.streams.unwrap_or_default() {
         let labels = match stream.labels {
@@ -119,6 +124,51 @@ pub(super) fn read_json(body: &[u8]) -> Result<DecodedPush, JsonError> {
         push.add(labels, entries.collect());
     }
     Ok(push)
+}
+
+/// Parses each entry of a request that failed with `error` on its own, which is slower. Returns `error`
+/// if no entry is valid.
+fn read_valid_entries(text: &str, error: JsonError) -> Result<DecodedPush, JsonError> {
+    fn parse<'a, T: Deserialize<'a>>(value: &'a RawValue) -> Option<T> {
+        serde_json::from_str(value.get()).ok()
+    }
+    let Ok(request) = serde_json::from_str::<JsonPushRequest<&RawValue>>(text) else {
+        return Err(error);
+    };
+    let mut push = DecodedPush {
+        fault: Some(format!("invalid entries were skipped: {}", error.0)),
+        ..DecodedPush::default()
+    };
+    for stream in request.streams.unwrap_or_default() {
+        let Some(stream) = parse::<UnparsedStream<'_>>(stream) else {
+            push.malformed += 1;
+            continue;
+        };
+        let labels = match (stream.labels, stream.stream) {
+            (Some(text), _) => parse::<String>(text).and_then(|text| labels::read(&text).ok()),
+            (_, Some(pairs)) => parse::<JsonLabels>(pairs).and_then(|pairs| pairs.labels().ok()),
+            _ => Some(Labels::default()),
+        };
+        let new = stream.values.into_iter().flatten().flatten();
+        let new = new.map(|value| Some(parse::<JsonEntry>(value)?.0));
+        let old = stream.entries.into_iter().flatten();
+        let old = old.map(|value| Some(parse::<LegacyEntry>(value)?.0));
+        let mut entries = Vec::new();
+        for entry in new.chain(old) {
+            push.malformed += u64::from(entry.is_none());
+            entries.extend(entry);
+        }
+        match labels {
+            Some(_) if entries.is_empty() => {}
+            Some(labels) => push.add(Ok(labels), entries),
+            None => push.refused += entries.len() as u64,
+        }
+    }
+    if push.streams.is_empty() {
+        Err(error)
+    } else {
+        Ok(push)
+    }
 }
 
 impl DecodedPush {
@@ -160,9 +210,19 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 #[derive(Deserialize)]
-struct JsonPushRequest {
+struct JsonPushRequest<S> {
     #[serde(alias = "Streams")]
-    streams: Option<Vec<JsonStream>>,
+    streams: Option<Vec<S>>,
+}
+
+/// A [`JsonStream`] whose labels and entries may be invalid.
+#[derive(Deserialize)]
+struct UnparsedStream<'a> {
+    #[serde(borrow)]
+    stream: Option<&'a RawValue>,
+    values: Option<Vec<Option<&'a RawValue>>>,
+    labels: Option<&'a RawValue>,
+    entries: Option<Vec<&'a RawValue>>,
 }
 
 #[derive(Deserialize)]

@@ -122,6 +122,7 @@ impl PushService {
             streams,
             fault,
             refused,
+            malformed,
             dropped,
         } = push;
         let reason = match form {
@@ -129,6 +130,8 @@ impl PushService {
             _ => "invalid_labels",
         };
         self.intake.refused(Signal::Logs, &tenant, reason, refused);
+        self.intake
+            .refused(Signal::Logs, &tenant, "malformed", malformed);
         let loki = LokiPayload::new(streams);
         let entries = loki.entries();
         let mut accepted = AcceptedBatch::default();
@@ -205,18 +208,23 @@ impl PushService {
             plain = inflated.map_err(|error| share.undo(&error))?.bytes;
         }
         let malformed = |error: ComponentError| Refusal::invalid("malformed", error.to_string());
+        let mut invalid = None;
         if (form, is_json) == (PushFormat::Otlp, true) {
             let held = share.bytes();
             let translated =
                 share.translate(plain.len(), |budget| otlp::read_json(&plain, budget))?;
-            share.shrink_to(held + translated.capacity() as u64);
-            plain = translated.into();
+            share.shrink_to(held + translated.body.capacity() as u64);
+            plain = translated.body.into();
+            invalid = translated
+                .reason
+                .map(|reason| (translated.dropped, reason.to_string()));
         }
-        let mut invalid = None;
         if form == PushFormat::Otlp {
             let accepted = otlp::accept(&plain).map_err(malformed)?;
             plain = accepted.body.map_or(plain, Bytes::from);
-            invalid = accepted.reason.map(|reason| (accepted.rejected, reason));
+            if let Some(reason) = accepted.reason {
+                invalid.get_or_insert_with(|| (0, reason.to_string())).0 += accepted.rejected;
+            }
         }
         let weight = match (form, is_json) {
             (PushFormat::Otlp, _) => otlp::weigh(&plain),
@@ -242,7 +250,7 @@ impl PushService {
         push = self.finish(push, tenant, times);
         if let Some((records, reason)) = invalid {
             push.refused += records;
-            push.fault = Some(reason.to_string());
+            push.fault = Some(reason);
         }
         Ok((push, share))
     }

@@ -52,7 +52,7 @@ struct MonitoredResource {
 }
 
 /// Go programs encode empty values as `null`.
-pub(super) fn or_default<'d, T: Default + Deserialize<'d>, D: Deserializer<'d>>(
+pub(crate) fn or_default<'d, T: Default + Deserialize<'d>, D: Deserializer<'d>>(
     from: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
@@ -85,7 +85,7 @@ impl EntryConverter {
         data: &[u8],
         known: &[(String, String)],
     ) -> Result<Option<(Arc<Labels>, LokiEntry)>, ComponentError> {
-        let entry: LogEntry = serde_json::from_slice(data)?;
+        let entry: LogEntry = serde_json::from_str(&protos::lenient::repair_json(data))?;
         let time = if self.keeps_time {
             time(&entry)?
         } else {

@@ -118,7 +118,7 @@ impl RecordEncoding {
     ) -> Result<Translated, FormatError> {
         Ok(complete(match self {
             Self::Protobuf => value.to_vec(),
-            Self::Json => json::to_protobuf(signal, value, budget)?,
+            Self::Json => return Ok(json::translate(signal, value, budget)?),
             Self::Jaeger => {
                 // The record is one span with its own process. Wrap it in the batch of a request.
                 let (mut batch, mut request) = (Vec::new(), Vec::new());
@@ -139,7 +139,7 @@ impl RecordEncoding {
                 record(Some(Value::StringValue(text.into_owned())), time)
             }
             Self::Body => {
-                let body = serde_json::from_slice::<Json>(value);
+                let body = serde_json::from_str::<Json>(&protos::lenient::repair_json(value));
                 let body = body.map_err(|error| FormatError::new(error.to_string()))?;
                 record(any(body), time)
             }

@@ -121,7 +121,7 @@ fn parses_spans_and_refuses_malformed_ones() {
         {"traceId": "a363d4f4417aa83158c437febd2d8838", "spanId": "42876ecc4c1feafa", "name": "click"}]}]}]}}"#;
     let payload: FaroPayload<'_> = read(traces);
     let spans = spans_of(payload.traces.unwrap(), &mut share()).unwrap();
-    assert_eq!(spans.unwrap().items(), 1);
+    assert_eq!(spans.0.unwrap().items(), 1);
     let payload: FaroPayload<'_> = read(r#"{"traces": {"resourceSpans": 1}}"#);
     assert_eq!(
         spans_of(payload.traces.unwrap(), &mut share())
