@@ -24,6 +24,7 @@
 #                    See docs/benchmarks.md
 # make tenants       isolation between tenants, and the cost of 10,000 tenants; ARGS=--rows=flood selects rows
 # make tenant-faults one tenant misbehaves in every way at once, with kills
+# make scaling       reports components whose CPU time grows faster than their input
 # make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
 #                    long fault scenarios that print their seed; see docs/contributing/failure-tests.md
 #
@@ -47,7 +48,7 @@ ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
 
-.PHONY: demo test sdk prometheus tier-prometheus syslog exporters kafka kubernetes ui package package-test chart compare check docs bench run build tested tools $(FAULTS)
+.PHONY: demo test sdk prometheus tier-prometheus syslog exporters kafka kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
 demo: tested
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
@@ -121,6 +122,9 @@ tenants: build
 
 tenant-faults: build
 	$(CARGO_TARGET_DIR)/release/loadtest faults tenants --gateway $(CORTEN) $(ARGS)
+
+scaling: build
+	PYTHONPATH=gateway/tests python3 -B gateway/tests/scaling/measure.py $(CORTEN) $(ARGS)
 
 $(FAULTS): build
 	$(CARGO_TARGET_DIR)/release/loadtest faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)

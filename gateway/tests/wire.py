@@ -42,11 +42,11 @@ def histogram(count, total, timestamp):
 
 def snappy(plain):
     """Encodes a snappy block with only literals."""
-    out = varint(len(plain))
+    out = bytearray(varint(len(plain)))
     for start in range(0, len(plain), 60):
         piece = plain[start : start + 60]
         out += bytes([(len(piece) - 1) << 2]) + piece
-    return out
+    return bytes(out)
 
 
 def read_varint(data, at):

@@ -1,0 +1,316 @@
+"""The pipelines that the scaling benchmark measures.
+
+In a configuration, `@PORT@` is the port of the source, `@GRPC@` a spare port, `@SINK@` the address of
+the mock backend, and `@FILE@` the log file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+
+import payloads
+from payloads import LINES, Shapes, dimensions
+
+
+@dataclass(frozen=True)
+class Input:
+    name: str
+    # An HTTP path, or "tcp", "file" or "scrape".
+    route: str
+    shapes: Shapes
+    content_type: str = "application/json"
+    snappy: bool = False
+
+
+@dataclass(frozen=True)
+class Case:
+    name: str
+    config: str
+    inputs: tuple[Input, ...]
+    forwards: bool = True
+
+
+def block(name: str, *lines: str) -> str:
+    return "\n".join([name + " {", *lines, "}\n"])
+
+
+def output(to: str = "otelcol.exporter.otlphttp.sink", signals: str = "logs metrics traces") -> str:
+    return block("output", *(f"{signal} = [{to}.input]" for signal in signals.split()))
+
+
+def only(source: Input, *names: str) -> Input:
+    return replace(source, shapes={name: source.shapes[name] for name in names})
+
+
+PROTOBUF = "application/x-protobuf"
+PARENTS = ("attributes", "scopes", "resources", "resource_attributes")
+POINTS = ("metrics", "points", "exemplars", "histograms", "buckets", *PARENTS)
+LOGS = Input("logs", "/v1/logs", dimensions(payloads.otlp_logs, "records", *PARENTS), PROTOBUF)
+TRACES = Input("traces", "/v1/traces", dimensions(payloads.otlp_traces, "spans", "traces", "events", "links", *PARENTS), PROTOBUF)
+METRICS = Input("metrics", "/v1/metrics", dimensions(partial(payloads.otlp_metrics, 2), *POINTS), PROTOBUF)
+DELTAS = replace(METRICS, shapes=dimensions(partial(payloads.otlp_metrics, 1), *POINTS))
+SIGNALS = (LOGS, only(METRICS, "metrics", "points", "attributes"), only(TRACES, "spans", "events", "attributes"))
+LOKI = Input("push", "/loki/api/v1/push", dimensions(payloads.loki, "lines", "streams", "labels", "metadata"), PROTOBUF, True)
+SERIES = dimensions(payloads.remote_write, "series", "metrics", "targets", "labels", "samples")
+WRITE = Input("write", "/api/v1/metrics/write", SERIES, PROTOBUF, True)
+PROFILES = Input("push", "/push.v1.PusherService/Push", dimensions(payloads.profiles, "series", "samples"), "application/proto")
+
+ENDPOINT = 'endpoint = "127.0.0.1:@PORT@"'
+ADDRESS = 'listen_address = "127.0.0.1:@PORT@"'
+LISTEN = 'listen_address = "127.0.0.1"\nlisten_port = @PORT@'
+HTTP = block("http", LISTEN)
+TO_LOKI = "forward_to = [loki.write.sink.receiver]"
+TO_PROMETHEUS = "forward_to = [prometheus.remote_write.sink.receiver]"
+TO_PYROSCOPE = "forward_to = [pyroscope.write.sink.receiver]"
+TO_LOGS, TO_METRICS, TO_TRACES = (output(signals=signal) for signal in ("logs", "metrics", "traces"))
+URL = 'url = "http://@SINK@"'
+SINKS = {
+    "otelcol.exporter.otlphttp": block("client", 'endpoint = "http://@SINK@"', 'compression = "none"'),
+    "loki.write": block("endpoint", URL, 'batch_wait = "10ms"'),
+    "prometheus.remote_write": block("endpoint", URL, block("queue_config", 'batch_send_deadline = "10ms"')),
+    "pyroscope.write": block("endpoint", URL),
+}
+
+
+def case(name: str, inputs: tuple[Input, ...], *arguments: str, others: str = "") -> Case:
+    """The first word of `name` is the component. The exporters that it refers to are added."""
+    config = others + block(f'{name.split()[0]} "measured"', *arguments)
+    sinks = [block(f'{sink} "sink"', body) for sink, body in SINKS.items() if f"{sink}.sink" in config]
+    return Case(name, config + "".join(sinks), inputs, bool(sinks))
+
+
+def after_otlp(name: str, inputs: tuple[Input, ...], *arguments: str, others: str = "") -> Case:
+    to = output(f"otelcol.{name.split()[0]}.measured", " ".join({source.name for source in inputs}))
+    return case(f"otelcol.{name}", inputs, *arguments, others=others + block('otelcol.receiver.otlp "in"', block("http", ENDPOINT), to))
+
+
+def after(receiver: str, name: str, source: Input, *arguments: str) -> Case:
+    return case(name, (source,), *arguments, others=block(f'{receiver} "in"', HTTP, f"forward_to = [{name.split()[0]}.measured.receiver]"))
+
+
+def receivers() -> Iterator[Case]:
+    json = Input("json", "/v1/logs", dimensions(payloads.otlp_json, "records", "attributes", "duplicate_keys"))
+    yield case("otelcol.receiver.otlp", (LOGS, METRICS, TRACES, json), block("http", ENDPOINT), output())
+    zipkin = Input("v2", "/api/v2/spans", dimensions(payloads.zipkin, "spans", "tags", "annotations"))
+    yield case("otelcol.receiver.zipkin", (zipkin,), ENDPOINT, TO_TRACES)
+    jaeger = Input("thrift", "/api/traces", dimensions(payloads.jaeger, "spans", "tags"), "application/x-thrift")
+    yield case("otelcol.receiver.jaeger", (jaeger,), block("protocols", block("thrift_http", ENDPOINT)), TO_TRACES)
+    datadog = (
+        Input("traces", "/v0.4/traces", dimensions(payloads.datadog_traces, "spans", "traces", "tags")),
+        Input("metrics", "/api/v1/series", dimensions(payloads.datadog_series, "series", "points", "tags")),
+        Input("logs", "/api/v2/logs", dimensions(payloads.datadog_logs, "records", "attributes")),
+    )
+    yield case("otelcol.receiver.datadog", datadog, ENDPOINT, output())
+    splunk = Input("hec", "/services/collector", dimensions(payloads.splunk, "events", "fields"))
+    yield case("otelcol.receiver.splunkhec", (splunk,), ENDPOINT, TO_LOGS)
+    influx = Input("write", "/write", dimensions(payloads.influx, "lines", "tags", "fields"), "text/plain")
+    yield case("otelcol.receiver.influxdb", (influx,), ENDPOINT, TO_METRICS)
+    fluent = Input("tcp", "tcp", dimensions(payloads.fluent, "records", "fields"))
+    yield case("otelcol.receiver.fluentforward", (fluent,), ENDPOINT, TO_LOGS)
+    syslog = Input("tcp", "tcp", dimensions(payloads.syslog, "lines", "parameters"))
+    yield case("otelcol.receiver.tcplog", (syslog,), ADDRESS, TO_LOGS)
+    yield case("otelcol.receiver.syslog", (syslog,), block("tcp", ADDRESS), TO_LOGS)
+    listener = block("listener", 'address = "127.0.0.1:@PORT@"', "label_structured_data = true", "max_message_length = 1000000")
+    yield case("loki.source.syslog", (syslog,), listener, TO_LOKI)
+    yield case("loki.source.file", (replace(syslog, name="file", route="file"),), 'targets = [{__path__ = "@FILE@"}]', TO_LOKI)
+    json = Input("json", LOKI.route, dimensions(payloads.loki_json, *LOKI.shapes))
+    yield case("loki.source.api", (LOKI, json, replace(LOGS, route="/otlp/v1/logs")), HTTP, TO_LOKI)
+    yield case("loki.source.heroku", (Input("drain", "/heroku/api/v1/drain", {"lines": payloads.heroku}),), HTTP, TO_LOKI)
+    yield case("loki.source.awsfirehose", (Input("push", "/awsfirehose/api/v1/push", {"records": payloads.firehose}),), HTTP, TO_LOKI)
+    yield case("loki.source.gcplog", (Input("push", "/gcp/api/v1/push", {"labels": payloads.gcplog}),), block("push", HTTP), TO_LOKI)
+    faro = Input("collect", "/collect", dimensions(payloads.faro, "events", "attributes"))
+    yield case("faro.receiver", (faro,), block("server", LISTEN), block("output", "logs = [loki.write.sink.receiver]"))
+    yield case("prometheus.receive_http", (WRITE,), HTTP, TO_PROMETHEUS)
+    page = Input("text", "scrape", dimensions(payloads.exposition, "series", "metrics", "labels"))
+    timing = 'scrape_interval = "1s"\nscrape_timeout = "1s"'
+    yield case("prometheus.scrape", (page,), 'targets = [{__address__ = "@SINK@"}]', timing, TO_PROMETHEUS)
+    statsd = Input("tcp", "tcp", dimensions(payloads.statsd, "lines"))
+    yield case("prometheus.exporter.statsd", (statsd,), 'listen_tcp = "127.0.0.1:@PORT@"', 'listen_udp = ""')
+    yield case("pyroscope.receive_http", (PROFILES,), HTTP, TO_PYROSCOPE)
+
+
+def otelcol() -> Iterator[Case]:
+    condition = '[`{}.attributes["id"] == resource.schema_url or scope.name == "none"`]'
+    contexts = {"log": "log", "metric": "datapoint", "trace": "spanevent"}
+    policy = block("policy", 'name = "all"', 'type = "ottl_condition"', block("ottl_condition", 'error_mode = "propagate"', 'span = [`name != ""`]'))
+    for name, inputs, arguments in [
+        ("attributes", SIGNALS, "".join(block("action", 'pattern = "^k"', f'action = "{action}"') for action in ("hash", "delete"))),
+        ("batch", SIGNALS, 'timeout = "10ms"\nsend_batch_size = 100\nsend_batch_max_size = 100'),
+        ("cumulativetodelta", (METRICS,), 'initial_value = "keep"'),
+        ("deltatocumulative", (DELTAS,), ""),
+        ("discovery", (TRACES,), 'targets = [{__address__ = "127.0.0.1", rack = "a"}]'),
+        ("filter", SIGNALS, "".join(block(f"{signal}_conditions", "conditions = " + condition.format(context)) for signal, context in contexts.items())),
+        ("groupbyattrs", SIGNALS, 'keys = ["id"]'),
+        ("interval", (METRICS,), 'interval = "100ms"'),
+        ("memory_limiter", (LOGS,), 'check_interval = "1s"\nlimit = "4GiB"'),
+        ("metric_start_time", (METRICS,), 'strategy = "true_reset_point"'),
+        ("probabilistic_sampler", (TRACES,), 'sampling_percentage = 99.99\nmode = "proportional"'),
+        ("redaction (mask)", SIGNALS, 'allow_all_keys = true\nblocked_values = ["v"]\nsummary = "debug"'),
+        ("redaction (remove)", (LOGS,), 'allowed_keys = ["id"]\nsummary = "debug"'),
+        ("resourcedetection", (LOGS,), 'detectors = ["env"]'),
+        ("span", (TRACES,), block("name", 'from_attributes = ["id"]')),
+        ("tail_sampling", (TRACES,), 'decision_wait = "100ms"\n' + policy),
+    ]:
+        yield after_otlp(f"processor.{name}", inputs, arguments, output(signals=" ".join(source.name for source in inputs)))
+    flush, by_id = 'metrics_flush_interval = "100ms"', block("dimension", 'name = "id"')
+    key = block("attributes", 'key = "id"')
+    sums = [block(kind, f'name = "{kind}"', key, block("sum", 'value = "1"')) for kind in ("logs", "datapoints", "spans")]
+    histogram, events = block("histogram", block("explicit")), block("events", "enabled = true", by_id)
+    yield after_otlp("connector.count", SIGNALS, TO_METRICS)
+    yield after_otlp("connector.host_info", (TRACES,), 'host_identifiers = ["id"]', flush, TO_METRICS)
+    yield after_otlp("connector.servicegraph", (only(TRACES, "spans"),), flush, TO_METRICS)
+    yield after_otlp("connector.signaltometrics", SIGNALS, *sums, TO_METRICS)
+    yield after_otlp("connector.spanlogs", (TRACES,), "spans = true\nevents = true\nprocesses = true", 'span_attributes = ["id"]', TO_LOGS)
+    yield after_otlp("connector.spanmetrics", (TRACES,), flush, 'aggregation_temporality = "DELTA"', histogram, events, TO_METRICS)
+    yield after_otlp("exporter.debug", SIGNALS, 'verbosity = "detailed"', "sampling_initial = 1000")
+    yield after_otlp("exporter.loki", (LOGS,), TO_LOKI)
+    yield after_otlp("exporter.prometheus", (METRICS,), "resource_to_telemetry_conversion = true", TO_PROMETHEUS)
+    grpc, plain = 'endpoint = "127.0.0.1:@GRPC@"', block("tls", "insecure = true")
+    backend = block('otelcol.receiver.otlp "backend"', block("grpc", grpc), output())
+    resolver = block("resolver", block("static", 'hostnames = ["127.0.0.1:@GRPC@", "localhost:@GRPC@"]'))
+    yield after_otlp("exporter.otlp", (TRACES,), block("client", grpc, plain), others=backend)
+    yield after_otlp("exporter.loadbalancing", (TRACES,), resolver, block("protocol", block("otlp", block("client", plain))), others=backend)
+
+
+def ottl() -> Iterator[Case]:
+    def transform(source: Input, statement: str) -> Case:
+        statements = block("statements", f"{source.name[:-1]} = [`{statement}`]")
+        return after_otlp(f"processor.transform {statement}", (source,), 'error_mode = "propagate"', statements, output())
+
+    def body(kind: str) -> Input:
+        return replace(LOGS, shapes={f"{kind} fields": lambda size: payloads.otlp_logs(body=LINES[kind](size))})
+
+    for statement in [
+        'delete_matching_keys(log.attributes, "^k")',
+        'keep_keys(log.attributes, ["id"])',
+        "limit(log.attributes, 1, [])",
+        "truncate_all(log.attributes, 1)",
+        'flatten(log.attributes, "prefix")',
+        'replace_all_patterns(log.attributes, "key", "^k", "x")',
+        'replace_all_matches(log.attributes, "v*", "x")',
+        'merge_maps(resource.attributes, log.attributes, "insert")',
+        "set(log.body, Sort(Keys(log.attributes)))",
+        "set(log.body, ToKeyValueString(log.attributes))",
+        "set(log.body, String(log.attributes)) where log.attributes == log.attributes",
+    ]:
+        yield transform(only(LOGS, "attributes"), statement)
+    yield transform(body("json"), 'merge_maps(log.attributes, ParseJSON(log.body), "upsert")')
+    yield transform(body("logfmt"), 'replace_pattern(log.body, "v", "x")')
+    for kind, value in [
+        ("array", 'SliceToMap(ParseJSON(log.body), ["name"])'),
+        ("logfmt", "ParseKeyValue(log.body)"),
+        ("logfmt", 'ParseCSV(log.body, log.body, " ")'),
+        ("logfmt", 'Split(ToSnakeCase(log.body), "_")'),
+        ("logfmt", 'ExtractGrokPatterns(log.body, "%{WORD:a}=%{GREEDYDATA:b}")'),
+        ("url", "URL(log.body)"),
+        ("cef", "ParseCEF(log.body)"),
+        ("leef", "ParseLEEF(log.body)"),
+        ("xml", "ParseXML(log.body)"),
+        ("xml attributes", "ParseXML(log.body)"),
+        ("xml", "ParseSimplifiedXML(log.body)"),
+        ("xml", 'GetXML(log.body, "//*[@a]")'),
+        ("xml", 'RemoveXML(log.body, "/r/*")'),
+        ("xml", 'InsertXML(log.body, "/r/*", "<b/>")'),
+        ("xml", "ConvertTextToElementsXML(ConvertAttributesToElementsXML(log.body))"),
+    ]:
+        yield transform(body(kind), f"set(log.body, {value})")
+    yield transform(LOGS, 'set(resource.attributes["a"], [log.body, scope.name, scope.schema_url, resource.schema_url])')
+    yield transform(TRACES, 'set(spanevent.attributes["a"], [span.name, span.status.code, span.attributes["id"], span.trace_id.string])')
+    yield transform(only(TRACES, "events"), 'set(span.attributes["a"], spanevent.name)')
+    for statement in [
+        'set(datapoint.attributes["a"], [metric.name, metric.type, metric.is_monotonic, metric.aggregation_temporality])',
+        'set(metric.description, datapoint.attributes["id"])',
+        'aggregate_on_attributes("sum", ["id"]) where metric.name != ""',
+        'copy_metric(unit = "copy") where metric.unit == ""',
+        'scale_metric(2.0) where metric.name != ""',
+        'extract_count_metric(true) where metric.type == METRIC_DATA_TYPE_HISTOGRAM',
+    ]:
+        yield transform(only(METRICS, "metrics", "points", "histograms"), statement)
+
+
+def stanza() -> Iterator[Case]:
+    def filelog(name: str, shapes: Shapes, arguments: str) -> Case:
+        files = 'include = ["@FILE@"]\nstart_at = "beginning"\npoll_interval = "50ms"'
+        return case(f"otelcol.receiver.filelog {name}", (Input("file", "file", shapes),), files, arguments, TO_LOGS)
+
+    def lines(kind: str, lines: int = 1, fields: int = 1) -> bytes:
+        return (LINES[kind](fields) + "\n").encode() * lines
+
+    nested = '{type = "json_parser", parse_to = "attributes.a"}, '
+    for operator, kind, before, settings in [
+        ("json_parser", "json", "", ""),
+        ("json_array_parser", "array", "", 'parse_to = "body"'),
+        ("key_value_parser", "logfmt", "", ""),
+        ("regex_parser", "logfmt", "", 'regex = "^(?P<a>[^ ]+)"'),
+        ("regex_replace", "logfmt", "", 'field = "body", regex = "v", replace_with = "x"'),
+        ("uri_parser", "url", "", ""),
+        ("container", "docker", "", "add_metadata_from_filepath = false"),
+        ("flatten", "json", nested, 'field = "attributes.a"'),
+        ("move", "json", nested, 'from = "attributes.a", to = "resource"'),
+        ("add", "json", nested, 'field = "body", value = "EXPR(sort(uniq(map(keys(attributes.a), upper(#)))))"'),
+    ]:
+        operators = f'operators = [{before}{{type = "{operator}", on_error = "drop", {settings}}}]'
+        yield filelog(operator, dimensions(partial(lines, kind), "lines", "fields"), operators)
+    parts: Shapes = {"lines": lambda size: b"one line of a long stack trace\n" * size + b"END\n"}
+    unlimited = 'combine_field = "body", max_batch_size = 0, max_unmatched_batch_size = 0'
+    yield filelog("recombine", parts, f'operators = [{{type = "recombine", is_last_entry = `body == "END"`, {unlimited}}}]')
+    yield filelog("multiline", parts, block("multiline", 'line_end_pattern = "END"'))
+
+
+def labelled() -> Iterator[Case]:
+    rules = block("rule", 'action = "labelmap"', 'regex = "k(.*)"', 'replacement = "a$1"') + block("rule", 'action = "labeldrop"', 'regex = "k.*"')
+    targets = 'targets = [{k000001 = "v1", rack = "a"}]\ntarget_match_label = "k000001"'
+    for receiver, source, to in [("loki.source.api", LOKI, TO_LOKI), ("prometheus.receive_http", WRITE, TO_PROMETHEUS), ("pyroscope.receive_http", PROFILES, TO_PYROSCOPE)]:
+        family = receiver.split(".")[0]
+        yield after(receiver, f"{family}.relabel", source, rules, to)
+        yield after(receiver, f"{family}.enrich", source, targets, to)
+    yield after("loki.source.api", "loki.echo", LOKI)
+    yield after("loki.source.api", "otelcol.receiver.loki", LOKI, TO_LOGS)
+    yield after("prometheus.receive_http", "prometheus.echo", WRITE)
+    yield after("prometheus.receive_http", "otelcol.receiver.prometheus", WRITE, TO_METRICS)
+
+
+def stages() -> Iterator[Case]:
+    def lines(kind: str) -> Input:
+        return replace(LOKI, shapes=dimensions(lambda lines=1, fields=1: payloads.loki(lines, line=LINES[kind](fields)), "lines", "fields"))
+
+    yield after("loki.source.api", "loki.secretfilter", lines("secrets"), TO_LOKI)
+    message = block("stage.template", 'source = "message"', 'template = "{{ .Entry }}"')
+    for stage, source, before, arguments in [
+        ("cri", lines("cri"), "", ""),
+        ("decolorize", lines("secrets"), "", ""),
+        ("docker", lines("docker"), "", ""),
+        ("drop", lines("logfmt"), "", 'expression = "none"'),
+        ("eventlogmessage", lines("windows"), message, ""),
+        ("json", lines("json"), "", 'regex = ".*"'),
+        ("label_drop", LOKI, "", 'values = ["k000001"]'),
+        ("label_keep", LOKI, "", 'values = ["id"]'),
+        ("labels", LOKI, "", 'values = {copy = "id"}'),
+        ("limit", LOKI, "", 'rate = 1000000\nburst = 1000000\ndrop = true\nby_label_name = "id"'),
+        ("logfmt", lines("logfmt"), "", 'regex = ".*"'),
+        ("luhn", lines("secrets"), "", ""),
+        ("match", LOKI, "", 'selector = `{id="none"}`\naction = "drop"'),
+        ("metrics", LOKI, "", block("metric.counter", 'name = "lines"', "match_all = true", 'action = "inc"')),
+        ("multiline", LOKI, "", 'firstline = "^line"\nmax_wait_time = "20ms"'),
+        ("output", lines("logfmt"), message, 'source = "message"'),
+        ("pack", LOKI, "", 'labels = ["k000001"]'),
+        ("pattern", lines("logfmt"), "", 'pattern = "<a> <b>"'),
+        ("regex", lines("logfmt"), "", 'expression = "^(?P<a>[^ ]+)"'),
+        ("replace", lines("logfmt"), "", 'expression = "(v)"\nreplace = "{{ .Value }}x"'),
+        ("sampling", only(LOKI, "lines"), "", "rate = 1"),
+        ("split_json", lines("array"), "", ""),
+        ("static_labels", LOKI, "", 'values = {a = "b"}'),
+        ("structured_metadata", LOKI, "", 'regex = "k.*"'),
+        ("structured_metadata_drop", LOKI, "", 'values = ["mid"]'),
+        ("template", LOKI, "", 'source = "a"\ntemplate = "{{ .id }}"'),
+        ("tenant", LOKI, "", 'value = "a"'),
+        ("timestamp", LOKI, block("stage.template", 'source = "a"', f'template = "{payloads.SECONDS}"'), 'source = "a"\nformat = "Unix"'),
+        ("truncate", LOKI, "", "".join(block("rule", 'limit = "1B"', f'source_type = "{kind}"') for kind in ("label", "structured_metadata", "extracted"))),
+        ("windowsevent", lines("windows"), message, ""),
+    ]:
+        yield after("loki.source.api", f"loki.process stage.{stage}", source, before, block(f"stage.{stage}", arguments), TO_LOKI)
+
+
+CASES = [*receivers(), *otelcol(), *ottl(), *stanza(), *labelled(), *stages()]
