@@ -1,6 +1,6 @@
 //! Loki's text format for stream labels: `{job="a", pod="b"}`.
 
-use std::fmt::Write;
+use std::{collections::BTreeMap, fmt::Write};
 
 use engine::batch::Labels;
 
@@ -157,11 +157,11 @@ impl<'t> LabelTokenizer<'t> {
     }
 
     fn labels(&mut self) -> Result<Labels, LabelSyntaxError> {
-        let mut labels = Labels::default();
+        let mut labels = BTreeMap::new();
         if let Some(name) = self.name() {
-            labels.set("__name__", name);
+            labels.insert("__name__".to_owned(), name.to_owned());
             if self.is_done() {
-                return Ok(labels);
+                return Ok(labels.into_iter().collect());
             }
         }
         self.expect("{")?;
@@ -177,12 +177,12 @@ impl<'t> LabelTokenizer<'t> {
             let value = self
                 .quoted()?
                 .ok_or(LabelSyntaxError::Expected("a quoted value"))?;
-            if labels.get(&name).is_some() {
+            if labels.contains_key(&name) {
                 return Err(LabelSyntaxError::DuplicateLabel(name));
             }
             // An empty value means that the label is absent.
             if !value.is_empty() {
-                labels.set(name, value);
+                labels.insert(name, value);
             }
             if !self.consume(",") {
                 self.expect("}")?;
@@ -190,7 +190,7 @@ impl<'t> LabelTokenizer<'t> {
             }
         }
         if self.is_done() {
-            Ok(labels)
+            Ok(labels.into_iter().collect())
         } else {
             Err(LabelSyntaxError::TrailingText)
         }

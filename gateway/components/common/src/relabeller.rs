@@ -136,8 +136,8 @@ pub fn relabel(
     scratch: &mut RelabelScratch,
 ) -> Option<Labels> {
     set.clear();
-    for (name, value) in labels.iter() {
-        set.set(name, value);
+    for (name, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
+        set.push(name, value);
     }
     if !rules.apply(set, scratch) {
         return None;

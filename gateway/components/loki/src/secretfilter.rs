@@ -20,6 +20,7 @@
 
 mod detector;
 mod file;
+mod occurrences;
 mod rules;
 
 use std::{sync::Arc, time::Duration};
@@ -246,8 +247,8 @@ impl SecretFilter {
         let (findings, is_late) = self.detector.find(&entry.line, deadline);
         effects.add(&self.timed_out, u64::from(is_late));
         let mut entry = entry.clone();
+        entry.line = occurrences::redact(entry.line, &findings, |finding| self.mark(finding));
         for finding in findings {
-            entry.line = entry.line.replace(&finding.secret, &self.mark(&finding));
             let category = RedactionLabels {
                 component_id: self.component_id.clone(),
                 rule: finding.rule,

@@ -93,11 +93,19 @@ impl Labels {
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Labels {
     /// The last value for a name wins.
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
-        let mut labels = Self::default();
-        for (name, value) in pairs {
-            labels.set(name, value);
-        }
-        labels
+        let pairs = pairs
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()));
+        let mut pairs: Vec<(String, String)> = pairs.collect();
+        pairs.sort_by(|a, b| a.0.cmp(&b.0));
+        pairs.dedup_by(|later, earlier| {
+            let is_same = later.0 == earlier.0;
+            if is_same {
+                std::mem::swap(later, earlier);
+            }
+            is_same
+        });
+        Self { pairs }
     }
 }
 

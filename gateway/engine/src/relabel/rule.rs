@@ -220,8 +220,13 @@ impl RelabelRule {
             .drain(..)
             .filter(|(name, _)| !name.is_empty())
         {
-            labels.set(&name, &value);
+            if value.is_empty() {
+                labels.retain(|present, _| present != name);
+            } else {
+                labels.push(&name, &value);
+            }
         }
+        labels.settle();
     }
 }
 

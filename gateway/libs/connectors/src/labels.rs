@@ -42,7 +42,7 @@ impl<'a> UniqueLabels<'a> {
         }
     }
 
-    /// Adds a label for each dimension, from the first source that has the attribute.
+    /// Attribute order varies between clients and must not create separate series.
     pub(crate) fn add_sorted<'s>(&mut self, attributes: impl Iterator<Item = &'s Attribute<'a>>)
     where
         'a: 's,
@@ -64,7 +64,7 @@ impl<'a> UniqueLabels<'a> {
         self.add(name, AttributeValue::Text(text));
     }
 
-    /// Attribute order varies between clients and must not create separate series.
+    /// Adds a label for each dimension, from the first source that has the attribute.
     pub(crate) fn extend(&mut self, dimensions: &'a [Dimension], sources: &[&[Attribute<'a>]]) {
         for dimension in dimensions {
             let mut attributes = sources.iter().flat_map(|source| source.iter());
@@ -117,6 +117,14 @@ impl<'a> UniqueLabels<'a> {
     pub(crate) fn to_attributes(&self) -> Vec<KeyValue> {
         let labels = self.0.iter();
         labels.map(|(name, value)| attribute(name, value)).collect()
+    }
+}
+
+impl<'a> FromIterator<Attribute<'a>> for UniqueLabels<'a> {
+    fn from_iter<I: IntoIterator<Item = Attribute<'a>>>(attributes: I) -> Self {
+        let mut seen = hashbrown::HashSet::new();
+        let unique = attributes.into_iter().filter(|it| seen.insert(it.key));
+        Self(unique.map(|it| (it.key, it.value)).collect())
     }
 }
 

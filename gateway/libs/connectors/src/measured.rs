@@ -8,7 +8,7 @@ use ottl::{
     NumericExpressions, Report,
 };
 use protos::{
-    Attribute, AttributeValue, MemoryMeter, Signal,
+    AttributeValue, MemoryMeter, Signal,
     otlp::{
         ExportMetricsServiceRequest, Message,
         common::v1::{InstrumentationScope, KeyValue},
@@ -284,9 +284,7 @@ fn resource<'a>(
 ) -> UniqueLabels<'a> {
     let mut labels = UniqueLabels::default();
     if definition.resource.is_empty() {
-        for Attribute { key, value } in item.attributes(AttributeLevel::Resource) {
-            labels.add(key, value);
-        }
+        labels = item.attributes(AttributeLevel::Resource).collect();
     }
     for wanted in &definition.resource {
         let found = item.attribute(AttributeLevel::Resource, &wanted.key);

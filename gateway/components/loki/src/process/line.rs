@@ -1,11 +1,14 @@
 //! A log entry in the pipeline, with its extracted values.
 
-use std::{borrow::Cow, rc::Rc, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, rc::Rc, sync::Arc};
 
 use engine::batch::{Labels, LokiEntry, LokiStream};
 use indexmap::IndexMap;
 
 use super::sets::LabelSets;
+
+/// Each memoized change copies the label set, so further changes are applied together.
+const MEMOIZED_CHANGES_MAX: usize = 16;
 
 /// An entry being processed.
 #[derive(Clone, Debug, Default)]
@@ -106,8 +109,24 @@ impl PipelineLine {
     /// Removes the labels for which `keep` returns false.
     pub(super) fn retain_labels(&mut self, mut keep: impl FnMut(&str) -> bool) {
         let before = self.labels.clone();
-        for (name, _) in before.iter().filter(|(name, _)| !keep(name)) {
-            self.labels = self.sets.change(&self.labels, name, None);
+        let removed = before.iter().filter(|(name, _)| !keep(name));
+        self.change_labels(removed.map(|(name, _)| (name, None)));
+    }
+
+    /// Replaces the values of existing labels, or removes those without a new value.
+    pub(super) fn change_labels<'n>(
+        &mut self,
+        mut changes: impl Iterator<Item = (&'n str, Option<String>)>,
+    ) {
+        for (name, value) in changes.by_ref().take(MEMOIZED_CHANGES_MAX) {
+            self.labels = self.sets.change(&self.labels, name, value.as_deref());
+        }
+        let rest: BTreeMap<_, _> = changes.collect();
+        if !rest.is_empty() {
+            let labels = self.labels.iter().filter_map(|(name, value)| {
+                Some((name, rest.get(name).map_or(Some(value), Option::as_deref)?))
+            });
+            self.labels = self.sets.share(labels.collect());
         }
     }
 
@@ -246,5 +265,31 @@ impl ExtractedValues {
             let own = std::mem::take(&mut self.own);
             self.own = shared.iter().cloned().chain(own).collect();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_labels_are_changed_and_removed() {
+        let names: Vec<String> = (0..4 * MEMOIZED_CHANGES_MAX)
+            .map(|n| format!("l{n}"))
+            .collect();
+        let mut line = PipelineLine {
+            labels: Arc::new(names.iter().map(|name| (name, "old")).collect()),
+            ..PipelineLine::default()
+        };
+        line.change_labels(
+            names[1..]
+                .iter()
+                .map(|name| (name.as_str(), Some("new".to_owned()))),
+        );
+        line.retain_labels(|name| matches!(name, "l0" | "l1" | "l60"));
+        assert_eq!(
+            line.labels.to_string(),
+            r#"{l0="old", l1="new", l60="new"}"#
+        );
     }
 }

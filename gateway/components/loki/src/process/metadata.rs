@@ -117,9 +117,9 @@ impl LineStage for MetadataExtractor {
             }
         }
         if let Some(regex) = &self.regex {
-            for (name, value) in labels.iter().filter(|(name, _)| regex.is_match(name)) {
-                set(line, name, value.to_owned());
-            }
+            let found = labels.iter().filter(|(name, _)| regex.is_match(name));
+            let found = found.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            set_all(line, found.collect());
         }
         line.retain_labels(|name| {
             let is_taken = self.values.iter().any(|(_, source)| source == name);

@@ -174,13 +174,12 @@ impl TruncateRule {
             TruncateTarget::Line => is_cut = self.shorten(&mut line.entry.line),
             TruncateTarget::Label => {
                 let labels = line.labels.clone();
-                for (name, value) in labels.iter().filter(|(name, _)| self.names(name)) {
+                let named = labels.iter().filter(|(name, _)| self.names(name));
+                let shortened = named.filter_map(|(name, value)| {
                     let mut value = value.to_owned();
-                    if self.shorten(&mut value) {
-                        line.set_label(name, &value);
-                        is_cut = true;
-                    }
-                }
+                    self.shorten(&mut value).then_some((name, Some(value)))
+                });
+                line.change_labels(shortened.inspect(|_| is_cut = true));
             }
             TruncateTarget::StructuredMetadata => {
                 for (name, value) in &mut line.entry.metadata {

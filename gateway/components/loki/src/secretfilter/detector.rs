@@ -1,9 +1,14 @@
 //! Detects secrets in log lines.
 
+use std::{cell::OnceCell, collections::HashSet};
+
 use regex::{Regex, RegexSet, RegexSetBuilder};
 use tokio::time::Instant;
 
-use super::rules::{AllowlistTarget, CompiledAllowlist, SecretRule, SecretRules};
+use super::{
+    occurrences::SecretIndex,
+    rules::{AllowlistTarget, CompiledAllowlist, SecretRule, SecretRules},
+};
 
 /// A line that contains this marker is exempt from redaction.
 const ALLOWED: &str = "gitleaks:allow";
@@ -79,14 +84,17 @@ impl SecretDetector {
     fn find_by(&self, rule: &SecretRule, line: &str) -> Vec<SecretFinding> {
         let regex = rule.pattern.as_ref().and_then(|pattern| pattern.regex());
         let found = regex.map(|regex| matches(regex, rule.group, line));
+        // Checks of the whole line run once, however many secrets it has.
+        let is_exempt = OnceCell::new();
+        let exceptions = rule.exceptions.iter().chain(&self.rules.exceptions);
+        let exceptions: Vec<_> = exceptions.map(|it| (it, OnceCell::new())).collect();
         let found = found.into_iter().flatten().filter(|(all, secret)| {
-            let exceptions = rule.exceptions.iter().chain(&self.rules.exceptions);
             !secret.is_empty()
                 && (rule.entropy == 0.0 || entropy(secret) > rule.entropy)
-                && !line.contains(ALLOWED)
-                && !exceptions
-                    .into_iter()
-                    .any(|exception| exception.is_for(secret, all, line))
+                && !*is_exempt.get_or_init(|| line.contains(ALLOWED))
+                && !exceptions.iter().any(|(exception, line_matches)| {
+                    exception.is_for(secret, all, line, line_matches)
+                })
         });
         let found = found.map(|(_, secret)| SecretFinding {
             rule: rule.name.clone(),
@@ -120,9 +128,16 @@ fn matches<'l>(
 /// findings that a specific rule also covers.
 fn sort(findings: Vec<SecretFinding>) -> Vec<SecretFinding> {
     let is_general = |finding: &SecretFinding| finding.rule.to_lowercase().contains("generic");
-    let is_better = |finding: &SecretFinding| {
-        let mut others = findings.iter();
-        others.any(|other| !is_general(other) && other.secret.contains(&finding.secret))
+    let (general, specific): (Vec<_>, Vec<_>) = findings.iter().partition(|it| is_general(it));
+    let covered: Option<HashSet<&str>> = SecretIndex::new(general).map(|index| {
+        let found = specific.iter().flat_map(|it| index.find(&it.secret));
+        found.map(|(_, finding)| finding.secret.as_str()).collect()
+    });
+    let is_better = |finding: &SecretFinding| match &covered {
+        Some(covered) => covered.contains(finding.secret.as_str()),
+        None => specific
+            .iter()
+            .any(|it| it.secret.contains(&finding.secret)),
     };
     let kept = findings.iter();
     let kept = kept.filter(|finding| !(is_general(finding) && is_better(finding)));
@@ -139,13 +154,13 @@ impl SecretRule {
 }
 
 impl CompiledAllowlist {
-    fn is_for(&self, secret: &str, all: &str, line: &str) -> bool {
-        let target = match self.target {
-            AllowlistTarget::Secret => secret,
-            AllowlistTarget::Match => all,
-            AllowlistTarget::Line => line,
+    fn is_for(&self, secret: &str, all: &str, line: &str, line_matches: &OnceCell<bool>) -> bool {
+        let is_match = |text: &str| self.patterns.iter().any(|pattern| pattern.is_match(text));
+        let matches = match self.target {
+            AllowlistTarget::Secret => is_match(secret),
+            AllowlistTarget::Match => is_match(all),
+            AllowlistTarget::Line => *line_matches.get_or_init(|| is_match(line)),
         };
-        let matches = self.patterns.iter().any(|pattern| pattern.is_match(target));
         let words = self.words.as_ref();
         let has_word = words.is_some_and(|words| words.is_match(&secret.to_lowercase()));
         if self.needs_all {

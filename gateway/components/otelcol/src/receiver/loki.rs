@@ -28,6 +28,7 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, OtlpPayload, Payload},
     graph::{self, ComponentContext, ComponentError},
 };
+use indexmap::IndexMap;
 use protos::{
     MemoryMeter, Signal,
     otlp::{
@@ -136,34 +137,26 @@ fn record(labels: &Labels, entry: &LokiEntry, now_nanoseconds: u64) -> LogRecord
 }
 
 fn attributes(labels: &Labels, entry: &LokiEntry) -> Vec<KeyValue> {
-    let mut attributes = Vec::new();
+    let names: Vec<&str> = labels.iter().map(|(name, _)| name).collect();
+    let hint = names.join(",");
+    let mut attributes = IndexMap::with_capacity(names.len() + entry.metadata.len() + 3);
     if let Some(path) = labels.get(FILENAME) {
-        put(&mut attributes, "log.file.path", path);
-        put(&mut attributes, "log.file.name", base_name(path));
+        attributes.insert("log.file.path", path);
+        attributes.insert("log.file.name", base_name(path));
     }
     if !labels.is_empty() {
-        let names: Vec<&str> = labels.iter().map(|(name, _)| name).collect();
-        put(&mut attributes, HINT, &names.join(","));
+        attributes.insert(HINT, hint.as_str());
     }
-    for (name, value) in labels.iter() {
-        put(&mut attributes, name, value);
-    }
+    attributes.extend(labels.iter());
     for (name, value) in &entry.metadata {
-        put(&mut attributes, name, value);
+        attributes.insert(name.as_str(), value.as_str());
     }
-    attributes
-}
-
-/// Sets an attribute, replacing any with the same key.
-fn put(attributes: &mut Vec<KeyValue>, key: &str, value: &str) {
-    match attributes.iter_mut().find(|present| present.key == key) {
-        Some(present) => present.value = Some(text(value)),
-        None => attributes.push(KeyValue {
-            key: key.to_owned(),
-            value: Some(text(value)),
-            ..KeyValue::default()
-        }),
-    }
+    let attributes = attributes.into_iter().map(|(key, value)| KeyValue {
+        key: key.to_owned(),
+        value: Some(text(value)),
+        ..KeyValue::default()
+    });
+    attributes.collect()
 }
 
 fn text(text: &str) -> AnyValue {

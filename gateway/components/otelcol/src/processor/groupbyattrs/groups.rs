@@ -4,7 +4,7 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
-use protos::{Fields, MemoryMeter, Metric, MetricKind, Resource, Scope, Signal, resources, write};
+use protos::{Fields, MemoryMeter, Metric, MetricKind, Signal, resources, write};
 
 /// Field numbers common to all signals: the resource or scope, its children, and its schema URL.
 const IDENTITY: u32 = 1;
@@ -32,8 +32,18 @@ pub(super) fn regroup(
     let mut groups = ResourceGroups::default();
     for resource in resources(body) {
         groups.recent.clear();
-        for scope in resource.scopes() {
-            for entry in scope.entries() {
+        let scopes = resource.scopes();
+        let resource = ParentFields {
+            identity: resource.identity(),
+            schema_url: resource.schema_url(),
+        };
+        for scope in scopes {
+            let entries = scope.entries();
+            let scope = ParentFields {
+                identity: scope.identity(),
+                schema_url: scope.schema_url(),
+            };
+            for entry in entries {
                 let attributes = match signal {
                     Signal::Logs => 6,
                     Signal::Traces => 9,
@@ -93,6 +103,13 @@ fn has_key(attributes: &[&[u8]], key: &[u8]) -> bool {
     attributes.iter().any(|attribute| key_of(attribute) == key)
 }
 
+/// The fields of a resource or scope. They are read once, because finding them scans all children.
+#[derive(Clone, Copy)]
+struct ParentFields<'a> {
+    identity: &'a [u8],
+    schema_url: &'a str,
+}
+
 #[derive(Default)]
 struct ResourceGroups<'a> {
     list: Vec<ResourceGroup<'a>>,
@@ -112,7 +129,7 @@ struct ResourceGroup<'a> {
 
 /// A scope and its items.
 struct ScopeGroup<'a> {
-    scope: Scope<'a>,
+    scope: ParentFields<'a>,
     /// Encoded items, including their field tags.
     entries: Vec<u8>,
     metrics: Vec<MetricGroup>,
@@ -130,7 +147,7 @@ impl<'a> ResourceGroups<'a> {
     /// Returns the group for an item of `resource` from which the attributes `moved` were taken.
     fn of(
         &mut self,
-        resource: Resource<'a>,
+        resource: ParentFields<'a>,
         moved: Vec<&'a [u8]>,
         meter: &mut dyn MemoryMeter,
     ) -> Option<&mut ResourceGroup<'a>> {
@@ -140,10 +157,7 @@ impl<'a> ResourceGroups<'a> {
                 let groups = self.list.len();
                 let place = self.find(resource, &moved);
                 if place == groups {
-                    charge_group(
-                        meter,
-                        resource.identity().len() + resource.schema_url().len(),
-                    )?;
+                    charge_group(meter, resource.identity.len() + resource.schema_url.len())?;
                 }
                 self.recent.insert(moved, place);
                 place
@@ -152,14 +166,14 @@ impl<'a> ResourceGroups<'a> {
         Some(&mut self.list[place])
     }
 
-    fn find(&mut self, resource: Resource<'a>, moved: &[&'a [u8]]) -> usize {
-        let kept = messages(resource.identity(), ATTRIBUTES);
+    fn find(&mut self, resource: ParentFields<'a>, moved: &[&'a [u8]]) -> usize {
+        let kept = messages(resource.identity, ATTRIBUTES);
         let kept = kept.filter(|attribute| !has_key(moved, key_of(attribute)));
         let attributes: Vec<&[u8]> = kept.chain(moved.iter().copied()).collect();
         let mut sorted = attributes.clone();
         sorted.sort_unstable();
         let mut key = Vec::new();
-        write::bytes(&mut key, SCHEMA_URL, resource.schema_url().as_bytes());
+        write::bytes(&mut key, SCHEMA_URL, resource.schema_url.as_bytes());
         for attribute in sorted {
             write::bytes(&mut key, ATTRIBUTES, attribute);
         }
@@ -168,14 +182,14 @@ impl<'a> ResourceGroups<'a> {
             for attribute in attributes {
                 write::bytes(&mut identity, ATTRIBUTES, attribute);
             }
-            for field in Fields::new(resource.identity()) {
+            for field in Fields::new(resource.identity) {
                 if field.number != ATTRIBUTES {
                     identity.extend_from_slice(field.raw);
                 }
             }
             self.list.push(ResourceGroup {
                 identity,
-                schema_url: resource.schema_url(),
+                schema_url: resource.schema_url,
                 scopes: Vec::new(),
                 places: HashMap::new(),
             });
@@ -186,8 +200,8 @@ impl<'a> ResourceGroups<'a> {
     /// Distributes a metric's data points to their groups.
     fn add_metric(
         &mut self,
-        resource: Resource<'a>,
-        scope: Scope<'a>,
+        resource: ParentFields<'a>,
+        scope: ParentFields<'a>,
         metric: &'a [u8],
         keys: &[String],
         meter: &mut dyn MemoryMeter,
@@ -254,11 +268,11 @@ impl<'a> ResourceGroups<'a> {
 impl<'a> ResourceGroup<'a> {
     fn scope(
         &mut self,
-        scope: Scope<'a>,
+        scope: ParentFields<'a>,
         meter: &mut dyn MemoryMeter,
     ) -> Option<&mut ScopeGroup<'a>> {
         let scopes = self.scopes.len();
-        let place = self.places.entry((scope.identity(), scope.schema_url()));
+        let place = self.places.entry((scope.identity, scope.schema_url));
         let place = *place.or_insert_with(|| {
             self.scopes.push(ScopeGroup {
                 scope,
@@ -269,7 +283,7 @@ impl<'a> ResourceGroup<'a> {
             self.scopes.len() - 1
         });
         if place == scopes {
-            charge_group(meter, scope.identity().len() + scope.schema_url().len())?;
+            charge_group(meter, scope.identity.len() + scope.schema_url.len())?;
         }
         Some(&mut self.scopes[place])
     }
@@ -277,8 +291,8 @@ impl<'a> ResourceGroup<'a> {
 
 impl ScopeGroup<'_> {
     fn encode(self, out: &mut Vec<u8>) {
-        if !self.scope.identity().is_empty() {
-            write::bytes(out, IDENTITY, self.scope.identity());
+        if !self.scope.identity.is_empty() {
+            write::bytes(out, IDENTITY, self.scope.identity);
         }
         out.extend_from_slice(&self.entries);
         for MetricGroup { head, field, data } in self.metrics {
@@ -286,7 +300,7 @@ impl ScopeGroup<'_> {
             write::bytes(&mut metric, field, &data);
             write::bytes(out, INNER, &metric);
         }
-        write_schema(out, self.scope.schema_url());
+        write_schema(out, self.scope.schema_url);
     }
 }
 
