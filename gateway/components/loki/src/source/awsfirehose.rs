@@ -255,6 +255,9 @@ impl FirehoseService {
         let (body, mut share) = read.await.map_err(refused)?;
         share.reserve(parsed_size(&body)).map_err(refused)?;
         let body = lenient::repair_json(&body);
+        if let Cow::Owned(copy) = &body {
+            share.reserve(2 * copy.len() as u64).map_err(refused)?;
+        }
         let request: FirehoseRequest<'_> = serde_json::from_str(&body)
             .map_err(|error| refused(Refusal::invalid("malformed", error.to_string())))?;
         let (lines, undecoded) = self.lines(headers, &request, &mut share).map_err(refused)?;
@@ -376,7 +379,11 @@ fn read_subscription(
     match inflated {
         Ok(json) => {
             share.reserve(parsed_size(&json.bytes))?;
-            Ok(serde_json::from_str(&lenient::repair_json(&json.bytes)).ok())
+            let json = lenient::repair_json(&json.bytes);
+            if let Cow::Owned(copy) = &json {
+                share.reserve(2 * copy.len() as u64)?;
+            }
+            Ok(serde_json::from_str(&json).ok())
         }
         Err(CodecError::Corrupt { .. }) => Ok(None),
         Err(error) => Err(share.undo(&error)),

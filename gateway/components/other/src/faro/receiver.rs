@@ -394,6 +394,9 @@ impl FaroService {
         let (body, mut share) = read.map_err(refused)?;
         share.reserve(parsed_size(&body)).map_err(refused)?;
         let body = protos::lenient::repair_json(&body);
+        if let std::borrow::Cow::Owned(copy) = &body {
+            share.reserve(2 * copy.len() as u64).map_err(refused)?;
+        }
         let payload: FaroPayload<'_> = parse(&body).map_err(refused)?;
         if !self.allows(&payload) {
             return Ok(false);
