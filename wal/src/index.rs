@@ -54,7 +54,8 @@ pub(crate) struct StreamState {
 #[derive(Debug, Default)]
 pub(crate) struct WalIndex {
     pub(crate) clock: IdAllocator,
-    pub(crate) queues: BTreeMap<u32, QueueState>,
+    /// Boxed, because ascending keys leave half of a map's slots empty.
+    pub(crate) queues: BTreeMap<u32, Box<QueueState>>,
     pub(crate) streams: BTreeMap<u32, StreamState>,
     /// The streams that may have records. Idle tenants have streams too, so frequent scans visit
     /// only these.
@@ -84,7 +85,11 @@ impl WalIndex {
     /// Adds a loaded or new queue.
     pub(crate) fn add_queue(&mut self, id: u32, state: QueueState) {
         self.names.insert(state.name.clone(), id);
-        self.queues.insert(id, state);
+        self.queues.insert(id, Box::new(state));
+    }
+
+    pub(crate) fn queue(&self, id: u32) -> Option<&QueueState> {
+        self.queues.get(&id).map(|queue| &**queue)
     }
 
     pub(crate) fn queue_id(&self, name: &str) -> Option<u32> {
@@ -138,7 +143,7 @@ impl WalIndex {
     /// Removes a queue, and the streams that only it used. Returns its state and the IDs of those
     /// streams.
     pub(crate) fn remove_queue(&mut self, id: u32) -> Option<(QueueState, Vec<u32>)> {
-        let mut state = self.queues.remove(&id)?;
+        let mut state = *self.queues.remove(&id)?;
         self.names.remove(&state.name);
         self.dirty.remove(&id);
         self.tails_bytes -= state.tail.turn_off();
@@ -180,7 +185,7 @@ impl WalIndex {
     /// The queue that shares this queue's budget.
     pub(crate) fn stream_sibling(&self, queue: &QueueState) -> Option<(u32, &QueueState)> {
         let id = queue.beside?;
-        Some((id, self.queues.get(&id)?))
+        Some((id, self.queue(id)?))
     }
 
     /// A lower bound of the time at which a queue's oldest pending record was accepted.
@@ -288,23 +293,33 @@ impl WalIndex {
 
     /// All current metadata except request keys. It may be ahead of the disk in acknowledgements,
     /// but never in commits.
-    pub(crate) fn all_notes(&self) -> Vec<(MetadataKey, Vec<u8>)> {
-        let mut notes = vec![
+    pub(crate) fn all_notes(&self) -> impl Iterator<Item = (MetadataKey, Vec<u8>)> {
+        let global = [
             (MetadataKey::Format, FORMAT.to_le_bytes().to_vec()),
             (MetadataKey::Clock, self.clock.encode()),
         ];
-        for (id, queue) in &self.queues {
-            notes.push((MetadataKey::Queue(*id), queue.name.as_bytes().to_vec()));
-            notes.push((MetadataKey::Progress(*id), queue.progress().encode()));
-        }
-        for (id, stream) in self.streams.iter().filter(|(_, stream)| stream.defined) {
-            notes.push((MetadataKey::Stream(*id), encode_members(&stream.members)));
-            notes.push((MetadataKey::Head(*id), stream.head.encode()));
-        }
-        for (number, name, count) in self.tallies.all() {
-            notes.push((MetadataKey::Tally(number), encode_tally(name, count)));
-        }
-        notes
+        let queues = self.queues.iter().flat_map(|(id, queue)| {
+            [
+                (MetadataKey::Queue(*id), queue.name.as_bytes().to_vec()),
+                (MetadataKey::Progress(*id), queue.progress().encode()),
+            ]
+        });
+        let streams = self.streams.iter().filter(|(_, stream)| stream.defined);
+        let streams = streams.flat_map(|(id, stream)| {
+            [
+                (MetadataKey::Stream(*id), encode_members(&stream.members)),
+                (MetadataKey::Head(*id), stream.head.encode()),
+            ]
+        });
+        let tallies = self
+            .tallies
+            .all()
+            .map(|(number, name, count)| (MetadataKey::Tally(number), encode_tally(name, count)));
+        global
+            .into_iter()
+            .chain(queues)
+            .chain(streams)
+            .chain(tallies)
     }
 
     /// The ranges that all queues of a stream have acknowledged, as the stream and the sequences
@@ -316,7 +331,7 @@ impl WalIndex {
                 .members
                 .iter()
                 .filter_map(|member| self.queues.get(member));
-            let slowest = members.map(QueueState::cursor).min().unwrap_or(0);
+            let slowest = members.map(|queue| queue.cursor()).min().unwrap_or(0);
             let to = slowest.min(stream.head.sequence + 1);
             if to > stream.trimmed && stream.head.sequence >= stream.trimmed {
                 trims.push((*id, stream.trimmed, to));

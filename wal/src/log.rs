@@ -226,6 +226,22 @@ impl Wal {
             .collect()
     }
 
+    /// Like [`Wal::queues`], but reads a few queues at a time. It is not one snapshot, and neither
+    /// blocks commits for long nor holds the statistics of all queues.
+    pub fn iter_queues(&self) -> impl Iterator<Item = QueueStats> {
+        const CHUNK: usize = 64;
+        let mut next = 0_u32;
+        let chunks = std::iter::from_fn(move || {
+            let (index, mut chunk) = (self.inner.shared.index(), Vec::new());
+            for (id, queue) in index.queues.range(next..).take(CHUNK) {
+                chunk.push(stats::of_queue(&index, queue));
+                next = id + 1;
+            }
+            (!chunk.is_empty()).then_some(chunk)
+        });
+        chunks.flatten()
+    }
+
     /// Removes a queue and reclaims its space. Its pending items count as dropped. The final
     /// statistics are returned and not retained.
     pub fn remove_queue(&self, name: &str) -> Result<QueueStats, Error> {

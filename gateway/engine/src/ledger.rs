@@ -310,7 +310,7 @@ impl LedgerState {
     /// up, and so are the empty queues of tenants without a label value.
     fn queues(&self) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
-        for stats in self.log.get().map(wal::Wal::queues).unwrap_or_default() {
+        for stats in self.log.get().into_iter().flat_map(wal::Wal::iter_queues) {
             let Some((component, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
@@ -464,7 +464,10 @@ impl LedgerState {
 
     /// Exposes the dead letter metrics.
     fn encode_dead_letters(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let queues = self.log.get().map(wal::Wal::queues).unwrap_or_default();
+        let queues = self.log.get().into_iter().flat_map(wal::Wal::iter_queues);
+        let queues: Vec<_> = queues
+            .filter(|stats| dead_letters_of(&stats.name).is_some())
+            .collect();
         let letters: Vec<_> = queues
             .iter()
             .filter_map(|stats| Some((dead_letters_of(&stats.name)?, stats)))

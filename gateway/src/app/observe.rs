@@ -51,8 +51,8 @@ impl App {
         let ledger = self.services.ledger();
         let handing_on = views.iter().filter(|view| view.hands_on);
         let handing_on: HashSet<&str> = handing_on.map(|view| &*view.id).collect();
-        ledger.record(|component| handing_on.contains(component));
-        self.record_rates(&views, &ledger.accounts());
+        let accounts = ledger.record(|component| handing_on.contains(component));
+        self.record_rates(&views, &accounts);
     }
 
     /// The components of both graphs, including those in modules.

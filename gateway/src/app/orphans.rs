@@ -12,7 +12,7 @@ impl App {
         let views = self.components().await;
         let configured: HashSet<&str> = views.iter().map(|view| &*view.id).collect();
         let (log, mut orphans) = (self.services.log(), BTreeMap::new());
-        for stats in log.queues().into_iter().filter(|stats| stats.records > 0) {
+        for stats in log.iter_queues().filter(|stats| stats.records > 0) {
             let Some((destination, _)) = QueueKey::parse(&stats.name) else {
                 continue;
             };

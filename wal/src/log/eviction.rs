@@ -86,7 +86,7 @@ impl EvictionPlan {
 impl WalIndex {
     /// The queues to drop from, in order, to make space in a queue. None unless its policy allows it.
     fn victims(&self, id: u32) -> Vec<u32> {
-        let queue = self.queues.get(&id);
+        let queue = self.queue(id);
         match queue.filter(|queue| queue.limits.policy == Policy::DropOldest) {
             None => Vec::new(),
             Some(QueueState {
@@ -135,7 +135,7 @@ impl WalWriter {
     /// Makes space in a queue that is over its configured limits, if its policy allows that.
     fn evict_for_limits(&self, id: u32, over: Counts) -> Result<(), CommitError> {
         let index = self.shared.index();
-        let Some(queue) = index.queues.get(&id) else {
+        let Some(queue) = index.queue(id) else {
             return Ok(());
         };
         let (name, room) = (
@@ -257,7 +257,7 @@ impl WalWriter {
         let outcome = Outcome::Dropped { reason };
         loop {
             let mut index = self.shared.index();
-            if index.queues.get(&id).is_none_or(QueueState::is_caught_up) {
+            if index.queue(id).is_none_or(QueueState::is_caught_up) {
                 while let Some(front) = index.tail_front(id) {
                     if !more(front) {
                         break;
@@ -278,7 +278,7 @@ impl WalWriter {
             let mut index = self.shared.index();
             // A reader that was dropped meanwhile has rewound the queue, so start again from there.
             let is_behind = |queue: &QueueState| queue.next < reading.from;
-            if index.queues.get(&id).is_none_or(is_behind) {
+            if index.queue(id).is_none_or(is_behind) {
                 continue;
             }
             for stored in &chunk.records {

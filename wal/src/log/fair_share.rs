@@ -119,7 +119,7 @@ impl WalIndex {
         is_transfer: bool,
         group: &mut CommitGroup,
     ) -> bool {
-        let Some(queue) = self.queues.get(&id) else {
+        let Some(queue) = self.queue(id) else {
             return true;
         };
         let Some(pool) = &queue.pool else { return true };

@@ -181,7 +181,7 @@ impl WalIndex {
         let mut needs_budget = false;
         for (queues, draft) in appends {
             for &Queue { id, admission, .. } in queues.queues() {
-                let queue = self.queues.get(&id).ok_or(CommitRefusal::Removed { id })?;
+                let queue = self.queue(id).ok_or(CommitRefusal::Removed { id })?;
                 needs_budget |= queue.pool.is_none();
                 match (admission, appends.len()) {
                     (AdmissionMode::Unlimited, _) => {}
@@ -224,7 +224,7 @@ impl WalIndex {
         group: &mut CommitGroup,
         now_ms: u64,
     ) -> Result<(), CommitRefusal> {
-        let Some(queue) = self.queues.get(&id) else {
+        let Some(queue) = self.queue(id) else {
             return Err(CommitRefusal::Removed { id });
         };
         let limits = &queue.limits;

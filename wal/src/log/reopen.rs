@@ -222,7 +222,7 @@ impl WalWriter {
         // Rewrite all metadata: the disk may also have silently lost an entry such as a queue's
         // definition.
         let changes = AtomicWriteBatch {
-            notes: index.all_notes(),
+            notes: index.all_notes().collect(),
             ..AtomicWriteBatch::default()
         };
         let wake: Vec<_> = index

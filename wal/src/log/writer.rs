@@ -422,7 +422,10 @@ impl WalWriter {
         let _ = self.appender.await_checkpoint();
         if self.revival.is_none() {
             let index = self.shared.index();
-            let (durable, notes) = (index.visible - 1, index.all_notes());
+            let (durable, notes) = (
+                index.visible - 1,
+                metadata_backup::encode(index.all_notes()),
+            );
             drop(index);
             if let Err(error) = metadata_backup::write(&self.shared.options.path, &notes) {
                 tracing::warn!(%error, "failed to back up the WAL metadata");

@@ -59,7 +59,7 @@ pub(crate) fn load(
     let mut index = WalIndex::load(loaded);
     index.balance();
     let changes = AtomicWriteBatch {
-        notes: index.all_notes(),
+        notes: index.all_notes().collect(),
         ..AtomicWriteBatch::default()
     };
     store.write(&changes, true)?;

@@ -27,18 +27,32 @@ pub(crate) fn path(log: &Path) -> PathBuf {
     log.join("notes")
 }
 
-/// Writes the backup atomically.
-pub(crate) fn write(log: &Path, notes: &[(MetadataKey, Vec<u8>)]) -> io::Result<()> {
-    let mut fields = FieldWriter(MAGIC.to_vec());
+/// Encodes metadata in chunks. With thousands of queues, one growing buffer or a list of all entries
+/// would take several times the memory.
+pub(crate) fn encode(notes: impl IntoIterator<Item = (MetadataKey, Vec<u8>)>) -> Vec<Vec<u8>> {
+    const CHUNK_BYTES: usize = 60 << 10;
+    let (mut chunks, mut fields) = (Vec::new(), FieldWriter(MAGIC.to_vec()));
     for (key, note) in notes {
-        fields.bytes(&key.bytes()).bytes(note);
+        fields.bytes(&key.bytes()).bytes(&note);
+        if fields.0.len() >= CHUNK_BYTES {
+            chunks.push(fields.0.clone());
+            fields.0.clear();
+        }
     }
-    let mut bytes = fields.0;
-    let sum = crc32c::crc32c(&bytes);
-    bytes.extend_from_slice(&sum.to_le_bytes());
+    chunks.push(fields.0);
+    chunks
+}
+
+/// Writes the result of [`encode`] atomically.
+pub(crate) fn write(log: &Path, chunks: &[Vec<u8>]) -> io::Result<()> {
     let beside = log.join("notes.new");
     let mut file = File::create(&beside)?;
-    file.write_all(&bytes)?;
+    let mut sum = 0;
+    for chunk in chunks {
+        sum = crc32c::crc32c_append(sum, chunk);
+        file.write_all(chunk)?;
+    }
+    file.write_all(&sum.to_le_bytes())?;
     file.sync_all()?;
     fs::rename(beside, path(log))
 }
@@ -76,12 +90,8 @@ impl MetadataBackup {
         }
     }
 
-    /// The metadata to back up now, if a backup is due.
-    pub(crate) fn due(
-        &mut self,
-        index: &WalIndex,
-        groups: u64,
-    ) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
+    /// The encoded metadata to back up now, if a backup is due.
+    pub(crate) fn due(&mut self, index: &WalIndex, groups: u64) -> Option<Vec<Vec<u8>>> {
         let shape = [
             index.queues.len(),
             index.streams.len(),
@@ -98,13 +108,21 @@ impl MetadataBackup {
         }
         (self.shape, self.groups) = (shape, groups);
         self.written = Some(Instant::now());
-        Some(index.all_notes())
+        Some(encode(index.all_notes()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backup_of_several_chunks_is_read_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let notes = (0..2000).map(|id| (MetadataKey::Queue(id), vec![7; 100]));
+        write(folder.path(), &encode(notes.clone())).unwrap();
+        assert_eq!(read(folder.path()), Some(notes.collect()));
+    }
 
     #[test]
     fn truncated_or_corrupt_backup_is_rejected() {
@@ -114,7 +132,7 @@ mod tests {
             (MetadataKey::Queue(1), b"a".to_vec()),
             (MetadataKey::Head(3), vec![]),
         ];
-        write(folder.path(), &notes).unwrap();
+        write(folder.path(), &encode(notes.clone())).unwrap();
         assert_eq!(read(folder.path()), Some(notes));
         let whole = fs::read(path(folder.path())).unwrap();
         for length in 0..whole.len() {

@@ -193,7 +193,7 @@ impl QueueSender {
     /// Opens the queues of earlier runs, and those inherited from a removed endpoint.
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
         let (log, name) = (self.ctx.services().log(), self.name());
-        for stats in log.queues() {
+        for stats in log.iter_queues() {
             let Some((owner, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };

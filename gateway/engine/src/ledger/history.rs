@@ -46,8 +46,8 @@ pub(super) struct LedgerHistory(Mutex<VecDeque<HistorySample>>);
 
 impl Ledger {
     /// Takes a sample; call it every [`INTERVAL`]. A component for which `hands_on` is true
-    /// forwards its data, so it is not a destination even if it has a queue.
-    pub fn record(&self, hands_on: impl Fn(&str) -> bool) {
+    /// forwards its data, so it is not a destination even if it has a queue. Returns the accounts.
+    pub fn record(&self, hands_on: impl Fn(&str) -> bool) -> Vec<LedgerAccount> {
         let accounts = self.accounts();
         self.clock(&accounts);
         let row = HistorySample {
@@ -60,6 +60,7 @@ impl Ledger {
             rows.pop_front();
         }
         rows.push_back(row);
+        accounts
     }
 
     /// The samples of the last hour, oldest first.
