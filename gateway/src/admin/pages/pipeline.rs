@@ -103,8 +103,8 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQue
 
 /// Returns the number of targets that each component exports.
 async fn target_counts(app: &App) -> HashMap<String, usize> {
-    let mut nodes = app.engine().exports().await;
-    nodes.extend(app.remote().exports().await);
+    let mut nodes = app.engine().all_exports().await;
+    nodes.extend(app.remote().all_exports().await);
     let counts = nodes.iter().filter_map(|(id, exports)| {
         let exports = exports.as_object()?;
         let targets = exports.get("targets").or(exports.get("output"))?;

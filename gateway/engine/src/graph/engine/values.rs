@@ -114,7 +114,7 @@ impl Engine {
     }
 
     /// The exports of all components by ID.
-    pub async fn exports(&self) -> Vec<(Arc<str>, Value)> {
+    pub async fn all_exports(&self) -> Vec<(Arc<str>, Value)> {
         let state = self.state.lock().await;
         state
             .nodes
