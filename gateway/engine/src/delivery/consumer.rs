@@ -12,6 +12,7 @@ mod decision;
 mod dispatcher;
 pub(super) mod health;
 pub(super) mod link;
+mod log_times;
 pub(super) mod merged_request;
 pub(super) mod order;
 mod probe;

@@ -56,7 +56,7 @@ pub(super) enum OvertakePolicy {
 
 /// Loki accepts lines up to an hour (half of its default `max_chunk_age`) behind the newest of
 /// their stream. Half of that hour is reserved for sending the backlog.
-const LOGS_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
+pub(super) const LOGS_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// Half of the hour after which Pyroscope rejects a profile by default.
 const PROFILES_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);

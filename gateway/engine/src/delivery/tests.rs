@@ -882,3 +882,25 @@ async fn tenant_limit_refuses_only_new_tenants() {
     rig.submit("real", logs([3]), 1).await.unwrap();
     rig.end().await;
 }
+
+#[test]
+fn log_backlog_is_sent_concurrently_only_if_its_timestamps_are_close() {
+    clock::run(async {
+        for (seconds_apart, concurrency) in [(1, 4), (3600, 1)] {
+            let backend = ScriptedBackend::answering([]);
+            let mut settings = settings();
+            settings.queue.as_mut().unwrap().merging = Some(MergeSettings::NONE);
+            let rig = DeliveryFixture::new(&backend, settings.clone());
+            for number in 1..=8 {
+                let time = number * seconds_apart * 1_000_000_000;
+                rig.submit("a", logs([time]), 1).await.unwrap();
+            }
+            let mut rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings);
+            clock::wait_for(rig.services.log());
+            rig.run();
+            assert_eq!(rig.drained("a").await.delivered, 8);
+            assert_eq!(backend.under_way_max.load(Ordering::Relaxed), concurrency);
+            rig.end().await;
+        }
+    });
+}

@@ -168,6 +168,10 @@ impl<'a> RequestDispatcher<'a> {
                 return false;
             }
             outgoing.split_off_suspects(sender);
+            let is_backlog = |position| sender.health.was_delayed(position);
+            if !self.in_flight.is_empty() && self.order.is_far_ahead(&outgoing.keys, is_backlog) {
+                return false;
+            }
             self.is_blocked = !self.order.is_free(&outgoing.keys);
             !self.is_blocked
         };

@@ -5,6 +5,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use bytes::Bytes;
+use protos::Signal;
+
+use super::log_times::LogTimeRanges;
 use crate::{batch::OtlpFrame, delivery::payload_format::PayloadFormat};
 
 /// The requests in flight, each with its first position and its keys.
@@ -24,6 +28,7 @@ struct OrderState {
     frames: Vec<OtlpFrame>,
     /// Sorted.
     numbers: OnceLock<Vec<u64>>,
+    log_times: OnceLock<LogTimeRanges>,
 }
 
 impl InFlightOrder {
@@ -36,6 +41,19 @@ impl InFlightOrder {
     pub(crate) fn is_first(&self, position: wal::Position, keys: &OrderKeys) -> bool {
         let mut before = self.busy.iter().filter(|(other, _)| *other < position);
         !before.any(|(_, busy)| busy.intersects(keys))
+    }
+
+    /// Whether these are OTLP logs that are much newer than a backlog request in flight. Other
+    /// requests are not checked, so that they are forwarded without decompression.
+    pub(crate) fn is_far_ahead(
+        &self,
+        keys: &OrderKeys,
+        is_backlog: impl Fn(wal::Position) -> bool,
+    ) -> bool {
+        keys.0.payload_format == PayloadFormat::Otlp(Signal::Logs)
+            && self.busy.iter().any(|(position, busy)| {
+                is_backlog(*position) && keys.log_times().is_far_ahead_of(busy.log_times())
+            })
     }
 
     /// Adds the keys of the request that starts at this position.
@@ -57,6 +75,7 @@ impl OrderKeys {
             payload_format,
             frames,
             numbers,
+            log_times: OnceLock::new(),
         }))
     }
 
@@ -72,16 +91,32 @@ impl OrderKeys {
             payload_format,
             frames: Vec::new(),
             numbers: numbers.into(),
+            log_times: OnceLock::new(),
         }))
     }
 
-    /// The sorted keys. An unreadable frame has none; it will not be sent.
+    /// The uncompressed frames. An unreadable frame is skipped; it will not be sent.
+    fn bodies(&self) -> impl Iterator<Item = Bytes> {
+        let frames = self.0.frames.iter();
+        frames.filter_map(|frame| {
+            frame
+                .codec
+                .decompress(&frame.bytes, frame.plain_length)
+                .ok()
+        })
+    }
+
+    fn log_times(&self) -> &LogTimeRanges {
+        self.0
+            .log_times
+            .get_or_init(|| LogTimeRanges::of(self.bodies()))
+    }
+
+    /// The sorted keys.
     fn numbers(&self) -> &[u64] {
         self.0.numbers.get_or_init(|| {
-            let plain =
-                |frame: &OtlpFrame| frame.codec.decompress(&frame.bytes, frame.plain_length);
-            let bodies = self.0.frames.iter().filter_map(|frame| plain(frame).ok());
-            let mut numbers: Vec<u64> = bodies
+            let mut numbers: Vec<u64> = self
+                .bodies()
                 .flat_map(|body| self.0.payload_format.order(&body))
                 .collect();
             numbers.sort_unstable();
@@ -108,7 +143,7 @@ impl OrderKeys {
 
 #[cfg(test)]
 mod tests {
-    use protos::{Signal, loki::Writer};
+    use protos::loki::Writer;
 
     use super::*;
     use crate::batch::Codec;

@@ -1,0 +1,48 @@
+//! The timestamps of OTLP log records, which decide whether two requests may arrive in any order.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use protos::LogRecord;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::delivery::payload_format::LOGS_BEHIND_MAX;
+
+/// The oldest and newest timestamp of each resource in a request, in Unix nanoseconds.
+#[derive(Debug, Default)]
+pub(super) struct LogTimeRanges(HashMap<u64, (u64, u64)>);
+
+impl LogTimeRanges {
+    pub(super) fn of(bodies: impl Iterator<Item = Bytes>) -> Self {
+        let mut ranges = HashMap::new();
+        for body in bodies {
+            for resource in protos::resources(&body) {
+                let (oldest, newest) = ranges
+                    .entry(xxh3_64(resource.identity()))
+                    .or_insert((u64::MAX, 0));
+                let records = resource.scopes().flat_map(|scope| scope.entries());
+                for time in records.map(LogRecord::new).filter_map(timestamp) {
+                    (*oldest, *newest) = (time.min(*oldest), time.max(*newest));
+                }
+            }
+        }
+        Self(ranges)
+    }
+
+    /// Whether Loki might reject records of the earlier request if this one arrived first.
+    pub(super) fn is_far_ahead_of(&self, earlier: &Self) -> bool {
+        self.0.iter().any(|(resource, (_, newest))| {
+            earlier.0.get(resource).is_some_and(|(oldest, _)| {
+                u128::from(newest.saturating_sub(*oldest)) > LOGS_BEHIND_MAX.as_nanos()
+            })
+        })
+    }
+}
+
+/// A record without either timestamp gets the backend's current time, so it is never late.
+fn timestamp(record: LogRecord<'_>) -> Option<u64> {
+    match record.time_unix_nano() {
+        0 => Some(record.observed_time_unix_nano()).filter(|time| *time > 0),
+        time => Some(time),
+    }
+}
