@@ -17,7 +17,9 @@ use protos::{Signal, response::PartialSuccess, status};
 use tonic::Code;
 
 use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::words};
-use rejections::{KnownRejection, RejectionCause, ValidItemsOutcome, look_up};
+use rejections::{
+    KnownRejection, RejectionCause, ValidItemsOutcome, look_up, without_label_values,
+};
 
 /// The longest delay that a backend can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -82,8 +84,12 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> DeliveryVe
         Ok(message) => return success(PartialSuccess::decode(message).unwrap_or_default()),
         Err(status) => status,
     };
-    let words = words(status.message());
-    let message = format!("gRPC status {:?}: {words}", status.code());
+    let message = format!(
+        "gRPC status {:?}: {}",
+        status.code(),
+        words(status.message())
+    );
+    let words = words(&without_label_values(status.message()));
     let details = status::Status::decode(status.details()).unwrap_or_default();
     let after = details.delay().map(|delay| delay.min(RETRY_AFTER_MAX));
     let said = status.message();
@@ -150,11 +156,11 @@ pub fn http(
         return http_success(signal, headers, body);
     }
     let said = http_error_message(headers, body);
-    let (words, known) = (words(&said), look_up(signal, &said));
-    let message = match words.as_str() {
+    let message = match words(&said).as_str() {
         "" => format!("HTTP status {status}"),
         words => format!("HTTP status {status}: {words}"),
     };
+    let (words, known) = (words(&without_label_values(&said)), look_up(signal, &said));
     let after = retry_after(headers, SystemTime::now());
     let is_blocked = status.as_u16() == BLOCKED || words.contains(BLOCKED_WORDS);
     match status.as_u16() {
@@ -278,7 +284,7 @@ fn is_above_rate(words: &str) -> bool {
 }
 
 fn is_size(words: &str) -> bool {
-    let words = words.to_ascii_lowercase();
+    let words = without_label_values(words).to_ascii_lowercase();
     TOO_LARGE_WORDS.iter().any(|text| words.contains(text))
 }
 
@@ -677,5 +683,22 @@ mod tests {
             assert_eq!(retry_after(&headers, now), expected, "{value:?}");
         }
         assert_eq!(retry_after(&HeaderMap::new(), now), None);
+    }
+
+    #[test]
+    fn quoted_label_value_does_not_pause_drop_or_split() {
+        for value in [NO_TENANT_WORDS, BLOCKED_WORDS, TOO_LARGE_WORDS[0]] {
+            let body = format!(r#"entry for stream '{{error="{value}"}}' has timestamp too old"#);
+            let verdict = super::http(
+                Signal::Logs,
+                StatusCode::BAD_REQUEST,
+                &HeaderMap::new(),
+                body.as_bytes(),
+            );
+            assert!(
+                matches!(verdict, DeliveryVerdict::Refused(_)),
+                "{verdict:?}"
+            );
+        }
     }
 }

@@ -259,7 +259,7 @@ impl KnownRejection {
 
 /// Looks up an error message of a backend for this signal.
 pub fn look_up(signal: Signal, words: &str) -> KnownRejection {
-    let words = words.to_ascii_lowercase();
+    let words = without_label_values(words).to_ascii_lowercase();
     let table = match signal {
         Signal::Metrics => SERIES,
         Signal::Logs => STREAMS,
@@ -267,7 +267,7 @@ pub fn look_up(signal: Signal, words: &str) -> KnownRejection {
     };
     let row = table
         .iter()
-        .find(|RejectionPattern(text, ..)| words.contains(text));
+        .find(|RejectionPattern(text, ..)| has_phrase(&words, text));
     row.map_or_else(
         KnownRejection::default,
         |RejectionPattern(_, reason, rest, fault)| KnownRejection {
@@ -276,6 +276,45 @@ pub fn look_up(signal: Signal, words: &str) -> KnownRejection {
             fault: *fault,
         },
     )
+}
+
+/// Whether a message contains a phrase. A single word must not be part of a metric or label name.
+fn has_phrase(message: &str, phrase: &str) -> bool {
+    let is_separator = |character: char| !character.is_alphanumeric() && character != '_';
+    if phrase.contains(is_separator) {
+        message.contains(phrase)
+    } else {
+        message.split(is_separator).any(|word| word == phrase)
+    }
+}
+
+/// Empties the values of the label sets that a message quotes, such as `{error="no org id"}`. They
+/// are a client's data and must not decide how the response is classified.
+pub(super) fn without_label_values(message: &str) -> String {
+    let (mut kept, mut is_in_labels) = (String::new(), false);
+    let mut characters = message.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '{' | '}' => is_in_labels = character == '{',
+            '"' if is_in_labels && kept.ends_with('=') => {
+                let mut rest = characters.clone();
+                let mut is_escaped = false;
+                let is_closed = rest.any(|next| {
+                    let closes = next == '"' && !is_escaped;
+                    is_escaped = next == '\\' && !is_escaped;
+                    closes
+                });
+                // Backends truncate long label sets, and the message continues after them.
+                if is_closed && rest.as_str().starts_with([',', '}']) {
+                    characters = rest;
+                    kept.push('"');
+                }
+            }
+            _ => {}
+        }
+        kept.push(character);
+    }
+    kept
 }
 
 #[cfg(test)]
@@ -392,5 +431,28 @@ mod tests {
         let unknown = look_up(Signal::Traces, "out of order");
         assert_eq!(unknown, KnownRejection::default());
         assert_eq!(unknown.rest, ValidItemsOutcome::Unknown);
+    }
+
+    #[test]
+    fn quoted_series_does_not_identify_a_backend() {
+        for (message, reason) in [
+            ("metric pg_stat_database_conflicts is not allowed", None),
+            (r#"invalid series {a="\"}", status="409 Conflict"}"#, None),
+            (r#"series {reason="too old"} is not allowed"#, None),
+            (
+                r#"series {a="b"} err="out of order sample", code=400"#,
+                Some(OUT_OF_ORDER),
+            ),
+            (
+                r#"series '{a="trunc' (err-mimir-label-value-too-long)"#,
+                Some("invalid"),
+            ),
+        ] {
+            assert_eq!(
+                look_up(Signal::Metrics, message).reason,
+                reason,
+                "{message}"
+            );
+        }
     }
 }
