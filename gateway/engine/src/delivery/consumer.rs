@@ -323,3 +323,12 @@ impl QueueConsumer {
         }
     }
 }
+
+/// A random number in [0, 1) that spreads out the retries of different nodes.
+fn jitter() -> f64 {
+    #[cfg(test)]
+    if let Some(jitter) = super::tests::clock::jitter() {
+        return jitter;
+    }
+    rand::random()
+}

@@ -206,7 +206,7 @@ impl AdaptiveConcurrency {
         }
         if now >= ramp.due {
             ramp.window *= 2;
-            ramp.due = now + ramp.step.mul_f64(0.5 + rand::random::<f64>());
+            ramp.due = now + ramp.step.mul_f64(0.5 + super::jitter());
         }
         if ramp.window as f64 >= state.limit {
             state.ramp = None;

@@ -79,10 +79,10 @@ impl RetryableFailure {
     ) -> Duration {
         // A delay of zero is ignored: all clients retrying at once would overload the backend.
         if let Some(after) = self.after.filter(|after| !after.is_zero()) {
-            let jitter = 1.0 + RETRY_AFTER_JITTER * rand::random::<f64>();
+            let jitter = 1.0 + RETRY_AFTER_JITTER * super::jitter();
             return after.mul_f64(jitter).max(BACKOFF_MIN);
         }
-        let configured = retry.pause(failures, rand::random());
+        let configured = retry.pause(failures, super::jitter());
         let backoff = if self.is_unready {
             configured.min(UNREADY_BACKOFF_MAX)
         } else if self.fault.is_some() {

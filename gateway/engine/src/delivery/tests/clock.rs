@@ -3,13 +3,33 @@
 //! Tokio advances a paused clock whenever its tasks are idle, also while they wait for one of the
 //! WAL's threads. Timeouts would then depend on the load of the host.
 
-use std::{cell::RefCell, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    hash::{DefaultHasher, Hash, Hasher},
+    time::Duration,
+};
+
+use tokio::time::Instant;
 
 /// The real time between checks of whether the WAL has finished.
 const POLL_INTERVAL: Duration = Duration::from_micros(50);
 
 thread_local! {
     static WAL: RefCell<Option<wal::Wal>> = const { RefCell::new(None) };
+    static START: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// A number in [0, 1) that depends only on the key and the simulated time. Unlike the output of a
+/// shared generator, it is the same in whichever order simultaneous tasks run.
+pub(super) fn random(key: impl Hash) -> f64 {
+    let mut hasher = DefaultHasher::new();
+    (key, START.get().map(|start| start.elapsed())).hash(&mut hasher);
+    (hasher.finish() >> 11) as f64 / (1_u64 << 53) as f64
+}
+
+/// Reproducible backoff jitter, if this thread runs on the simulated clock.
+pub(in crate::delivery) fn jitter() -> Option<f64> {
+    START.get().map(|_| random("jitter"))
 }
 
 /// Stops the clock of this thread whenever this WAL is busy.
@@ -25,12 +45,17 @@ pub(super) fn run(test: impl Future<Output = ()>) {
             std::thread::sleep(POLL_INTERVAL);
         }
     };
+    let test = Box::pin(test);
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .on_thread_park(wait_for_wal)
         .build()
         .unwrap()
-        .block_on(Box::pin(test));
+        .block_on(async {
+            START.set(Some(Instant::now()));
+            test.await;
+        });
+    START.set(None);
     WAL.set(None);
 }

@@ -1,7 +1,7 @@
 //! Simulates intake, WAL and delivery under random faults, on a paused clock.
 //!
-//! A seed determines the pipeline, the traffic, the faults and the backends' behaviour. The WAL's
-//! threads and the backoff jitter are real, so the exact interleaving can differ between runs, and
+//! A seed determines the pipeline, the traffic, the faults, the backends' behaviour and the jitter.
+//! The WAL's threads are real, so the order of simultaneous events can differ between runs, and
 //! a failure prints the events that led to it. `CORTEN_SIMULATION_SEEDS` selects the seeds, as a
 //! count (`10000`) or a range (`17..18`).
 

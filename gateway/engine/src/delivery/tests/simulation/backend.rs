@@ -14,9 +14,9 @@ use protos::{
     otlp::{ExportTraceServiceRequest, Message, trace::v1 as trace},
     prometheus::{self, LabelSet, SeriesWriter, Version},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::Instant;
 
+use super::clock;
 use crate::batch::otlp_series;
 use crate::delivery::{
     DeliveryVerdict, Destination, ExportRequest, PayloadFamily, SendFuture,
@@ -71,6 +71,7 @@ pub(super) struct BackendBehaviour {
 pub(super) struct ModelBackend {
     protocol: BackendProtocol,
     behaviour: BackendBehaviour,
+    seed: u64,
     state: Mutex<BackendState>,
 }
 
@@ -84,7 +85,6 @@ pub(super) struct BackendState {
     pub(super) stored: BTreeMap<u32, Instant>,
     /// The time, items and result of every request.
     pub(super) requests: Vec<(Instant, Vec<u32>, DeliveryVerdict)>,
-    random: StdRng,
 }
 
 impl BackendProtocol {
@@ -195,11 +195,11 @@ impl ModelBackend {
             newest: HashMap::new(),
             stored: BTreeMap::new(),
             requests: Vec::new(),
-            random: StdRng::seed_from_u64(seed),
         };
         Self {
             protocol,
             behaviour,
+            seed,
             state: Mutex::new(state),
         }
     }
@@ -281,7 +281,7 @@ impl ModelBackend {
                 state.stored.entry(id).or_insert_with(Instant::now);
             }
         }
-        if state.random.random_bool(self.behaviour.lost_responses) {
+        if clock::random((self.seed, "loss", ids)) < self.behaviour.lost_responses {
             return DeliveryVerdict::unanswered("connection reset");
         }
         let (status, message) = error.unwrap_or((200, ""));
@@ -317,7 +317,10 @@ impl Destination for ModelBackend {
             let ids = self.protocol.decode(&plain.unwrap());
             assert_eq!(ids.len() as u64, request.items);
             // The delay varies, so that concurrent requests overtake each other.
-            let delay = self.behaviour.latency.mul_f64(self.state().random.random());
+            let delay = self
+                .behaviour
+                .latency
+                .mul_f64(clock::random((self.seed, "delay", &ids)));
             tokio::time::sleep(delay).await;
             let verdict = self.receive(&ids);
             let request = (Instant::now(), ids, verdict.clone());
