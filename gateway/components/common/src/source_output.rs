@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 use engine::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, MemoryReservation,
-        OtlpPayload, Payload, Refusal, RefusalKind, Tenant,
+        Payload, Refusal, RefusalKind, Tenant,
     },
     delivery::Intake,
     graph::{ComponentContext, Fanout},
@@ -201,11 +201,7 @@ fn halve(payload: &Payload) -> Option<Vec<Payload>> {
             let first = LokiPayload::gather(lines.by_ref().take(usize::try_from(half.get()).ok()?));
             Some(vec![first.into(), LokiPayload::gather(lines).into()])
         }
-        Payload::Otlp(otlp) => {
-            let parts = protos::split_items(otlp.signal(), &otlp.bytes().ok()?, half).into_iter();
-            let parts = parts.map(|part| OtlpPayload::plain(otlp.signal(), part.items, part.body));
-            Some(parts.map(Payload::Otlp).collect())
-        }
+        Payload::Otlp(otlp) => Some(otlp.halves()?.into_iter().map(Payload::Otlp).collect()),
         Payload::Prometheus(_) | Payload::Pyroscope(_) => None,
     }
 }

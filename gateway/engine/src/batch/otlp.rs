@@ -1,6 +1,9 @@
 //! An OTLP request, kept in its received encoding until a component modifies it.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    num::NonZeroU64,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
 use protos::Signal;
@@ -54,6 +57,15 @@ impl OtlpPayload {
             plain_length,
         };
         Self::new(signal, items, frame, None)
+    }
+
+    /// Splits the request into two of about equally many items, in order. Returns `None` if it has
+    /// only one item or is unreadable.
+    pub fn halves(&self) -> Option<Vec<Self>> {
+        let half = NonZeroU64::new(self.items.div_ceil(2))?;
+        let parts = protos::split_items(self.signal, &self.bytes().ok()?, half).into_iter();
+        let parts = parts.map(|part| Self::plain(self.signal, part.items, part.body));
+        (parts.len() > 1).then(|| parts.collect())
     }
 
     /// The signal of the request.

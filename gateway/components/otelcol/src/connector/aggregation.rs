@@ -15,7 +15,7 @@ use std::{
 };
 
 use connectors::SpanAggregator;
-use protos::{Signal, SplitPart, split_bytes};
+use protos::{Signal, split_bytes};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
 
@@ -24,8 +24,8 @@ pub use component::{AggregationArguments, Component};
 use common::{clock, uuid::uuid};
 use engine::{
     batch::{
-        Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, Refusal, RequestMetadata,
-        StagedWrites, Tenant, offload,
+        Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind,
+        RequestMetadata, StagedWrites, Tenant, offload,
     },
     delivery::{InputBacklog, Intake, body_of},
     graph::{ComponentContext, ComponentError},
@@ -88,7 +88,7 @@ struct TenantAggregate<A: SpanAggregator> {
     /// Whether any spans were Corten's own.
     own: bool,
     /// Flushed metrics that are not accepted yet. No new flush happens until they are.
-    unsent: Vec<SplitPart>,
+    unsent: Vec<OtlpPayload>,
     /// The last record included in `unsent`.
     flushed: wal::Position,
 }
@@ -271,10 +271,9 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let shared = &self.shared;
         let (component, tenant) = (shared.ctx.id(), &context.tenant);
         while let Some(part) = counts.unsent.first() {
-            let otlp = OtlpPayload::plain(Signal::Metrics, part.items, part.body.clone());
             let batch = Batch {
                 context: context.clone(),
-                payload: Payload::Otlp(otlp),
+                payload: Payload::Otlp(part.clone()),
             };
             let mut notes = Vec::new();
             if counts.unsent.len() == 1 {
@@ -290,6 +289,12 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                     return Ok(());
                 }
                 Err(refusal) => {
+                    if refusal.kind == RefusalKind::TooLarge
+                        && let Some(halves) = part.halves()
+                    {
+                        counts.unsent.splice(..1, halves);
+                        continue;
+                    }
                     tracing::error!(%component, %tenant, "dropping span metrics after a permanent error: {refusal}");
                 }
                 Ok(_) => {}
@@ -375,8 +380,11 @@ pub(super) fn instance<A: SpanAggregator>(ctx: &ComponentContext) -> String {
 }
 
 /// Splits metrics into requests of at most [`REQUEST_BYTES_MAX`].
-fn requests(body: Vec<u8>) -> Vec<SplitPart> {
+fn requests(body: Vec<u8>) -> Vec<OtlpPayload> {
     split_bytes(Signal::Metrics, &body.into(), REQUEST_BYTES_MAX)
+        .into_iter()
+        .map(|part| OtlpPayload::plain(Signal::Metrics, part.items, part.body))
+        .collect()
 }
 
 #[cfg(test)]

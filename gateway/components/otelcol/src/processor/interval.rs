@@ -30,7 +30,7 @@ use common::ArgumentError;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, QueueRole,
-        Refusal, StagedWrites,
+        Refusal, RefusalKind, StagedWrites,
     },
     delivery::{InputBacklog, Intake, body_of},
     graph::{self, ComponentContext, ComponentError},
@@ -296,15 +296,25 @@ impl IntervalWorker {
     async fn forward(&mut self, stop: &CancellationToken) {
         let body = Bytes::from(self.latest.encode());
         let mut refused = None;
-        for part in split_bytes(Signal::Metrics, &body, REQUEST_BYTES_MAX) {
-            let otlp = OtlpPayload::plain(Signal::Metrics, part.items, part.body);
+        let mut parts: Vec<_> = split_bytes(Signal::Metrics, &body, REQUEST_BYTES_MAX)
+            .into_iter()
+            .rev()
+            .map(|part| OtlpPayload::plain(Signal::Metrics, part.items, part.body))
+            .collect();
+        while let Some(part) = parts.pop() {
             let batch = Batch {
                 context: self.context.clone(),
-                payload: Payload::Otlp(otlp),
+                payload: Payload::Otlp(part.clone()),
             };
             let shared = &self.shared;
             while let Err(refusal) = shared.intake.submit(&*shared.output, batch.clone()).await {
                 let component = shared.ctx.id();
+                if refusal.kind == RefusalKind::TooLarge
+                    && let Some(halves) = part.halves()
+                {
+                    parts.extend(halves.into_iter().rev());
+                    break;
+                }
                 if !refusal.is_retryable() {
                     tracing::error!(%component, "dropping metrics after a permanent error: {refusal}");
                     refused = Some(refusal.reason);

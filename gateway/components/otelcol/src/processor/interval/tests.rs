@@ -23,10 +23,20 @@ struct Fixture {
 
 impl Fixture {
     fn run(services: &Services, output: &Arc<RecordingOutput>, interval: &str) -> Self {
+        Self::run_through(services, output.clone(), output, interval)
+    }
+
+    /// Runs the component in front of a consumer that forwards to `output`.
+    fn run_through(
+        services: &Services,
+        next: Arc<dyn Consumer>,
+        output: &Arc<RecordingOutput>,
+        interval: &str,
+    ) -> Self {
         let arguments: Arguments =
             decode(&format!("interval = \"{interval}\"\noutput {{ }}")).unwrap();
         let ctx = ComponentContext::alone("otelcol.processor.interval.x", services.clone());
-        let component = Arc::new(Component::new(&arguments, ctx.clone(), output.clone()));
+        let component = Arc::new(Component::new(&arguments, ctx.clone(), next));
         let stop = CancellationToken::new();
         let running = graph::Component::run(component.clone(), stop.clone());
         Self {
@@ -151,4 +161,38 @@ async fn last_point_before_a_counter_reset_is_forwarded() {
 
     let forwarded = output.taken.lock().unwrap().concat();
     assert_eq!(forwarded, "total{}=200@3 total{}=2@6 now{}=2@6");
+}
+
+/// Refuses batches of more than one item as too large.
+struct SingleItemLimit(Arc<RecordingOutput>);
+
+impl Consumer for SingleItemLimit {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        if batch.items() == 1 {
+            return self.0.consume(batch);
+        }
+        Box::pin(std::future::ready(Err(Refusal {
+            kind: RefusalKind::TooLarge,
+            reason: "too_large",
+            message: "more than one item".into(),
+        })))
+    }
+}
+
+#[tokio::test]
+async fn batch_that_is_too_large_for_the_output_is_split() {
+    let folder = tempfile::tempdir().unwrap();
+    let (services, output) = (services(&folder), Arc::<RecordingOutput>::default());
+    let limit = Arc::new(SingleItemLimit(output.clone()));
+    let fixture = Fixture::run_through(&services, limit, &output, "100ms");
+    let gauges = ["a", "b", "c"].map(|name| gauge(name, vec![point(&[], 1, 1)]));
+    fixture.send(metrics(gauges.into())).await;
+    while services.log().queues().iter().any(|queue| queue.items > 0) {
+        sleep(Duration::from_millis(20)).await;
+    }
+    fixture.end().await;
+    assert_eq!(
+        *output.taken.lock().unwrap(),
+        ["a{}=1@1", "b{}=1@1", "c{}=1@1"]
+    );
 }

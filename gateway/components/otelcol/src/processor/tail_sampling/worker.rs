@@ -432,13 +432,14 @@ impl SamplingWorker {
     ) -> Result<Option<ForwardFailure>, WorkerStopped> {
         let (to, records) = (span_batch.to, span_batch.records);
         let body = protos::merge(&span_batch.bodies);
-        let batch = Batch {
-            context: span_batch.context,
-            payload: Payload::Otlp(OtlpPayload::plain(Signal::Traces, span_batch.spans, body)),
+        let spans = OtlpPayload::plain(Signal::Traces, span_batch.spans, body);
+        let batch = |part: &OtlpPayload| Batch {
+            context: span_batch.context.clone(),
+            payload: Payload::Otlp(part.clone()),
         };
         if let SpanDestination::Members(members) = destination {
             let given = match (&self.common.sharing, members.get(to as usize)) {
-                (Some(sharing), Some(member)) => sharing.give(member, &batch).await.is_ok(),
+                (Some(sharing), Some(member)) => sharing.give(member, &batch(&spans)).await.is_ok(),
                 _ => false,
             };
             let end = None;
@@ -446,25 +447,33 @@ impl SamplingWorker {
         }
         let output = &*self.common.output;
         let mut has_waited = false;
-        loop {
-            let refusal = match self.common.intake.submit(output, batch.clone()).await {
-                Ok(_) => return Ok(None),
-                Err(refusal) => refusal,
+        let (mut parts, mut end) = (vec![spans], None);
+        while let Some(part) = parts.pop() {
+            let Err(refusal) = self.common.intake.submit(output, batch(&part)).await else {
+                continue;
             };
+            if refusal.kind == RefusalKind::TooLarge
+                && let Some(halves) = part.halves()
+            {
+                parts.extend(halves.into_iter().rev());
+                continue;
+            }
             let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
                 refusal.kind
             else {
                 let component = self.common.ctx.id();
                 tracing::error!(%component, "dropping sampled spans after a permanent error: {refusal}");
-                let end = Some(SpanOutcome::Refused(refusal.reason));
-                return Ok(Some(ForwardFailure { to, records, end }));
+                end = Some(SpanOutcome::Refused(refusal.reason));
+                continue;
             };
             if !std::mem::replace(&mut has_waited, true) {
                 let component = self.common.ctx.id();
                 tracing::warn!(%component, "sampled spans remain queued in the WAL: {refusal}");
             }
             self.pause(retry_after).await?;
+            parts.push(part);
         }
+        Ok(end.is_some().then_some(ForwardFailure { to, records, end }))
     }
 
     async fn pause(&self, duration: Duration) -> Result<(), WorkerStopped> {
