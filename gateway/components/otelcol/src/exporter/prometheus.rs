@@ -17,6 +17,7 @@
 //! ```
 
 mod cache;
+mod time_order;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -207,6 +208,7 @@ impl Component {
             StagedWrites::nothing()
         } else {
             memory.attach(&mut batch.context, body.len())?;
+            let body = time_order::sorted_by_time(body);
             batch.payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
             self.outputs.consume(batch).await?
         };
