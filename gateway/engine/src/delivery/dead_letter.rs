@@ -43,9 +43,19 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// A unique ID.
+    /// The ID. Letters from before and after a crash can share one.
     pub fn id(&self) -> String {
         format!("{}-{}", self.origin, self.first)
+    }
+
+    /// Equal only for copies of one letter. A request that is resent after a crash can lose other
+    /// items than before, so the ID alone does not identify a copy.
+    fn fingerprint(&self) -> (u64, u64, u64) {
+        (
+            self.origin,
+            self.first,
+            xxhash_rust::xxh3::xxh3_64(&self.frame.bytes),
+        )
     }
 
     /// The uncompressed request body.

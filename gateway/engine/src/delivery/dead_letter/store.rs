@@ -232,7 +232,7 @@ impl DeadLetters {
             while let Some(entry) = reading.next().await? {
                 // A crash can duplicate a letter.
                 if let Some(letter) = selection.select(&entry)
-                    && seen.insert(letter.id())
+                    && seen.insert(letter.fingerprint())
                 {
                     letters.push(letter);
                 }
@@ -299,7 +299,7 @@ impl DeadLetters {
                         plan.append(&queue, entry, None);
                         continue;
                     };
-                    let twice = !seen.insert(letter.id());
+                    let twice = !seen.insert(letter.fingerprint());
                     if !twice {
                         plan.moved.letters += 1;
                         plan.moved.items += letter.items;
@@ -601,6 +601,22 @@ mod tests {
                 .unwrap()
                 .is_empty()
         );
+        log.close();
+    }
+
+    #[tokio::test]
+    async fn different_letters_with_one_id_are_both_listed_and_replayed() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let (letters, all) = (
+            DeadLetters::new(log.clone()),
+            DeadLetterSelection::default(),
+        );
+        let mut both = [letter(1), letter(1)];
+        both[1].frame.bytes = "more".into();
+        letters.write_dead_letters("x", &both).await.unwrap();
+        assert_eq!(letters.list(&all).await.unwrap()[0].letters.len(), 2);
+        assert_eq!(letters.replay(&all).await.unwrap().letters, 2);
         log.close();
     }
 }
