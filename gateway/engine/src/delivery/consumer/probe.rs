@@ -255,6 +255,7 @@ impl QueueConsumer {
         }
         progress.last = Some(request.last());
         progress.remove_item(item);
+        state.record_probe(first);
         if progress.is_done() {
             self.complete(&request, &mut progress).await;
             state.forget(first);
@@ -265,15 +266,15 @@ impl QueueConsumer {
         Some(())
     }
 
-    /// Dead-letters the single failing items that remain of otherwise finished requests. No probe
-    /// can confirm that they are poison if their records fill a bounded queue, which would then
-    /// refuse data indefinitely.
+    /// Dead-letters the single failing items that remain of otherwise finished requests, or after
+    /// probes have delivered the later ones. No probe can confirm that they are poison if their
+    /// records fill a bounded queue, which would then refuse data indefinitely.
     async fn dead_letter_remainders(&self, scanned: Scanned, state: &mut RetryState) {
         let message = self.context.health.last_error().unwrap_or_default();
         for (request, mut progress) in scanned {
             let is_remainder = progress.pending_items() < progress.request_items()
-                && progress.pending().all(|sub| sub.items() == 1);
-            if is_remainder {
+                || state.is_overtaken(request.first_position());
+            if is_remainder && progress.pending().all(|sub| sub.items() == 1) {
                 progress.give_up(POISON, Some(&message));
                 self.complete(&request, &mut progress).await;
                 state.forget(request.first_position());

@@ -51,6 +51,8 @@ pub(crate) struct RetryState {
     inherited: wal::Position,
     /// No request from this position on has reached the backend.
     reached: wal::Position,
+    /// The newest request from which the backend has accepted a probe.
+    probed: wal::Position,
     limit: Arc<AdaptiveConcurrency>,
     /// Consecutive failures, and when the first of them occurred.
     failures: u32,
@@ -106,6 +108,7 @@ impl RetryState {
             saved: BTreeMap::new(),
             inherited: handed_out,
             reached: handed_out,
+            probed: wal::Position::default(),
             limit,
             failures: 0,
             failing_since: None,
@@ -155,6 +158,16 @@ impl RetryState {
     pub(super) fn record_reached(&mut self, last: wal::Position) {
         let end = wal::Position::from_sequence(last.sequence() + 1);
         self.reached = self.reached.max(end);
+    }
+
+    /// Records that the backend accepted a probe from the request that starts at this record.
+    pub(super) fn record_probe(&mut self, first: wal::Position) {
+        self.probed = self.probed.max(first);
+    }
+
+    /// Whether this request has failed, and the backend has accepted a probe from a later one.
+    pub(super) fn is_overtaken(&self, first: wal::Position) -> bool {
+        first < self.probed && self.saved.contains_key(&first)
     }
 
     /// The position from which on no request has reached the backend.

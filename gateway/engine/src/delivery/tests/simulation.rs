@@ -289,3 +289,9 @@ fn acknowledged_data_is_accounted_for_under_random_faults() {
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
+
+/// In this run, probes for two poison items use up all valid data, and a third fills the share.
+#[test]
+fn last_poison_item_does_not_keep_a_share_full() {
+    clock::run(async { Simulation::new(2421).run().await });
+}
