@@ -21,7 +21,7 @@ use super::jwt::{self, JwtVerifier};
 /// Takes the tenant from the client's TLS certificate. The receiver's `tls` block must verify
 /// client certificates against your own CA; other certificates are ignored.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct CertificateBlock {
+pub(super) struct CertificateBlock {
     /// The field that names the tenant. If it has several values, the first one is used.
     #[attr(default = CertificateField::CommonName)]
     field: CertificateField,
@@ -33,7 +33,7 @@ pub struct CertificateBlock {
 
 /// A name in a certificate.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CertificateField {
+pub(super) enum CertificateField {
     /// The subject's CN.
     CommonName,
     /// The subject alternative name of type DNS.
@@ -63,7 +63,7 @@ impl CertificateBlock {
 /// Takes the tenant from an API token. Clients send it as a bearer token, or as the password of
 /// basic authentication with any user name.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct TokenBlock {
+pub(super) struct TokenBlock {
     /// Maps the hexadecimal SHA-256 hash of each token to its tenant.
     #[attr]
     tokens: BTreeMap<String, String>,

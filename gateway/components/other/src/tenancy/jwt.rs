@@ -19,7 +19,7 @@ use super::jwks::{KeyCache, SigningKeys};
 /// Takes the tenant from a claim in a JWT that an OpenID Connect issuer has signed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct JwtBlock {
+pub(super) struct JwtBlock {
     /// The value that the token's `aud` claim must contain.
     #[attr]
     audience: String,

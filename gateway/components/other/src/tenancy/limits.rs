@@ -11,7 +11,7 @@ use syntax::ByteSize;
 /// to the whole cluster.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct LimitsBlock {
+pub(super) struct LimitsBlock {
     /// Maximum number of active metric series. Samples of further series are rejected.
     #[attr]
     pub(super) active_series: Option<u64>,
@@ -44,7 +44,7 @@ pub struct LimitsBlock {
 
 /// Rate limits. A rate that is unset is inherited, and 0 means no limit.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub struct RatesBlock {
+pub(super) struct RatesBlock {
     /// Bytes that each node accepts at once after a pause. The default is twice `bytes_per_second`.
     #[attr]
     pub(super) burst_bytes: Option<ByteSize>,
@@ -62,7 +62,7 @@ pub struct RatesBlock {
 /// Changes limits for some tenants.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct OverrideBlock {
+pub(super) struct OverrideBlock {
     /// The names of the tenants. A trailing `*` matches any suffix.
     #[attr]
     tenants: Vec<String>,

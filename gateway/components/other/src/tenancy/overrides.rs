@@ -23,7 +23,7 @@ const NODES_MAX: usize = 2_000_000;
 /// Reads per-tenant limits from a YAML document. If a changed document is invalid, the last valid
 /// limits stay in force and the block becomes unhealthy.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct OverridesBlock {
+pub(super) struct OverridesBlock {
     /// The document, usually the `content` of `local.file` or `remote.http`. Its key `overrides`
     /// maps tenant names to limits.
     #[attr]
@@ -35,7 +35,7 @@ pub struct OverridesBlock {
 
 /// The format of an overrides document.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OverridesFormat {
+pub(super) enum OverridesFormat {
     /// The names of the `limits` block. Any other key is an error.
     #[keyword("corten")]
     Corten,
