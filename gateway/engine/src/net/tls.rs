@@ -787,7 +787,7 @@ mod tests {
         let first = tls.config();
         write();
         assert!(Arc::ptr_eq(&first, &tls.config()));
-        tls.0.interval = Duration::from_nanos(1);
+        tls.config.interval = Duration::from_nanos(1);
         let second = tls.config();
         assert!(!Arc::ptr_eq(&first, &second));
         std::fs::remove_file(&key).unwrap();

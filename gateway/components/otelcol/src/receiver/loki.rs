@@ -278,6 +278,19 @@ mod tests {
         }
     }
 
+    struct ChargedBytes(usize);
+
+    impl MemoryMeter for ChargedBytes {
+        fn charge(&mut self, bytes: usize) -> bool {
+            self.0 += bytes;
+            true
+        }
+
+        fn release(&mut self, bytes: usize) {
+            self.0 -= bytes;
+        }
+    }
+
     #[test]
     fn labels_are_charged_for_every_entry() {
         let entry = LokiEntry {
@@ -289,6 +302,8 @@ mod tests {
             labels: [("a".to_owned(), "x".repeat(10_000))].into_iter().collect(),
             entries: vec![entry; 1000],
         };
-        assert!(label_copy_bytes(&[stream]) > 2 * 1000 * 10_000);
+        let mut charged = ChargedBytes(0);
+        translate(&LokiPayload::new(vec![stream]), NOW, &mut charged);
+        assert!(charged.0 > 2 * 1000 * 10_000);
     }
 }
