@@ -456,6 +456,6 @@ mod tests {
     fn record_data_may_contain_json_escapes() {
         let request: FirehoseRequest<'_> =
             serde_json::from_str(r#"{"records": [{"data": "\/w=="}]}"#).unwrap();
-        assert_eq!(request.records[0].data, "/w==");
+        assert_eq!(request.records.unwrap()[0].data.as_ref().unwrap().0, "/w==");
     }
 }
