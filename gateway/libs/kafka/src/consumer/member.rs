@@ -39,6 +39,9 @@ const TOPIC_INTERVAL: Duration = Duration::from_secs(30);
 /// The same interval while no topic matches.
 const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Timeout for counting partitions. It is short, because records and errors are not polled then.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// A call of the `RecordHandler`.
 pub(super) enum MemberEvent {
     Assigned(String, Vec<PartitionId>),
@@ -62,6 +65,8 @@ pub(super) struct GroupMember {
     events: UnboundedSender<MemberEvent>,
     stop: CancellationToken,
     topics: Vec<String>,
+    /// The number of partitions of each topic at the last subscription or assignment.
+    partition_counts: BTreeMap<String, usize>,
     assigned: BTreeMap<PartitionId, PartitionProgress>,
     /// Revoked partitions whose last commit failed. If one is assigned again and no other member has
     /// committed to it, the processed records are not read again.
@@ -89,6 +94,7 @@ impl GroupMember {
             events,
             stop,
             topics: Vec::new(),
+            partition_counts: BTreeMap::new(),
             assigned: BTreeMap::new(),
             uncommitted: BTreeMap::new(),
             has_joined: false,
@@ -96,7 +102,7 @@ impl GroupMember {
         })
     }
 
-    /// Consumes until the member is stopped or the TLS settings change.
+    /// Consumes until the member is stopped or must be replaced.
     pub(super) fn run(mut self) -> Result<(), KafkaError> {
         let result = self.consume();
         self.commit();
@@ -114,7 +120,14 @@ impl GroupMember {
                 break;
             }
             match self.consumer.context().role.take() {
-                Some(Rebalance::Assign(list)) => self.assign(&list)?,
+                Some(Rebalance::Assign(list)) => {
+                    self.assign(&list)?;
+                    // librdkafka has joined again for the new partitions, but only the group's leader can
+                    // start a rebalance that way, and it may read other topics. Leaving starts one.
+                    if self.refresh_partition_counts() {
+                        break;
+                    }
+                }
                 Some(Rebalance::Revoke(list)) => self.revoke(list)?,
                 None => {}
             }
@@ -178,8 +191,25 @@ impl GroupMember {
             self.consumer
                 .subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>())?;
             self.topics = topics;
+            self.refresh_partition_counts();
         }
         Ok(())
+    }
+
+    /// Returns whether a subscribed topic has gained partitions since the last call.
+    fn refresh_partition_counts(&mut self) -> bool {
+        let Ok(metadata) = self.consumer.fetch_metadata(None, COUNT_TIMEOUT) else {
+            return false;
+        };
+        let mut has_grown = false;
+        for topic in metadata.topics() {
+            let count = topic.partitions().len();
+            if count > 0 && (self.options.wanted.matches)(topic.name()) {
+                let previous = self.partition_counts.insert(topic.name().to_owned(), count);
+                has_grown |= previous.is_some_and(|previous| previous < count);
+            }
+        }
+        has_grown
     }
 
     /// Returns the queued records, up to the next error or rebalance.

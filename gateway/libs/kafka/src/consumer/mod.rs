@@ -57,7 +57,7 @@ pub async fn run(
     handler: &impl RecordHandler,
     stop: &CancellationToken,
 ) -> Result<(), KafkaError> {
-    // A member also ends when its certificates change.
+    // A member also ends when its certificates change or a topic gains partitions.
     while !stop.is_cancelled() {
         let (sender, events) = mpsc::unbounded_channel();
         let member = detached::run({

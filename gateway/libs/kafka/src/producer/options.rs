@@ -99,6 +99,9 @@ impl ProducerOptions {
             .set("sticky.partitioning.linger.ms", sticky_millis)
             // Long enough to batch the records of one write.
             .set("linger.ms", "1")
+            // Keeps a connection to every broker. If the only connected broker stops responding,
+            // finding its successor takes twice as long.
+            .set("enable.sparse.connections", "false")
             .set("max.in.flight", "5")
             .set(
                 "batch.num.messages",
