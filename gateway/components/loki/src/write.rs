@@ -128,6 +128,8 @@ impl Consumer for Component {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
             let mut staged = StagedWrites::nothing();
+            let reservation = batch.context.reservation.clone();
+            staged.reservations.extend(reservation);
             let mut memory = self.ctx.working_memory(&batch);
             // Endpoints with the same tenant and batch size share their bodies, which the WAL
             // stores once.
