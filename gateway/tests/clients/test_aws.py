@@ -53,9 +53,9 @@ class AwsTest(ProcessTest):
             f"[default]\nrole_arn = {role}\nsource_profile = user\n"
         )
         self.expect("remote.s3", S3, "object content", AWS_CONFIG_FILE="config")
-        self.expect("remote.s3", S3, "403", AWS_CONFIG_FILE="config", AWS_PROFILE="user")
+        self.expect("remote.s3", S3, "AccessDenied", AWS_CONFIG_FILE="config", AWS_PROFILE="user")
         discovery = f'discovery.ec2 "test" {{\nrole_arn = "{role}"\nrefresh_interval = "5s"\n}}\n'
-        for secret, text in (key["SecretAccessKey"], instance), ("incorrect", "SignatureDoesNotMatch"):
+        for secret, text in (key["SecretAccessKey"], instance), ("incorrect", f"failed to assume the role {role}"):
             self.expect("discovery.ec2", discovery, text, AWS_ACCESS_KEY_ID=key["AccessKeyId"], AWS_SECRET_ACCESS_KEY=secret)
 
     def test_validate_opens_no_connection(self) -> None:

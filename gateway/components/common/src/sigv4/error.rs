@@ -25,6 +25,8 @@ pub(super) enum AwsError {
     MetadataEndpoint,
     #[error("the instance identity document has no region")]
     MissingRegion,
+    #[error("failed to assume the role {arn}: {source}")]
+    AssumeRole { arn: String, source: Box<Self> },
     #[error("timed out after {0:?}")]
     Timeout(Duration),
     #[error("a credential is not a valid HTTP header value")]

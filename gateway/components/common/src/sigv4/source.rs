@@ -134,7 +134,11 @@ impl CredentialSource {
             if self.role_arn.is_empty() {
                 return Ok(credentials);
             }
-            Box::pin(self.assume_role(credentials)).await
+            let assumed = Box::pin(self.assume_role(credentials)).await;
+            assumed.map_err(|error| AwsError::AssumeRole {
+                arn: self.role_arn.clone(),
+                source: Box::new(error),
+            })
         });
         timeout(FETCH_TIMEOUT, fetch)
             .await
