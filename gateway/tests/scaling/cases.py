@@ -152,6 +152,7 @@ def otelcol() -> Iterator[Case]:
         ("resourcedetection", (LOGS,), 'detectors = ["env"]'),
         ("span", (TRACES,), block("name", 'from_attributes = ["id"]')),
         ("tail_sampling", (TRACES,), 'decision_wait = "100ms"\n' + policy),
+        ("tenant", (LOGS,), 'from_resource = "k000001"'),
     ]:
         yield after_otlp(f"processor.{name}", inputs, arguments, output(signals=" ".join(source.name for source in inputs)))
     flush, by_id = 'metrics_flush_interval = "100ms"', block("dimension", 'name = "id"')
@@ -159,6 +160,9 @@ def otelcol() -> Iterator[Case]:
     sums = [block(kind, f'name = "{kind}"', key, block("sum", 'value = "1"')) for kind in ("logs", "datapoints", "spans")]
     histogram, events = block("histogram", block("explicit")), block("events", "enabled = true", by_id)
     yield after_otlp("connector.count", SIGNALS, TO_METRICS)
+    yield after_otlp("connector.forward", (LOGS,), TO_LOGS)
+    route = block("route", 'context = "log"', 'condition = `IsMatch(attributes["id"], "[13579]$")`', TO_LOGS)
+    yield after_otlp("connector.routing", (LOGS,), route, TO_LOGS)
     yield after_otlp("connector.host_info", (TRACES,), 'host_identifiers = ["id"]', flush, TO_METRICS)
     yield after_otlp("connector.servicegraph", (only(TRACES, "spans"),), flush, TO_METRICS)
     yield after_otlp("connector.signaltometrics", SIGNALS, *sums, TO_METRICS)
@@ -168,6 +172,7 @@ def otelcol() -> Iterator[Case]:
     yield after_otlp("exporter.loki", (LOGS,), TO_LOKI)
     yield after_otlp("exporter.prometheus", (METRICS,), "resource_to_telemetry_conversion = true", TO_PROMETHEUS)
     grpc, plain = 'endpoint = "127.0.0.1:@GRPC@"', block("tls", "insecure = true")
+    yield after_otlp("exporter.prometheus_pull", (METRICS,), grpc)
     backend = block('otelcol.receiver.otlp "backend"', block("grpc", grpc), output())
     resolver = block("resolver", block("static", 'hostnames = ["127.0.0.1:@GRPC@", "localhost:@GRPC@"]'))
     yield after_otlp("exporter.otlp", (TRACES,), block("client", grpc, plain), others=backend)
@@ -268,6 +273,7 @@ def labelled() -> Iterator[Case]:
         yield after(receiver, f"{family}.enrich", source, targets, to)
     yield after("loki.source.api", "loki.echo", LOKI)
     yield after("loki.source.api", "otelcol.receiver.loki", LOKI, TO_LOGS)
+    yield after("prometheus.receive_http", "prometheus.tenant", WRITE, 'from_label = "job"', TO_PROMETHEUS)
     yield after("prometheus.receive_http", "prometheus.echo", WRITE)
     yield after("prometheus.receive_http", "otelcol.receiver.prometheus", WRITE, TO_METRICS)
 

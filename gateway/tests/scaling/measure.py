@@ -12,6 +12,7 @@ import http.client
 import http.server
 import itertools
 import re
+import signal
 import socket
 import subprocess
 import sys
@@ -190,6 +191,8 @@ def main() -> int:
     cases = [case for case in CASES if re.search(options.only, case.name)]
     if not cases:
         parser.error(f"no pipeline matches {options.only!r}")
+    # Exit through the cleanup code, which stops the running gateway.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     backend = Backend(("127.0.0.1", 0), Handler)
     threading.Thread(target=backend.serve_forever, daemon=True).start()
     measured = superlinear = failed = 0
