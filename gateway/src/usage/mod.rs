@@ -92,7 +92,7 @@ impl UsageTracker {
     /// of a signal that is missing from the sample carry over to the next round.
     pub fn reckon(&self, destination: &Arc<str>, taken: Items, sample: &UsageSample) {
         let mut reckoned = self.reckoned.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = reckoned.entry(destination.clone()).or_insert(taken);
+        let before = reckoned.entry(destination.clone()).or_default();
         let mut weights = [0.0; Signal::ALL.len()];
         for (signal, weight) in weights.iter_mut().enumerate() {
             // The counter resets when a component is replaced by one with the same ID.
@@ -175,7 +175,6 @@ mod tests {
             name: name.into(),
         };
         let mut taken = Items::default();
-        usage.reckon(&destination, taken, &UsageSample::default());
         taken[logs] = 900;
         usage.reckon(&destination, taken, &UsageSample::default());
         taken[logs] = 1000;
