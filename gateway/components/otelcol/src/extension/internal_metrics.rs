@@ -70,7 +70,8 @@ type ItemCounter = (&'static str, &'static str, fn(&LedgerAccount) -> u64);
 
 const RECEIVER_COUNTERS: &[ItemCounter] = &[
     ("accepted", "Items accepted from clients.", |account| {
-        account.accepted
+        // Items that a bridge component drops were already counted by their source.
+        account.accepted.saturating_sub(account.lost())
     }),
     ("refused", "Items refused.", |account| {
         account.refused.values().sum()
