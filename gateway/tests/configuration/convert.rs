@@ -44,6 +44,7 @@ const OWN: &[&str] = &[
     "otelcol.connector.host_info",
     "otelcol.connector.spanlogs",
     "otelcol.processor.discovery",
+    "otelcol.processor.tenant",
     "prometheus.exporter.static",
 ];
 
