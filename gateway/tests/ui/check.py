@@ -212,6 +212,8 @@ def watch(page, origin, otlp, profiles, see):
     page.until(f"{shown}.length === 0")
     page.open(origin + "/live/prometheus.relabel.trim")
     page.until("document.querySelectorAll('.sample').length > 0")
+    # On a busy host, samples would arrive faster than the audit can check them.
+    page.run("document.querySelector('[name=pause]').click()")
     see("live-samples")
     page.open(origin + "/live/pyroscope.write.pyroscope")
     time.sleep(0.5)

@@ -126,7 +126,7 @@ impl ComponentDetails {
         let more = html! {
             @if !self.purpose.is_empty() { p { (inline_code(&self.purpose)) " " a href={ (frame.link("/reference/")) (self.name) } { "Reference" } } }
             @if let Some(health) = self.health.first() {
-                p { (inline_code(&health.message)) " (since " (frame.ago(health.at)) " ago)" }
+                p { (inline_code(&health.message)) " (" (frame.ago(health.at)) " ago)" }
             }
             @if !self.rates.is_empty() {
                 p.rates {

@@ -84,7 +84,7 @@ impl CostTable {
         html! {
             h2 { (self.title) }
             div.scroll {
-                table {
+                table.cards {
                     thead {
                         tr {
                             th { "Name" }
@@ -96,7 +96,7 @@ impl CostTable {
                             th { "Reduce" }
                         }
                     }
-                    tbody { @for spender in &self.spenders { (spender.row(has_values)) } }
+                    tbody { @for spender in &self.spenders { (spender.row(&self.count_heading)) } }
                 }
             }
             @if self.more > 0 { p.note { "and " (units::whole(self.more as u64)) " more" } }
@@ -105,7 +105,7 @@ impl CostTable {
 }
 
 impl CostEntry {
-    fn row(&self, has_values: bool) -> Markup {
+    fn row(&self, count_heading: &str) -> Markup {
         let percent = self.share * 100.0;
         html! {
             tr {
@@ -118,8 +118,8 @@ impl CostEntry {
                     }
                     (format!("{percent:.0} %"))
                 }
-                td.number { (units::short(self.items as f64)) }
-                @if has_values { td.number { (self.values.map(|values| units::short(values as f64)).unwrap_or_default()) } }
+                td.number data-label="Items" { (units::short(self.items as f64)) }
+                @if !count_heading.is_empty() { td.number data-label=(count_heading) { (self.values.map(|values| units::short(values as f64)).unwrap_or_default()) } }
                 td {
                     @if let (Some(component), Some(rule)) = (&self.component, &self.rule) {
                         details {

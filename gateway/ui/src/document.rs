@@ -1,6 +1,6 @@
 //! Pages that show one read-only document.
 
-use maud::html;
+use maud::{Markup, html};
 
 use crate::{
     PageContext,
@@ -13,7 +13,10 @@ impl PageContext {
         let content = html! {
             h1 { (name(component)) }
             p.note { (inline_code(&format!("`corten docs {component}` prints the same text."))) }
-            pre.code { (text) }
+            @for (index, part) in text.split("```").enumerate() {
+                @if index % 2 == 0 { (prose(part)) }
+                @else { pre.code { (part.split_once('\n').map_or(part, |(_language, code)| code)) } }
+            }
         };
         self.form_page(NavigationTab::Pipeline, component, &content)
     }
@@ -27,5 +30,17 @@ impl PageContext {
             p { a href=(self.link("/queues#dead-letters")) { "All dead letters" } }
         };
         self.page(NavigationTab::Queues, "Dead letter", &content)
+    }
+}
+
+/// Renders headings and paragraphs, without the title.
+fn prose(text: &str) -> Markup {
+    let blocks = text.split("\n\n").map(str::trim);
+    html! {
+        @for block in blocks.filter(|block| !block.is_empty() && !block.starts_with("# ")) {
+            @if block.starts_with('#') { h2 { (block.trim_start_matches(['#', ' '])) } }
+            @else if block.contains("\n ") || block.contains("\n- ") { pre.code { (block) } }
+            @else { p.prose { (inline_code(block)) } }
+        }
     }
 }

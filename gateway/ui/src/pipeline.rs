@@ -216,7 +216,7 @@ impl PipelinePage {
     fn list(&self, frame: &PageContext) -> Markup {
         html! {
             div.scroll {
-                table.components #components {
+                table.components.cards #components {
                     thead { tr { th { "Component" } th.number { "Items/s" } th.number { "Targets" } th.number { "Dropped" } th { "Health" } } }
                     tbody {
                         @for node in self.nodes.iter().filter(|node| node.matches(&self.search)) {
@@ -231,9 +231,9 @@ impl PipelinePage {
                                         modules => { " " a.inside href=(frame.component(&node.id)) { "(" (modules.len()) " modules)" } },
                                     }
                                 }
-                                td.number { (node.rate.map(units::short).unwrap_or_default()) }
-                                td.number { @if let Some(targets) = node.targets { (targets) } }
-                                td.number { @if node.dropped > 0 { (units::short(node.dropped as f64)) } }
+                                td.number data-label="Items/s" { (node.rate.map(units::short).unwrap_or_default()) }
+                                td.number data-label="Targets" { @if let Some(targets) = node.targets { (targets) } }
+                                td.number data-label="Dropped" { @if node.dropped > 0 { (units::short(node.dropped as f64)) } }
                                 td { @if node.state != DisplayState::Good { (node.message) } }
                             }
                         }

@@ -41,7 +41,12 @@ fn value(json: &Json) -> DisplayValue {
             };
             DisplayValue::Object(items().map(field).collect())
         }
-        ("capsule" | "function", Json::String(text)) => DisplayValue::Opaque(text.clone()),
+        ("capsule" | "function", Json::String(text)) => {
+            let kind = text
+                .strip_prefix("capsule(\"")
+                .and_then(|rest| rest.strip_suffix("\")"));
+            DisplayValue::Opaque(kind.map_or_else(|| text.clone(), |kind| format!("({kind})")))
+        }
         // Show `15` instead of `15.0`.
         ("number", _) => DisplayValue::Plain(shown.as_f64().unwrap_or_default().to_string()),
         _ => DisplayValue::Plain(shown.to_string()),
