@@ -4,8 +4,8 @@ mod observe;
 mod orphans;
 mod process;
 mod profile;
-mod tenant_lint;
 mod rates;
+mod tenant_lint;
 pub mod trial;
 
 use std::{

@@ -16,8 +16,22 @@ const OTLP_EXPORTERS: [&str; 3] = [
     "otelcol.exporter.otlphttp",
 ];
 
-/// The blocks that configure a receiver's server.
-const SERVER_BLOCKS: [&str; 4] = ["grpc", "http", "protocols", "server"];
+/// The receivers that identify tenants under a `tenancy` block and can feed an OTLP exporter.
+const TENANT_RECEIVERS: &[&str] = &[
+    "faro.receiver",
+    "loki.source.api",
+    "loki.source.awsfirehose",
+    "loki.source.gcplog",
+    "loki.source.heroku",
+    "otelcol.receiver.datadog",
+    "otelcol.receiver.influxdb",
+    "otelcol.receiver.jaeger",
+    "otelcol.receiver.kafka",
+    "otelcol.receiver.otlp",
+    "otelcol.receiver.splunkhec",
+    "otelcol.receiver.zipkin",
+    "prometheus.receive_http",
+];
 
 /// Returns a warning for each exporter that receives data with a tenant and does not send one.
 pub(super) fn unsent_tenants(files: &[SourceFile]) -> Vec<Diagnostic> {
@@ -43,11 +57,13 @@ pub(super) fn unsent_tenants(files: &[SourceFile]) -> Vec<Diagnostic> {
                 continue;
             };
             let references = referenced(block);
-            let text = source.slice(block.span).to_ascii_lowercase();
-            let sets_header = text.contains("x-scope-orgid")
-                || references
-                    .iter()
-                    .any(|id| id.starts_with("otelcol.auth.headers."));
+            let handlers = references
+                .iter()
+                .filter(|id| id.starts_with("otelcol.auth.headers."));
+            let sets_header = names_tenant_header(source, block)
+                || handlers
+                    .filter_map(|id| blocks.get(id))
+                    .any(|(source, handler)| names_tenant_header(source, handler));
             if OTLP_EXPORTERS.contains(&block.name.dotted().as_str()) && !sets_header {
                 let message = format!(
                     "{origin} keeps tenants apart, but {id} does not send the tenant to its backend"
@@ -62,12 +78,20 @@ pub(super) fn unsent_tenants(files: &[SourceFile]) -> Vec<Diagnostic> {
     warnings
 }
 
+/// Whether a block sets the standard tenant header, or any header from the client's request.
+fn names_tenant_header(source: &SourceFile, block: &Block) -> bool {
+    let text = source.slice(block.span).to_ascii_lowercase();
+    ["x-scope-orgid", "from_attribute", "from_context"]
+        .iter()
+        .any(|word| text.contains(word))
+}
+
 fn assigns_tenants(source: &SourceFile, block: &Block, has_policy: bool) -> bool {
     let has_block = |name: &str| block.body.blocks().any(|inner| inner.name.dotted() == name);
     block.name.dotted().ends_with(".tenant")
         || has_block("tenant")
         || includes_metadata(source, &block.body)
-        || (has_policy && SERVER_BLOCKS.into_iter().any(has_block))
+        || (has_policy && TENANT_RECEIVERS.contains(&block.name.dotted().as_str()))
 }
 
 fn includes_metadata(source: &SourceFile, body: &Body) -> bool {
@@ -95,6 +119,12 @@ mod tests {
     fn warns_only_if_a_tenant_reaches_an_exporter_that_drops_it() {
         for (policy, server, client, expected) in [
             ("", "", "", 0),
+            (
+                "tenancy { }",
+                "",
+                "auth = otelcol.auth.headers.key.handler",
+                1,
+            ),
             ("tenancy { }", "", "", 1),
             ("", "include_metadata = true", "", 1),
             (
@@ -120,6 +150,8 @@ mod tests {
                     output {{ logs = [otelcol.exporter.otlp.e.input] }}
                 }}
                 otelcol.exporter.otlp \"e\" {{ client {{ {client} }} }}
+                otelcol.auth.headers \"h\" {{ header {{ from_context = \"X-Team\" }} }}
+                otelcol.auth.headers \"key\" {{ header {{ value = \"1\" }} }}
                 otelcol.exporter.otlp \"unrelated\" {{ }}"
             );
             let warnings = unsent_tenants(&[SourceFile::new("config.alloy", &*text)]);

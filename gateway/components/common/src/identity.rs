@@ -45,6 +45,8 @@ pub struct ClientIdentity {
     pub client: Option<IpAddr>,
     /// Whether an attribute or label in the data may name other tenants.
     pub data_names_tenants: bool,
+    /// Whether another signal of the same request has already been stored.
+    pub continues_request: bool,
 }
 
 /// The rights of a client under the `tenancy` block.
@@ -135,6 +137,7 @@ impl ClientIdentifier {
             tenant,
             client: None,
             data_names_tenants,
+            continues_request: false,
         })
     }
 

@@ -144,8 +144,7 @@ impl PushIngest {
                 None => self.intake.submit(&self.outputs, batch).await,
             }
         };
-        let submitted =
-            tenant_admission::admit(&self.intake, batch, sender.data_names_tenants, store);
+        let submitted = tenant_admission::admit(&self.intake, batch, sender, store);
         response::within(self.write_timeout, submitted).await
     }
 

@@ -11,27 +11,29 @@ use engine::{
 };
 use futures::future::join_all;
 
+use crate::identity::ClientIdentity;
+
 /// Puts the limits on series and queue size in front of a receiver's outputs.
 pub fn guard(ctx: &ComponentContext, outputs: impl Consumer) -> TenantGuard {
     TenantGuard::new(ctx.services().tenants(), ctx.id(), Arc::new(outputs))
 }
 
-/// Passes a batch to `store` if the tenancy policy allows it. If `data_names_tenants`, the batch is
-/// first split by the policy's attribute or label, and `store` is called for each part.
+/// Passes a batch to `store` if the tenancy policy allows it. If the sender may name tenants, the
+/// batch is first split by the policy's attribute or label, and `store` is called for each part.
 ///
 /// # Errors
 /// If a tenant is over a rate limit, in which case nothing is stored, or if `store` fails.
 pub async fn admit<F: Future<Output = Result<AcceptedBatch, Refusal>>>(
     intake: &Intake,
     batch: Batch,
-    data_names_tenants: bool,
+    sender: &ClientIdentity,
     mut store: impl FnMut(Batch) -> F,
 ) -> Result<AcceptedBatch, Refusal> {
     let Some(policy) = intake.tenants().policy(intake.component()) else {
         return store(batch).await;
     };
-    let (parts, denied) = authorize(intake, &policy, batch, data_names_tenants)?;
-    let charges = charge(intake, &policy, &parts)?;
+    let (parts, denied) = authorize(intake, &policy, batch, sender.data_names_tenants)?;
+    let charges = charge(intake, &policy, &parts, sender.continues_request)?;
     let stores: Vec<F> = parts.into_iter().map(store).collect();
     let mut results = join_all(stores).await;
     for (result, charge) in results.iter().zip(charges) {
@@ -83,10 +85,11 @@ fn charge(
     intake: &Intake,
     policy: &Arc<TenantPolicy>,
     parts: &[Batch],
+    continues_request: bool,
 ) -> Result<Vec<RateCharge>, Refusal> {
     let mut charges = Vec::with_capacity(parts.len());
     for part in parts {
-        match intake.tenants().charge(policy, part) {
+        match intake.tenants().charge(policy, part, continues_request) {
             Ok(charge) => charges.push(charge),
             Err(refusal) => {
                 charges.into_iter().for_each(RateCharge::refund);

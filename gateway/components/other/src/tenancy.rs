@@ -142,13 +142,27 @@ impl Arguments {
         limits::check_tenants("allowed_tenants", allowed)
     }
 
-    fn limit_table(&self) -> Result<LimitTable, ComponentError> {
-        let files = self.files.iter().map(OverridesBlock::parse);
-        Ok(LimitTable {
+    /// Returns the limits, and the error of an invalid overrides document. While a policy is
+    /// running, its overrides replace invalid ones, so that a typo cannot block a token's revocation.
+    fn limit_table(
+        &self,
+        running: Option<&TenantPolicy>,
+    ) -> Result<(LimitTable, Option<String>), ComponentError> {
+        let files: Result<Vec<_>, _> = self.files.iter().map(OverridesBlock::parse).collect();
+        let (files, error) = match (files.context("overrides"), running) {
+            (Ok(files), _) => (files, None),
+            (Err(error), Some(running)) if running.limits.files.len() == self.files.len() => {
+                let error = format!("{error} (the last valid overrides stay in force)");
+                (running.limits.files.clone(), Some(error))
+            }
+            (Err(error), _) => return Err(error),
+        };
+        let table = LimitTable {
             defaults: self.limits.limits(),
             overrides: self.overrides.iter().map(OverrideBlock::entry).collect(),
-            files: files.collect::<Result<Vec<_>, _>>().context("overrides")?,
-        })
+            files,
+        };
+        Ok((table, error))
     }
 }
 
@@ -161,6 +175,7 @@ pub struct Exports {}
 pub struct Component {
     policy: Arc<TenantPolicy>,
     issuers: Vec<Arc<JwtVerifier>>,
+    overrides_error: Option<String>,
     ctx: ComponentContext,
 }
 
@@ -169,7 +184,8 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let limits = arguments.limit_table()?;
+        let running = ctx.services().tenants().policy(ctx.id());
+        let (limits, overrides_error) = arguments.limit_table(running.as_deref())?;
         let shared = ctx.reload_state::<SharedVerifiers>();
         let issuers = arguments.issuers.iter().map(|block| shared.get(block));
         let issuers = issuers.collect::<Result<Vec<_>, _>>().context("from.jwt")?;
@@ -190,6 +206,7 @@ impl graph::Component for Component {
         Ok(Self {
             policy: Arc::new(policy),
             issuers,
+            overrides_error,
             ctx,
         })
     }
@@ -215,9 +232,14 @@ impl Component {
         loop {
             let results = join_all(self.issuers.iter().map(|issuer| issuer.refresh())).await;
             let failure = results.into_iter().find_map(Result::err);
+            let failure = failure.map(|refusal| refusal.to_string());
+            let failure = self.overrides_error.clone().or(failure);
             if reported.as_ref() != Some(&failure) {
                 self.ctx.report(match &failure {
-                    Some(failure) => Health::unhealthy(failure),
+                    Some(failure) => {
+                        tracing::error!(component = %self.ctx.id(), "{failure}");
+                        Health::unhealthy(failure)
+                    }
                     None => Health::healthy("tenancy settings are in force"),
                 });
                 reported = Some(failure);

@@ -8,7 +8,8 @@ use protos::{
 };
 
 use super::{
-    Batch, LokiPayload, OtlpPayload, Payload, PrometheusPayload, PyroscopePayload, Refusal, Tenant,
+    Batch, LokiPayload, OtlpPayload, Payload, PrometheusPayload, PyroscopePayload, Refusal,
+    RefusalKind, RequestMetadata, Tenant, USERNAME_KEY,
 };
 
 /// The field of a `WriteRequest` that holds its series.
@@ -59,7 +60,7 @@ impl Batch {
             let message =
                 format!("{key} names more than {TENANTS_MAX} tenants; send smaller requests");
             return Err(Refusal {
-                kind: super::RefusalKind::TooLarge,
+                kind: RefusalKind::TooLarge,
                 reason: "too_large",
                 message: message.into(),
             });
@@ -82,8 +83,15 @@ impl Batch {
     #[must_use]
     pub fn with_tenant(mut self, tenant: &Tenant) -> Self {
         let context = &mut self.context;
-        if context.tenant != *tenant {
-            context.metadata = context.metadata.with_tenant(tenant);
+        let has_metadata = context.metadata.values(USERNAME_KEY).next().is_some();
+        if context.tenant != *tenant || !(has_metadata || tenant.is_none()) {
+            // A receiver can have a tenant header of its own.
+            let pairs = context.metadata.iter().map(|(name, value)| {
+                let names_tenant = !value.is_empty() && value == context.tenant.as_str();
+                let value = if names_tenant { tenant.as_str() } else { value };
+                (name.to_owned(), value.to_owned())
+            });
+            context.metadata = RequestMetadata::new(pairs).with_tenant(tenant);
             context.tenant = tenant.clone();
         }
         if let Payload::Loki(loki) = &mut self.payload {

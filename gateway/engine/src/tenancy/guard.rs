@@ -87,6 +87,7 @@ impl TenantGuard {
         if active.limit.is_none() && !policy.counts_series {
             return Ok(None);
         }
+        active.only_observes = policy.only_observes;
         active.is_sharded |= self.is_sharded;
         let now = self.tenants.now();
         let kept = series_keys::classify(&batch.payload, |hash, labels| {

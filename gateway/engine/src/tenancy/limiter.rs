@@ -78,8 +78,10 @@ impl TenantLimiter {
         signal: Signal,
         cost: Option<RequestCost>,
     ) -> Result<(), Refusal> {
+        let continues_request = cost.is_some_and(|cost| cost.continues_request);
         let refusal = self
             .buckets_of(signal)
+            .filter(|bucket| bucket.key.signal.is_some() || !continues_request)
             .find_map(|bucket| bucket.is_empty().then(|| bucket.refusal(tenant)));
         for bucket in self.buckets_of(signal) {
             match (&refusal, cost) {
@@ -144,7 +146,7 @@ impl TenantLimiter {
                 let (key, limit) = (DemandReport::key(tenant, name), limit as f64);
                 let fraction = round.peers.get(key) - round.moving.get(key);
                 active.on_peers = (fraction.max(0.0) * limit).round() as u64;
-                round.own.add(key, active.count() as f64 / limit);
+                round.own.add(key, active.within_limit() as f64 / limit);
             }
         }
     }

@@ -28,6 +28,8 @@ pub(super) struct RequestCost {
     pub(super) signal: Signal,
     pub(super) bytes: u64,
     pub(super) items: u64,
+    /// Whether another signal of the same request has been stored.
+    pub(super) continues_request: bool,
 }
 
 #[derive(Debug)]

@@ -130,14 +130,24 @@ impl TenantRegistry {
 
     /// Charges a batch against the rate limits.
     ///
+    /// If `continues_request`, the batch is the second signal of a
+    /// request. Limits on all signals do not refuse it, because the first signal would exhaust them
+    /// again at every retry.
+    ///
     /// # Errors
     /// If the tenant is over a limit.
-    pub fn charge(&self, policy: &Arc<TenantPolicy>, batch: &Batch) -> Result<RateCharge, Refusal> {
+    pub fn charge(
+        &self,
+        policy: &Arc<TenantPolicy>,
+        batch: &Batch,
+        continues_request: bool,
+    ) -> Result<RateCharge, Refusal> {
         let (tenant, signal, items) = (&batch.context.tenant, batch.signal(), batch.items());
         let cost = RequestCost {
             signal,
             bytes: batch.payload.uncompressed_bytes(),
             items,
+            continues_request,
         };
         let admit = |limiter: &mut TenantLimiter| limiter.admit(tenant, signal, Some(cost));
         if let Err(refusal) = self.with_limiter(policy, tenant, admit) {

@@ -62,6 +62,9 @@ impl SeriesCapacity {
 pub(super) struct ActiveSeries {
     /// The time of the last item of each series, in seconds since the process started.
     last_seen: HashMap<u64, u64>,
+    /// The same for series over the limit that were accepted because it is only observed.
+    observed: HashMap<u64, u64>,
+    pub(super) only_observes: bool,
     capacity: Arc<SeriesCapacity>,
     growth: LabelGrowth,
     pub(super) limit: Option<u64>,
@@ -75,6 +78,8 @@ impl ActiveSeries {
     pub(super) fn new(capacity: Arc<SeriesCapacity>) -> Self {
         Self {
             last_seen: HashMap::new(),
+            observed: HashMap::new(),
+            only_observes: false,
             capacity,
             growth: LabelGrowth::default(),
             limit: None,
@@ -84,6 +89,10 @@ impl ActiveSeries {
     }
 
     pub(super) fn count(&self) -> u64 {
+        self.within_limit() + self.observed.len() as u64
+    }
+
+    pub(super) fn within_limit(&self) -> u64 {
         self.last_seen.len() as u64
     }
 
@@ -94,15 +103,20 @@ impl ActiveSeries {
             return true;
         }
         if let Some(limit) = self.limit {
-            let total = self.count().saturating_add(self.on_peers);
+            let total = self.within_limit().saturating_add(self.on_peers);
             if total >= limit.saturating_sub(SAMPLE_SERIES / 2).max(limit / 2) {
                 self.growth.record(hash, labels);
             }
             if total >= limit {
+                if self.only_observes
+                    && (self.observed.contains_key(&hash) || self.capacity.acquire(false))
+                {
+                    self.observed.insert(hash, now);
+                }
                 return false;
             }
         }
-        if self.capacity.acquire(self.limit.is_some()) {
+        if self.observed.remove(&hash).is_some() || self.capacity.acquire(self.limit.is_some()) {
             self.last_seen.insert(hash, now);
         }
         true
@@ -110,10 +124,12 @@ impl ActiveSeries {
 
     /// Removes the series whose last item was before `cutoff`.
     pub(super) fn expire(&mut self, cutoff: u64) {
-        let before = self.last_seen.len();
-        self.last_seen.retain(|_, last_seen| *last_seen >= cutoff);
-        self.last_seen.shrink_to(2 * self.last_seen.len());
-        self.capacity.release(before - self.last_seen.len());
+        for series in [&mut self.last_seen, &mut self.observed] {
+            let before = series.len();
+            series.retain(|_, last_seen| *last_seen >= cutoff);
+            series.shrink_to(2 * series.len());
+            self.capacity.release(before - series.len());
+        }
         if self.last_seen.is_empty() {
             self.growth = LabelGrowth::default();
         }
@@ -127,7 +143,8 @@ impl ActiveSeries {
 
 impl Drop for ActiveSeries {
     fn drop(&mut self) {
-        self.capacity.release(self.last_seen.len());
+        self.capacity
+            .release(self.last_seen.len() + self.observed.len());
     }
 }
 

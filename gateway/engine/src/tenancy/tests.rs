@@ -107,7 +107,7 @@ async fn cluster_limit_holds_however_traffic_is_spread() {
             for (node, requests) in nodes.iter().zip(requests) {
                 for _ in 0..requests {
                     let early = node.check_rates(&policy, &batch.context.tenant, Signal::Logs);
-                    let is_accepted = early.is_ok() && node.charge(&policy, &batch).is_ok();
+                    let is_accepted = early.is_ok() && node.charge(&policy, &batch, false).is_ok();
                     accepted += u32::from(is_accepted && tick > 500);
                 }
             }
@@ -123,8 +123,8 @@ async fn cluster_limit_holds_however_traffic_is_spread() {
 async fn request_larger_than_the_burst_passes_and_is_paid_for_later() {
     let policy = policy(items_per_second(10.0));
     let node = node(&policy);
-    node.charge(&policy, &lines("a", 0..69)).unwrap();
-    let refusal = node.charge(&policy, &lines("a", 0..1)).unwrap_err();
+    node.charge(&policy, &lines("a", 0..69), false).unwrap();
+    let refusal = node.charge(&policy, &lines("a", 0..1), false).unwrap_err();
     assert_eq!(
         refusal.kind,
         RefusalKind::Throttled {
@@ -132,25 +132,31 @@ async fn request_larger_than_the_burst_passes_and_is_paid_for_later() {
         }
     );
     assert!(refusal.message.contains("logs.items_per_second = 10"));
-    node.charge(&policy, &lines("b", 0..1)).unwrap();
+    node.charge(&policy, &lines("b", 0..1), false).unwrap();
     node.check_rates(&policy, &Tenant::sanitize("a"), Signal::Traces)
         .unwrap();
     advance(5 * SECOND).await;
-    node.charge(&policy, &lines("a", 0..1)).unwrap();
+    node.charge(&policy, &lines("a", 0..1), false).unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn debt_ends_with_a_refund_or_a_new_limit_but_not_with_a_reload() {
     let (first, batch) = (policy(items_per_second(10.0)), lines("a", 0..100));
     let node = node(&first);
-    node.charge(&first, &batch).unwrap().refund();
-    node.charge(&first, &batch).unwrap();
+    node.charge(&first, &batch, false).unwrap().refund();
+    node.charge(&first, &batch, false).unwrap();
     assert!(
-        node.charge(&policy(items_per_second(10.0)), &batch)
+        node.charge(&policy(items_per_second(10.0)), &batch, false)
             .is_err()
     );
-    assert!(node.charge(&policy(items_per_second(11.0)), &batch).is_ok());
-    assert!(node.charge(&policy(items_per_second(0.0)), &batch).is_err());
+    assert!(
+        node.charge(&policy(items_per_second(11.0)), &batch, false)
+            .is_ok()
+    );
+    assert!(
+        node.charge(&policy(items_per_second(0.0)), &batch, false)
+            .is_err()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -230,4 +236,32 @@ fn batch_may_name_a_thousand_tenants() {
     );
     let refusal = lines("", 0..1001).split_by_tenant("pod").unwrap_err();
     assert_eq!(refusal.kind, RefusalKind::TooLarge);
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_signal_of_a_request_is_refused_only_by_its_own_limit() {
+    for (signal, passes) in [(None, true), (Some(Signal::Logs), false)] {
+        let mut limits = items_per_second(1.0);
+        let (key, rate) = limits.rates.pop_first().unwrap();
+        limits.rates.insert(RateKey { signal, ..key }, rate);
+        let (policy, batch) = (policy(limits), lines("a", 0..5));
+        let node = node(&policy);
+        node.charge(&policy, &batch, false).unwrap();
+        assert_eq!(node.charge(&policy, &batch, true).is_ok(), passes);
+    }
+}
+
+#[test]
+fn new_tenant_replaces_the_old_one_in_a_custom_header() {
+    let mut batch = lines("edge", 7..8);
+    batch.context.metadata = crate::batch::RequestMetadata::new([("x-team".into(), "edge".into())]);
+    let parts = batch.split_by_tenant("pod").unwrap();
+    assert!(
+        parts[0]
+            .context
+            .metadata
+            .iter()
+            .map(|(_, value)| value)
+            .eq(["7"; 3])
+    );
 }

@@ -120,7 +120,7 @@ async fn observe_mode_counts_without_refusing_and_usage_survives_a_restart() {
     assert_eq!(usage["logs"], json!({"bytes": 4, "items": 1}));
     assert_eq!(
         (&usage["refused"], &usage["peak_series"]),
-        (&json!({}), &json!(1))
+        (&json!({}), &json!(3))
     );
     for (path, text) in [
         ("/api/v0/tenants.csv", "\n'-1,4,1,0,"),

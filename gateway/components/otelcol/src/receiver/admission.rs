@@ -130,7 +130,7 @@ impl RequestAdmission {
         arrival: IncomingRequest,
     ) -> Result<AcceptedBatch, Refusal> {
         let (signal, tenant) = (arrival.signal, arrival.sender.tenant.clone());
-        let data_names_tenants = arrival.sender.data_names_tenants;
+        let sender = arrival.sender.clone();
         let (batch, rejected) = arrival
             .into_batch()
             .map_err(|refusal| self.refuse(signal, &tenant, refusal))?;
@@ -141,9 +141,7 @@ impl RequestAdmission {
             None => Either::Right(self.intake.submit(consumer, batch)),
         };
         let mut accepted = match batch {
-            Some(batch) => {
-                tenant_admission::admit(&self.intake, batch, data_names_tenants, store).await?
-            }
+            Some(batch) => tenant_admission::admit(&self.intake, batch, &sender, store).await?,
             None => AcceptedBatch::default(),
         };
         // Counted only after the rest is accepted, because a retried request would count them

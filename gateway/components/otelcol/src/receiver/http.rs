@@ -181,7 +181,10 @@ impl HttpIngest {
         let mut share = self.admission.share(&received.sender.tenant);
         share.reserve(received.body.len() as u64)?;
         Ok(ReceivedRequest {
-            sender: received.sender.clone(),
+            sender: ClientIdentity {
+                continues_request: true,
+                ..received.sender.clone()
+            },
             codec: received.codec,
             body: received.body.clone(),
             share,

@@ -78,7 +78,8 @@ use self::{
 };
 
 /// Request headers allowed by CORS.
-const HEADERS: [&str; 7] = [
+const HEADERS: [&str; 8] = [
+    "authorization",
     "content-encoding",
     "content-type",
     "idempotency-key",
@@ -383,7 +384,7 @@ impl FaroService {
 
     /// Ingests a request. Returns false if its application is rate limited.
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<bool, Refusal> {
-        let sender = self.logs.identify(head).await?;
+        let mut sender = self.logs.identify(head).await?;
         let (tenant, headers) = (sender.tenant.clone(), &head.headers);
         let refused = |refusal| self.logs.refused(&tenant, refusal);
         let bytes_max = match self.arguments.server.max_allowed_payload_size.bytes() {
@@ -418,6 +419,7 @@ impl FaroService {
         if let (Some(traces), Some(spans)) = (&self.traces, spans) {
             let (context, payload) = (context.clone(), batch::Payload::Otlp(spans));
             traces.submit(&sender, Batch { context, payload }).await?;
+            sender.continues_request = true;
         }
         if lines.entries() > 0 && self.has_logs {
             let payload = batch::Payload::Loki(lines);

@@ -13,10 +13,14 @@ use engine::{
     tenancy::CredentialVerifier,
 };
 use futures::future::BoxFuture;
-use http::{HeaderMap, header::AUTHORIZATION, request::Parts};
+use http::{HeaderMap, request::Parts};
 use sha2::{Digest, Sha256};
+use syntax::Value;
 
 use super::jwt::{self, JwtVerifier};
+
+/// The headers that can hold a token. Datadog's agent and Firehose cannot send `Authorization`.
+const TOKEN_HEADERS: [&str; 3] = ["authorization", "dd-api-key", "x-amz-firehose-access-key"];
 
 /// Takes the tenant from the client's TLS certificate. The receiver's `tls` block must verify
 /// client certificates against your own CA; other certificates are ignored.
@@ -66,17 +70,25 @@ impl CertificateBlock {
 pub(super) struct TokenBlock {
     /// Maps the hexadecimal SHA-256 hash of each token to its tenant.
     #[attr]
-    tokens: BTreeMap<String, String>,
+    tokens: BTreeMap<String, Value>,
 }
 
 impl TokenBlock {
     fn table(&self) -> Result<HashMap<Vec<u8>, Tenant>, ArgumentError> {
-        let entry = |(hash, name): (&String, &String)| {
+        let entry = |(hash, name): (&String, &Value)| {
             let invalid = |problem: String| ArgumentError::new("tokens", problem);
+            // YAML reads 0123 as the number 83, which would be another tenant.
+            let Value::String(name) = name else {
+                let problem = "has a tenant name that is not a string; put numeric names in quotes";
+                return Err(invalid(problem.to_owned()));
+            };
             let tenant = Tenant::new(name).ok().filter(|tenant| !tenant.is_none());
             let tenant =
                 tenant.ok_or_else(|| invalid(format!("has the invalid tenant name {name:?}")))?;
             match data_encoding::HEXLOWER_PERMISSIVE.decode(hash.trim().as_bytes()) {
+                Ok(hash) if hash[..] == Sha256::digest("")[..] => Err(invalid(format!(
+                    "has the hash of an empty token for tenant {name:?}"
+                ))),
                 Ok(hash) if hash.len() == Sha256::output_size() => Ok((hash, tenant)),
                 // The key is not quoted, because it may be the token itself.
                 _ => Err(invalid(format!(
@@ -140,7 +152,9 @@ impl LoginMethods {
         match self.tokens.get(&hash[..]) {
             Some(tenant) => Ok(Some(tenant.to_string())),
             None => Err(unauthenticated(
-                "the credentials are not a known API token or a JWT from a trusted issuer",
+                jwt::explain_untrusted(&token).unwrap_or_else(|| {
+                    "the credentials are not a known API token or a JWT".to_owned()
+                }),
             )),
         }
     }
@@ -152,10 +166,11 @@ impl CredentialVerifier for LoginMethods {
     }
 }
 
-/// The token in the `Authorization` header. Any scheme is accepted, because InfluxDB's and
+/// The token in the request headers. Any scheme is accepted, because InfluxDB's and
 /// Splunk's clients have their own. A malformed header gives a token that matches nothing.
 fn token(headers: &HeaderMap) -> Option<String> {
-    let value = String::from_utf8_lossy(headers.get(AUTHORIZATION)?.as_bytes());
+    let value = TOKEN_HEADERS.iter().find_map(|name| headers.get(*name))?;
+    let value = String::from_utf8_lossy(value.as_bytes());
     let (scheme, token) = value.split_once(' ').unwrap_or(("", &value));
     let token = token.trim();
     if scheme.eq_ignore_ascii_case("basic")
@@ -165,4 +180,27 @@ fn token(headers: &HeaderMap) -> Option<String> {
         return Some(password.to_owned());
     }
     Some(token.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_table_rejects_entries_that_would_admit_the_wrong_client() {
+        let [hash, empty] = ["secret", ""].map(|token| format!("{:x}", Sha256::digest(token)));
+        for (key, name, expected) in [
+            (&*hash, "83", "not a string"),
+            (&*empty, "\"a\"", "empty token"),
+            ("secret", "\"a\"", "not a SHA-256 hash"),
+        ] {
+            let block: TokenBlock =
+                common::testing::decode(&format!("tokens = {{{key:?} = {name}}}")).unwrap();
+            let error = block.table().unwrap_err().to_string();
+            assert!(
+                error.contains(expected) && !error.contains("secret"),
+                "{error}"
+            );
+        }
+    }
 }

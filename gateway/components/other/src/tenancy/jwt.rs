@@ -11,7 +11,11 @@ use common::{
     identity::unauthenticated,
 };
 use engine::{batch::Refusal, graph::ComponentError};
-use jsonwebtoken::{Header, Validation, dangerous::insecure_decode, errors::ErrorKind};
+use jsonwebtoken::{
+    Header, Validation,
+    dangerous::{insecure_decode, insecure_decode_claims},
+    errors::ErrorKind,
+};
 use serde_json::Value;
 
 use super::jwks::{KeyCache, SigningKeys};
@@ -113,6 +117,19 @@ pub(super) async fn verify(
         }
     }
     result
+}
+
+/// Explains why [`verify`] did not recognise a token, if the token is a JWT.
+pub(super) fn explain_untrusted(token: &str) -> Option<String> {
+    let claims: Value = insecure_decode_claims(token).ok()?;
+    Some(if insecure_decode::<Value>(token).is_ok() {
+        format!(
+            "the JWT's iss claim {} is not a trusted issuer",
+            claims["iss"]
+        )
+    } else {
+        "the JWT's header is invalid or names an unsupported algorithm".to_owned()
+    })
 }
 
 /// Verifies the tokens of one issuer.

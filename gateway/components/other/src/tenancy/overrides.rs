@@ -23,6 +23,7 @@ const NODES_MAX: usize = 2_000_000;
 /// Reads per-tenant limits from a YAML document. If a changed document is invalid, the last valid
 /// limits stay in force and the block becomes unhealthy.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(warnings = Self::warnings)]
 pub(super) struct OverridesBlock {
     /// The document, usually the `content` of `local.file` or `remote.http`. Its key `overrides`
     /// maps tenant names to limits.
@@ -56,6 +57,22 @@ struct OverridesDocument {
 }
 
 impl OverridesBlock {
+    fn warnings(&self) -> Option<common::ArgumentWarning> {
+        let sets_nothing = |limits: &TenantLimits| {
+            let has_no_rates = limits
+                .rates
+                .values()
+                .all(|rate| *rate == RateLimit::default());
+            has_no_rates && limits.active_series.or(limits.active_streams).is_none()
+        };
+        let is_ineffective = self.format != OverridesFormat::Corten
+            && !self.content.expose().trim().is_empty()
+            && self.parse().ok()?.values().all(sets_nothing);
+        let message =
+            "sets no limit that Corten reads; check format, and that overrides is a top-level key";
+        is_ineffective.then(|| ("content", message.to_owned()))
+    }
+
     /// Returns the limits by tenant name.
     pub(super) fn parse(&self) -> Result<HashMap<String, TenantLimits>, ComponentError> {
         parse(self.format, self.content.expose())

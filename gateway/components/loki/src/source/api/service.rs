@@ -115,7 +115,7 @@ impl PushService {
             .identification
             .identify(head, &self.intake, Signal::Logs.into());
         let sender = sender.await?;
-        let (tenant, headers) = (sender.tenant, &head.headers);
+        let (tenant, headers) = (sender.tenant.clone(), &head.headers);
         let read = self.read(form, &tenant, headers, body).await;
         let (push, share) = read.map_err(|refusal| self.refuse(&tenant, refusal))?;
         let DecodedPush {
@@ -161,8 +161,7 @@ impl PushService {
                 async move { sharding::submit(router, &self.intake, &with, batch, has_dropped).await }
             };
             let batch = Batch { context, payload };
-            let submitted =
-                tenant_admission::admit(&self.intake, batch, sender.data_names_tenants, store);
+            let submitted = tenant_admission::admit(&self.intake, batch, &sender, store);
             accepted = response::within(self.write_timeout, submitted).await?;
             self.written
                 .inc_by(entries - accepted.rejected.min(entries));
