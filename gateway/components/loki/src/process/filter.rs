@@ -80,7 +80,7 @@ impl DropStage {
                 let exact = format!("^{}$", regex::escape(value));
                 Ok(Some(Regex::new(&exact)?))
             }
-            (expression, _) => pattern("expression", expression).map(Some),
+            (expression, _) => pattern(expression).map(Some),
         }
     }
 

@@ -48,6 +48,7 @@ impl JsonStage {
         if self.source.as_deref() == Some("") {
             return Err(ArgumentError::new("source", "must not be empty"));
         }
+        pattern(&self.regex).map_err(|error| ArgumentError::new("regex", error))?;
         self.build()
             .map(drop)
             .map_err(|error| ArgumentError::new("expressions", error))
@@ -65,7 +66,7 @@ impl JsonStage {
             expressions: JmesPath::named(&self.expressions)?,
             regex: match self.regex.as_str() {
                 "" => None,
-                regex => Some(pattern("regex", regex)?),
+                regex => Some(pattern(regex)?),
             },
             source: self.source.clone(),
         })

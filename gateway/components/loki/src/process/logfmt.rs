@@ -55,7 +55,7 @@ impl LogfmtStage {
             names: names.collect(),
             regex: match self.regex.as_str() {
                 "" => None,
-                regex => Some(pattern("regex", regex)?),
+                regex => Some(pattern(regex)?),
             },
             source: Some(self.source.clone()).filter(|source| !source.is_empty()),
         })

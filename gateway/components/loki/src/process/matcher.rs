@@ -184,7 +184,7 @@ impl LogSelector {
             let value = reader.quoted()?.ok_or("expected a quoted string")?;
             let wanted = sign.starts_with('|');
             lines.push(if sign.ends_with('~') {
-                let regex = pattern("filter", &value)?;
+                let regex = pattern(&value)?;
                 LineFilter::Matches(regex, wanted)
             } else {
                 LineFilter::Contains(value, wanted)

@@ -56,7 +56,7 @@ impl StructuredMetadataStage {
             values: renamed(&self.values),
             regex: match self.regex.as_str() {
                 "" => None,
-                regex => Some(pattern("regex", regex)?),
+                regex => Some(pattern(regex)?),
             },
         })
     }

@@ -48,7 +48,7 @@ impl MultilineStage {
                 "must be greater than 0",
             ));
         }
-        let compiled = pattern("firstline", &self.firstline);
+        let compiled = pattern(&self.firstline);
         compiled
             .map(drop)
             .map_err(|error| ArgumentError::new("firstline", error))
@@ -62,7 +62,7 @@ impl MultilineStage {
     ) -> Result<MultilineJoiner, ComponentError> {
         Ok(MultilineJoiner {
             number: builder.joins(),
-            first: pattern("firstline", &self.firstline)?,
+            first: pattern(&self.firstline)?,
             lines_max: self.max_lines,
             wait: self.max_wait_time,
             trims: self.trim_newlines,

@@ -48,7 +48,7 @@ impl RegexStage {
     /// # Errors
     /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<RegexExtractor, ComponentError> {
-        let expression = pattern("expression", &self.expression)?;
+        let expression = pattern(&self.expression)?;
         let names = expression.capture_names().enumerate();
         let groups = names.filter_map(|(group, name)| {
             Some((group, syntax::pattern::group_name(name?).to_owned()))

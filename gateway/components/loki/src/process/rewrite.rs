@@ -114,7 +114,7 @@ impl ReplaceStage {
     /// Fails if the regular expression or the template is invalid.
     pub(super) fn build(&self) -> Result<RegexReplacer, ComponentError> {
         Ok(RegexReplacer {
-            expression: pattern("expression", &self.expression)?,
+            expression: pattern(&self.expression)?,
             template: Template::new(&self.replace)?,
             source: Some(self.source.clone()).filter(|source| !source.is_empty()),
         })

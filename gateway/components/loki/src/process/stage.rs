@@ -9,7 +9,7 @@ use std::{
 use common::component_metrics::counter;
 use engine::{
     batch::CommitEffects,
-    graph::{ComponentContext, ComponentError, ErrorContext},
+    graph::{ComponentContext, ComponentError},
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -259,6 +259,6 @@ impl StageBuilder {
 ///
 /// # Errors
 /// Fails if it is invalid.
-pub(super) fn pattern(argument: &str, source: &str) -> Result<regex::Regex, ComponentError> {
-    engine::relabel::search(source).context(argument)
+pub(super) fn pattern(source: &str) -> Result<regex::Regex, ComponentError> {
+    engine::relabel::search(source).map_err(ComponentError::from)
 }

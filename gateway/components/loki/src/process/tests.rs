@@ -755,3 +755,20 @@ fn line_with_many_keys_keeps_each_key_once() {
         [pair("k000001", "old"), pair("k000000", "new")]
     );
 }
+
+#[test]
+fn invalid_regular_expression_names_its_argument_once() {
+    for (stage, argument) in [
+        ("regex", "expression"),
+        ("json", "regex"),
+        ("multiline", "firstline"),
+    ] {
+        let error = pipeline(&format!("stage.{stage} {{\n{argument} = \"(\"\n}}"))
+            .err()
+            .unwrap();
+        assert!(
+            error.contains(&format!("{argument} \"(\" is not")),
+            "{error}"
+        );
+    }
+}

@@ -295,7 +295,7 @@ impl LuhnStage {
             },
             skip: match self.skip_regex.as_str() {
                 "" => None,
-                regex => Some(pattern("skip_regex", regex)?),
+                regex => Some(pattern(regex)?),
             },
             source: self.source.clone(),
         })
