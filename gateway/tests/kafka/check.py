@@ -16,6 +16,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from confluent_kafka import ElectionType, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 from wire import fields, unsnap
 
 LINES = 2000  # of each kind
@@ -89,6 +91,7 @@ class Test:
         self.log = open(f"{folder}/log", "w")
         self.running = {}
         self.plain, self.safe, self.controller, self.loki, self.plain2, self.safe2, self.otlp, *self.admin = free(10)
+        self.client_config = {"bootstrap.servers": f"127.0.0.1:{self.plain}", "log_level": 0}
         self.sent = 0
 
     def java(self, program, *arguments):
@@ -119,11 +122,13 @@ class Test:
         for port in (self.safe, self.safe2):
             until("Kafka listens", lambda: socket.socket().connect_ex(("127.0.0.1", port)) == 0)
         # Broker 2, which is frozen later, coordinates all groups and leads the topic "faults".
-        spread = ",".join("12" * (PARTITIONS // 2))
-        topics = {"__consumer_offsets": "2:1", "faults": "2:1,2:1", "lines": spread, "otlp_logs": spread}
-        for topic, replicas in topics.items():
-            arguments = ["--create", "--topic", topic, "--replica-assignment", replicas]
-            self.tool("org.apache.kafka.tools.TopicCommand", *arguments)
+        spread = [[1], [2]] * (PARTITIONS // 2)
+        topics = {"__consumer_offsets": [[2, 1]], "faults": [[2, 1]] * 2, "lines": spread, "otlp_logs": spread}
+        admin = AdminClient(self.client_config)
+        until("both brokers are registered", lambda: len(admin.list_topics(timeout=PATIENCE).brokers) == 2)
+        new = [NewTopic(name, len(replicas), replica_assignment=replicas) for name, replicas in topics.items()]
+        for created in admin.create_topics(new).values():
+            created.result()
 
     def start_broker(self, node: int, plain: int, safe: int) -> None:
         folder = self.folder
@@ -139,6 +144,7 @@ controller.listener.names=CONTROLLER
 log.dirs={folder}/kafka{node}
 log.cleaner.dedupe.buffer.size=4194304
 auto.leader.rebalance.enable=false
+offsets.topic.num.partitions=1
 group.initial.rebalance.delay.ms=500
 sasl.enabled.mechanisms=SCRAM-SHA-512
 listener.name.safe.scram-sha-512.sasl.jaas.config=\
@@ -314,11 +320,18 @@ loki.source.kafka "{name}" {{
         until("the gateway is ready", lambda: page(admin, "/-/ready") is not None)
 
     def produce(self, start, end):
-        """Writes lines of each kind with Kafka's own producer."""
+        """Writes lines of each kind of compression."""
         for kind in KINDS:
             lines = "".join(f"{kind} {number}\n" for number in range(start, end))
-            arguments = ["--topic", "lines", "--compression-codec", kind, "--batch-size", "50"]
-            self.tool("org.apache.kafka.tools.ConsoleProducer", *arguments, text=lines)
+            # Java frames Snappy differently than librdkafka does.
+            if kind == "snappy" and start > 0:
+                arguments = ["--topic", "lines", "--compression-codec", kind]
+                self.tool("org.apache.kafka.tools.ConsoleProducer", *arguments, text=lines)
+                continue
+            producer = Producer({**self.client_config, "compression.codec": kind, "enable.idempotence": True})
+            for number, line in enumerate(lines.splitlines()):
+                producer.produce("lines", line, partition=number % PARTITIONS)
+            assert producer.flush(PATIENCE) == 0
 
     def metric(self, name, gateway=0, **labels):
         """The sum of the samples of a metric that have these labels."""
@@ -326,13 +339,6 @@ loki.source.kafka "{name}" {{
         rows = [row for row in text.splitlines() if row.startswith(name + "{")]
         rows = [row for row in rows if all(f'{key}="{value}"' in row for key, value in labels.items())]
         return sum(float(row.split()[-1]) for row in rows) if rows else None
-
-    def behind(self, group):
-        """Returns a group's lag as Kafka reports it."""
-        arguments = ["--describe", "--group", group]
-        rows = self.tool("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", *arguments).splitlines()
-        lags = [row.split()[5] for row in rows if row.startswith(f"{group} ")]
-        return sum(map(int, lags)) if lags and "-" not in lags else None
 
     def check(self):
         server = http.server.ThreadingHTTPServer(("127.0.0.1", self.loki), Loki)
@@ -373,8 +379,7 @@ loki.source.kafka "{name}" {{
             assert not twice, (way, len(twice), twice[:5])
 
         for group in ("plain", "safe"):
-            until(f"{group} has committed", lambda: self.behind(group) == 0)
-            for name, value in (("uncommitted_offsets", 0), ("members", 2)):
+            for name, value in (("current_offset", total), ("uncommitted_offsets", 0), ("members", 2)):
                 metric = f"kafka_consumergroup_{name}"
                 until(f"{metric} of {group} is {value}", lambda: self.metric(metric, consumergroup=group) == value)
         until("the end offsets", lambda: self.metric("kafka_topic_partition_current_offset", topic="lines") == total)
@@ -454,8 +459,8 @@ loki.source.kafka "{name}" {{
         def restore_leader() -> None:
             self.running["kafka 2"].send_signal(signal.SIGCONT)
             until("all replicas", lambda: self.metric("kafka_topic_partition_under_replicated_partition", 2) == 0)
-            arguments = ["--election-type", "preferred", "--all-topic-partitions"]
-            self.tool("org.apache.kafka.tools.LeaderElectionCommand", *arguments)
+            admin = AdminClient(self.client_config)
+            admin.elect_leaders(ElectionType.PREFERRED).result()
             self.expect_partitions("leader_is_preferred", 2)
 
         self.send_during("the start", lambda: self.expect_partitions("in_sync_replica", 4))
