@@ -30,7 +30,8 @@ pub(crate) struct CallbackContext<R> {
     pub(crate) role: R,
     tokens: Option<TokenProvider>,
     runtime: Handle,
-    span: tracing::Span,
+    /// The bootstrap brokers, which identify the cluster in warnings.
+    brokers: String,
     last_error: Mutex<Option<(Instant, KafkaError)>>,
     last_warnings: Mutex<HashMap<String, Instant>>,
     member_id: Mutex<String>,
@@ -46,7 +47,7 @@ impl<R> CallbackContext<R> {
                 _ => None,
             },
             runtime: Handle::current(),
-            span: tracing::Span::current(),
+            brokers: settings.brokers.join(","),
             last_error: Mutex::default(),
             last_warnings: Mutex::default(),
             member_id: Mutex::default(),
@@ -87,7 +88,7 @@ impl<R> CallbackContext<R> {
             .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
         {
             last.insert(kind.to_owned(), Instant::now());
-            self.span.in_scope(|| tracing::warn!("{message}"));
+            tracing::warn!(brokers = self.brokers, "Kafka client: {message}");
         }
     }
 }
@@ -96,7 +97,6 @@ impl<R: Send + Sync> ClientContext for CallbackContext<R> {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        let _span = self.span.enter();
         match (level, facility) {
             // `rdkafka` has no safe accessor for the member ID. This line ends with it, in quotes.
             (_, "MEMBERID") => {
@@ -108,7 +108,7 @@ impl<R: Send + Sync> ClientContext for CallbackContext<R> {
                 tracing::debug!(facility, "{message}");
             }
             // Each offset reset can mean lost records.
-            (_, "OFFSET") => tracing::warn!("{message}"),
+            (_, "OFFSET") => tracing::warn!(brokers = self.brokers, "Kafka client: {message}"),
             _ => self.warn(facility, message),
         }
     }

@@ -7,19 +7,15 @@ use tokio::sync::oneshot;
 
 use crate::{ErrorCode, KafkaError};
 
-/// Starts `work` on a new thread, in the current tracing span.
+/// Starts `work` on a new thread.
 pub(crate) fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), KafkaError> {
-    let span = tracing::Span::current();
     let thread = thread::Builder::new().name("kafka".to_owned());
-    thread
-        .spawn(move || span.in_scope(work))
-        .map(drop)
-        .map_err(|error| {
-            KafkaError::new(
-                ErrorCode::Fail,
-                format!("failed to start a thread: {error}"),
-            )
-        })
+    thread.spawn(work).map(drop).map_err(|error| {
+        KafkaError::new(
+            ErrorCode::Fail,
+            format!("failed to start a thread: {error}"),
+        )
+    })
 }
 
 /// Runs `work` on a new thread and returns its result.

@@ -75,9 +75,13 @@ impl ProducerClient {
         self.producer.client().fatal_error().map(|(code, _)| code)
     }
 
-    pub(super) fn add_unusable_topic(&self, topic: &str) {
+    pub(super) fn add_unusable_topic(&self, topic: &str, code: ErrorCode) {
         if topic.len() <= TOPIC_BYTES_MAX {
             lock(&self.unusable_topics).insert(topic.to_owned());
+            self.context().warn(
+                "topics",
+                &format!("cannot write to topic {topic:?}: {code}"),
+            );
         }
     }
 

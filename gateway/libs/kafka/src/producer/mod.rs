@@ -205,7 +205,7 @@ impl Producer {
             | ErrorCode::TopicAuthorizationFailed
             | ErrorCode::UnknownTopic
             | ErrorCode::UnknownTopicOrPartition => {
-                client.add_unusable_topic(topic);
+                client.add_unusable_topic(topic, code);
             }
             _ => {}
         }
