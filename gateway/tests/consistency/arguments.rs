@@ -44,7 +44,6 @@ const EXEMPT: &[&str] = &[
     "exporter/kafka.rs Arguments.kafka_version",
     "exporter/kafka.rs Arguments.protocol_version",
     "receiver/kafka.rs Arguments.protocol_version",
-    "receiver/kafka.rs Arguments.use_leader_epoch",
     "source/kafka.rs Arguments.version",
 ];
 
