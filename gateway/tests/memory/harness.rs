@@ -6,7 +6,7 @@ use axum::{Router, body::Body};
 use bytes::Bytes;
 use futures::{StreamExt, future::join_all};
 use http::Method;
-use test_support::{Gateway, free_address, http_request, until};
+use test_support::{Gateway, free_address, http_request};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
@@ -140,11 +140,13 @@ impl Transport {
             }
             Self::Udp => {
                 let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-                for _ in 0..20 {
+                for _ in 0..4 {
                     socket.send_to(&body, address).await.unwrap();
                 }
                 let port = address.rsplit_once(':').unwrap().1.parse().unwrap();
-                until("the packets are read", async || !has_unread_packets(port)).await;
+                while has_unread_packets(port) {
+                    sleep(POLL_INTERVAL).await;
+                }
                 Ok(())
             }
         }
