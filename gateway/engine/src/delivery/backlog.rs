@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use futures::TryFutureExt;
 use tokio::{
-    sync::Notify,
+    sync::{Notify, RwLock},
     task::{JoinError, JoinSet},
     time::{Instant, sleep_until},
 };
@@ -40,6 +40,8 @@ pub struct InputBacklog {
     queues: Mutex<HashMap<QueueKey, wal::Queue>>,
     /// Notified when a queue is opened.
     opened: Notify,
+    /// Held for reading while a queue is created, because it looks like an unused one until then.
+    opening: RwLock<()>,
     /// Above this many queues, idle ones are removed.
     pub(super) crowded_queues: usize,
 }
@@ -84,6 +86,7 @@ impl InputBacklog {
             ctx,
             queues: Mutex::default(),
             opened: Notify::new(),
+            opening: RwLock::new(()),
             crowded_queues: CROWDED_QUEUES,
         }
     }
@@ -165,7 +168,11 @@ impl InputBacklog {
         let is_crowded = own.len() > self.crowded_queues;
         for (key, stats) in own {
             if is_crowded && !stats.opened && stats.records == 0 {
-                self.ctx.services().ledger().retire_queue(&stats.name).await;
+                let _opening = self.opening.write().await;
+                let is_open = self.lock().contains_key(&key);
+                if !is_open {
+                    self.ctx.services().ledger().retire_queue(&stats.name).await;
+                }
             } else {
                 self.queue(&key).await?;
             }
@@ -178,6 +185,7 @@ impl InputBacklog {
         if let Some(queue) = self.lock().get(key) {
             return Ok(queue.clone());
         }
+        let _opening = self.opening.read().await;
         let log = self.ctx.services().log().clone();
         let name = key.queue_name(self.ctx.id(), QueueLocation::First);
         // Creating a queue blocks on an fsync.
