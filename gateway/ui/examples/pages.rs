@@ -470,6 +470,8 @@ fn missing() -> MissingDataPage {
         dropped,
     };
     MissingDataPage {
+        losses: std::collections::BTreeMap::new(),
+        unmatched: None,
         recent: Vec::new(),
         query: "10.0.4.3".into(),
         looked: 14,
