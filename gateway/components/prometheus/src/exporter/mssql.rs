@@ -44,8 +44,8 @@
 
 use std::time::Duration;
 
-use collectors::mssql::{DataSource, QuerySet, SqlServer, SqlServerOptions};
-use common::ArgumentError;
+use collectors::mssql::{DataSource, EncryptionMode, QuerySet, SqlServer, SqlServerOptions};
+use common::{ArgumentError, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
@@ -134,11 +134,23 @@ impl MetricsSource for SqlServerSource {
         let text = arguments.connection_string.expose();
         let source =
             DataSource::parse(text).map_err(|why| ArgumentError::new("connection_string", why))?;
+        let tls = TlsConfig {
+            ca_file: source.certificate_file.clone(),
+            insecure_skip_verify: source.trusts_all,
+            ..TlsConfig::default()
+        };
+        // ALPN applies only in strict mode, where TLS starts before TDS.
+        let tls = match source.encryption {
+            EncryptionMode::Never => None,
+            EncryptionMode::Strict => Some(tls.client(&["tds/8.0"])?),
+            EncryptionMode::Preferred | EncryptionMode::Required => Some(tls.client(&[])?),
+        };
         Ok(Self {
             instance: DataSource::place(text),
             server: SqlServer::new(SqlServerOptions {
                 source,
                 dialer: dialer(None)?,
+                tls: tls.map(|tls| tls.config()).transpose()?,
                 lifetime: arguments.max_connection_lifetime,
                 queries: arguments.queries()?,
                 name: arguments.connection_name,

@@ -1,18 +1,18 @@
-//! A SQL Server connection through `tiberius`, with instance lookup and login redirects.
+//! A SQL Server connection: pre-login, encryption, login and queries.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use futures::{FutureExt, TryStreamExt};
-use tiberius::{AuthMethod, Client, Config, EncryptionLevel, QueryItem, error::Error};
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     net::UdpSocket,
     time::{Instant, timeout_at},
 };
-use tokio_util::compat::{Compat, TokioAsyncWriteCompatExt};
+use tokio_rustls::TlsConnector;
 
 use super::{
+    packets::{self, PacketKind, TdsTlsStream},
     source::{DataSource, EncryptionMode},
-    values::format_value,
+    tokens::TdsResponse,
 };
 use crate::{
     BoxError,
@@ -26,18 +26,17 @@ const BROWSER: u16 = 1434;
 /// Maximum number of login redirects.
 const REDIRECTS_MAX: usize = 3;
 
-/// Maximum size of the values in a result set.
-const RESULT_BYTES_MAX: usize = 64 << 20;
-
-type TdsClient = Client<Compat<Stream>>;
+/// Pre-login encryption values.
+const ENCRYPTED: u8 = 1;
+const NOT_ENCRYPTED: u8 = 2;
 
 /// A login or an exchange with the server failed.
 #[derive(Debug, thiserror::Error)]
 enum TdsError {
     #[error(transparent)]
     Dial(#[from] DialError),
-    #[error(transparent)]
-    Driver(Box<Error>),
+    #[error("connection failed: {0}")]
+    Io(#[from] std::io::Error),
     #[error(
         "failed to resolve the port of instance {instance} on {host}: {source}; set the port \
              in the connection string"
@@ -47,41 +46,26 @@ enum TdsError {
         host: String,
         source: BoxError,
     },
+    #[error("invalid pre-login response")]
+    PreLogin,
+    #[error("the server requires encryption, but encrypt=disable is set")]
+    EncryptionRequired,
     #[error("the server does not support encryption, but encrypt=true is set")]
     EncryptionUnsupported,
+    #[error("TLS is not configured")]
+    NoTls,
+    #[error("invalid TLS server name {0:?}")]
+    ServerName(String),
     #[error("TLS handshake failed: {0}")]
-    Handshake(String),
-    #[error("cannot read the certificate {path}: {source}")]
-    Certificate {
-        path: String,
-        source: std::io::Error,
-    },
+    Handshake(#[source] std::io::Error),
     #[error("{0}")]
     Rejected(String),
-    #[error("too many login redirects, the last one to {host}:{port}")]
-    Redirected { host: String, port: u16 },
-    #[error("the result is larger than {} MiB", RESULT_BYTES_MAX >> 20)]
-    ResultTooLarge,
-}
-
-impl From<Error> for TdsError {
-    fn from(error: Error) -> Self {
-        match error {
-            Error::Server(error) => Self::Rejected(error.message().to_owned()),
-            Error::Routing { host, port } => Self::Redirected { host, port },
-            Error::Protocol(message) if message.contains("requested encryption level") => {
-                Self::EncryptionUnsupported
-            }
-            // The driver's advice refers to its Rust API.
-            Error::Tls(message) => {
-                Self::Handshake(match message.split_once(" To connect anyway") {
-                    Some((cause, _)) => format!("{cause} Set certificate to the CA's file"),
-                    None => message,
-                })
-            }
-            error => Self::Driver(Box::new(error)),
-        }
-    }
+    #[error("the server did not acknowledge the login")]
+    NotAcknowledged,
+    #[error("too many login redirects")]
+    TooManyRedirects,
+    #[error("failed to decode the response")]
+    Decode,
 }
 
 /// Connection settings.
@@ -89,6 +73,7 @@ impl From<Error> for TdsError {
 pub(super) struct LoginSettings {
     pub(super) source: DataSource,
     pub(super) dialer: Dialer,
+    pub(super) tls: Option<Arc<ClientConfig>>,
     /// Maximum connection lifetime, or 0 for unlimited.
     pub(super) lifetime: Duration,
 }
@@ -100,7 +85,7 @@ impl std::fmt::Debug for LoginSettings {
 }
 
 pub(super) struct TdsConnection {
-    client: Box<TdsClient>,
+    stream: Stream,
     /// When the connection's lifetime ends.
     end: Option<Instant>,
 }
@@ -109,7 +94,7 @@ impl sql::SqlConnection for TdsConnection {
     type Source = LoginSettings;
 
     async fn open(login: &LoginSettings, deadline: Instant) -> Result<Self, ConnectError> {
-        let opened = timeout_at(deadline, Self::log_in(login).boxed()).await;
+        let opened = timeout_at(deadline, Self::log_in(login)).await;
         opened
             .map_err(|_| ConnectError::LoginTimeout)?
             .map_err(ConnectError::failed)
@@ -126,60 +111,62 @@ impl sql::SqlConnection for TdsConnection {
                 "the connection exceeded its maximum lifetime".to_owned(),
             ));
         }
-        let answer = timeout_at(deadline, self.execute(&query.sql).boxed()).await;
+        let answer = timeout_at(deadline, self.execute(&query.sql)).await;
         let answer = answer.map_err(|_| QueryError::Timeout)?;
-        answer.map_err(|error| match error {
-            TdsError::Rejected(message) => QueryError::Rejected(message),
-            error => QueryError::Connection(error.to_string()),
-        })
+        let answer = answer.map_err(|error| QueryError::Connection(error.to_string()))?;
+        answer
+            .error
+            .map_or(Ok(answer.rows), |why| Err(QueryError::Rejected(why)))
     }
 }
 
 impl TdsConnection {
     async fn log_in(login: &LoginSettings) -> Result<Self, TdsError> {
         let source = &login.source;
-        let mut connected = negotiate(login, &source.host, port(source).await?).await;
+        let mut place = (source.host.clone(), port(source).await?);
         for _ in 0..REDIRECTS_MAX {
-            let Err(TdsError::Redirected { host, port }) = connected else {
-                break;
-            };
-            // A redirect can name `host\instance`; the port already identifies the instance.
-            let host = host.split('\\').next().unwrap_or_default();
-            connected = negotiate(login, host, port).await;
-        }
-        let lifetime = Some(login.lifetime).filter(|time| !time.is_zero());
-        Ok(Self {
-            client: connected?,
-            end: lifetime.map(|lifetime| Instant::now() + lifetime),
-        })
-    }
-
-    /// Returns the first result set. Later ones are read and discarded.
-    async fn execute(&mut self, sql: &str) -> Result<ResultSet, TdsError> {
-        let mut items = self.client.simple_query(sql).await?;
-        let (mut result, mut bytes) = (ResultSet::default(), 0);
-        while let Some(item) = items.try_next().await? {
-            match item {
-                QueryItem::Metadata(metadata) if metadata.result_index() == 0 => {
-                    let columns = metadata.columns().iter();
-                    result.columns = columns.map(|column| column.name().to_owned()).collect();
+            let (host, port) = &place;
+            let stream = login.dialer.dial(&format!("{host}:{port}"), LIMIT).await?;
+            let (stream, answer) = greet(login, host, stream).await?;
+            match answer.elsewhere {
+                // A redirect can name `host\instance`; the port already identifies the instance.
+                Some((server, port)) => {
+                    let host = server.split('\\').next().unwrap_or_default();
+                    place = (host.to_owned(), port);
                 }
-                QueryItem::Row(row) if row.result_index() == 0 => {
-                    let values: Vec<_> = row
-                        .cells()
-                        .map(|(column, value)| format_value(column.column_type(), value))
-                        .collect();
-                    bytes += values.len() + values.iter().flatten().map(String::len).sum::<usize>();
-                    if bytes > RESULT_BYTES_MAX {
-                        return Err(TdsError::ResultTooLarge);
-                    }
-                    result.rows.push(values);
+                None => {
+                    let lifetime = Some(login.lifetime).filter(|time| !time.is_zero());
+                    let end = lifetime.map(|lifetime| Instant::now() + lifetime);
+                    return Ok(Self { stream, end });
                 }
-                _ => {}
             }
         }
-        Ok(result)
+        Err(TdsError::TooManyRedirects)
     }
+
+    async fn execute(&mut self, sql: &str) -> Result<TdsResponse, TdsError> {
+        // The header of a batch outside a transaction.
+        let mut batch = Vec::from([22, 0, 0, 0, 18, 0, 0, 0, 2, 0]);
+        batch.extend([0; 8]);
+        batch.extend([1, 0, 0, 0]);
+        batch.extend(wide(sql));
+        exchange(&mut self.stream, PacketKind::Batch, &batch).await
+    }
+}
+
+/// Encodes `text` as UTF-16LE.
+fn wide(text: &str) -> Vec<u8> {
+    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+async fn exchange(
+    stream: &mut Stream,
+    kind: PacketKind,
+    message: &[u8],
+) -> Result<TdsResponse, TdsError> {
+    packets::send(stream, kind, message).await?;
+    let answer = packets::receive(stream).await?;
+    TdsResponse::read(&answer).ok_or(TdsError::Decode)
 }
 
 /// Returns the configured port, or resolves the instance name to one.
@@ -216,66 +203,133 @@ async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, TdsError
 }
 
 /// Negotiates encryption and logs in.
-async fn negotiate(
+async fn greet(
     login: &LoginSettings,
     host: &str,
-    port: u16,
-) -> Result<Box<TdsClient>, TdsError> {
-    let connect = |level| connect(login, host, port, level);
-    match login.source.encryption {
-        EncryptionMode::Never => connect(EncryptionLevel::NotSupported).await,
-        EncryptionMode::Required => connect(EncryptionLevel::On).await,
-        EncryptionMode::Strict => connect(EncryptionLevel::Strict).await,
-        // The driver has no level that encrypts queries only if the server supports it.
-        EncryptionMode::Preferred => match connect(EncryptionLevel::On).await {
-            Err(TdsError::EncryptionUnsupported) => connect(EncryptionLevel::NotSupported).await,
-            connected => connected,
-        },
+    stream: Stream,
+) -> Result<(Stream, TdsResponse), TdsError> {
+    let source = &login.source;
+    let mut stream = match source.encryption {
+        EncryptionMode::Strict => encrypted(login, host, stream).await?,
+        _ => stream,
+    };
+    let wanted = match source.encryption {
+        EncryptionMode::Never | EncryptionMode::Strict => NOT_ENCRYPTED,
+        EncryptionMode::Preferred | EncryptionMode::Required => ENCRYPTED,
+    };
+
+    // Two options, each with an offset and a length: the version, which is ignored, and encryption.
+    let greeting = [
+        0, 0, 11, 0, 6, 1, 0, 17, 0, 1, 0xff, 16, 0, 0, 0, 0, 0, wanted,
+    ];
+    packets::send(&mut stream, PacketKind::Greeting, &greeting).await?;
+    let answer = packets::receive(&mut stream).await?;
+    let can = encryption(&answer).ok_or(TdsError::PreLogin)?;
+    match (source.encryption, can) {
+        (EncryptionMode::Strict, _)
+        | (EncryptionMode::Never | EncryptionMode::Preferred, NOT_ENCRYPTED) => {}
+        (EncryptionMode::Never, _) => {
+            return Err(TdsError::EncryptionRequired);
+        }
+        (EncryptionMode::Required, NOT_ENCRYPTED) => {
+            return Err(TdsError::EncryptionUnsupported);
+        }
+        _ => {
+            let mut wrapped = connect(login, host, TdsTlsStream::new(stream)).await?;
+            wrapped.get_mut().0.open();
+            stream = Box::new(wrapped);
+        }
+    }
+    let answer = exchange(&mut stream, PacketKind::Login, &form(source, host)).await?;
+    match (answer.error, answer.is_logged_in) {
+        (Some(message), _) => Err(TdsError::Rejected(message)),
+        (None, false) => Err(TdsError::NotAcknowledged),
+        (None, true) => Ok((
+            stream,
+            TdsResponse {
+                error: None,
+                ..answer
+            },
+        )),
     }
 }
 
-async fn connect(
+/// Returns the encryption option of a pre-login response.
+fn encryption(greeting: &[u8]) -> Option<u8> {
+    let mut things = greeting.chunks(5);
+    let place = things.find_map(|thing| match thing {
+        [1, high, low, ..] => Some(u16::from_be_bytes([*high, *low])),
+        _ => None,
+    });
+    greeting.get(usize::from(place?)).copied()
+}
+
+async fn encrypted(login: &LoginSettings, host: &str, stream: Stream) -> Result<Stream, TdsError> {
+    Ok(Box::new(connect(login, host, stream).await?))
+}
+
+async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     login: &LoginSettings,
     host: &str,
-    port: u16,
-    encryption: EncryptionLevel,
-) -> Result<Box<TdsClient>, TdsError> {
-    let source = &login.source;
-    let mut config = Config::new();
-    config.host(host.trim_matches(['[', ']']));
-    config.port(port);
-    config.database(&source.database);
-    config.application_name(&source.application);
-    config.authentication(AuthMethod::sql_server(
-        &source.user,
-        source.password.expose(),
-    ));
-    config.readonly(source.is_read_only);
-    config.encryption(encryption);
-    config.lossy_utf16_decoding(true);
-    // The scrape's deadline applies instead.
-    config.handshake_timeout(None);
-    config.command_timeout(None);
-    if source.trusts_all {
-        config.trust_cert();
-    } else if !source.certificate_file.is_empty() {
-        let path = &source.certificate_file;
-        // The driver would choose the format by the file's extension.
-        let bundle = tokio::fs::read(path).await;
-        config.trust_cert_ca_bundle(bundle.map_err(|source| TdsError::Certificate {
-            path: path.clone(),
-            source,
-        })?);
+    stream: S,
+) -> Result<tokio_rustls::client::TlsStream<S>, TdsError> {
+    let config = login.tls.clone();
+    let config = config.ok_or(TdsError::NoTls)?;
+    let name = match &*login.source.server_name {
+        "" => host,
+        name => name,
+    };
+    let name =
+        ServerName::try_from(name.to_owned()).map_err(|_| TdsError::ServerName(name.to_owned()))?;
+    let connected = TlsConnector::from(config).connect(name, stream).await;
+    connected.map_err(TdsError::Handshake)
+}
+
+/// Builds the LOGIN7 message.
+fn form(source: &DataSource, host: &str) -> Vec<u8> {
+    /// The size of the fixed part before the strings.
+    const HEAD: u16 = 94;
+    // The protocol obfuscates the password; this is not encryption.
+    let password = wide(source.password.expose()).into_iter();
+    let password = password.map(|byte| byte.rotate_left(4) ^ 0xa5).collect();
+    let texts = [
+        Vec::new(),
+        wide(&source.user),
+        password,
+        wide(&source.application),
+        wide(host),
+        Vec::new(),
+        wide("corten"),
+        Vec::new(),
+        wide(&source.database),
+    ];
+    let mut form = Vec::new();
+    // TDS 7.4, 4096-byte packets, and zeroed client identifiers.
+    for number in [0, 0x7400_0004, 4096, 0, 0, 0_u32] {
+        form.extend(number.to_le_bytes());
     }
-    if !source.server_name.is_empty() {
-        config.hostname_in_certificate(&source.server_name);
+    // Flags: fail if the database is unavailable, ODBC defaults, and read-only intent.
+    form.extend([0xe0, 0x03, if source.is_read_only { 0x20 } else { 0 }, 0]);
+    form.extend([0; 8]);
+    let (mut place, mut all) = (HEAD, Vec::new());
+    for text in texts {
+        let letters = u16::try_from(text.len() / 2).unwrap_or_default();
+        form.extend(place.to_le_bytes());
+        form.extend(letters.to_le_bytes());
+        place = place.saturating_add(letters * 2);
+        all.extend(text);
     }
-    let stream = login.dialer.dial(&format!("{host}:{port}"), LIMIT).await?;
-    Ok(Box::new(
-        Client::connect(config, stream.compat_write())
-            .boxed()
-            .await?,
-    ))
+    // The client's MAC address and three empty strings.
+    form.extend([0; 6]);
+    for _ in 0..3 {
+        form.extend(place.to_le_bytes());
+        form.extend([0; 2]);
+    }
+    form.extend([0; 4]);
+    form.extend(all);
+    let length = u32::try_from(form.len()).unwrap_or_default();
+    form[..4].copy_from_slice(&length.to_le_bytes());
+    form
 }
 
 #[cfg(test)]

@@ -1,19 +1,26 @@
 //! Collects Microsoft SQL Server metrics, named as in Alloy's `sql_exporter` configuration, and the
 //! results of custom queries.
+//!
+//! This module implements the TDS protocol, because `tiberius` accepts no TLS configuration. It
+//! rejects X.509 version 1 and `CA:TRUE` server certificates, and trusts the system's CAs even if
+//! `certificate` is set.
 
 mod connection;
+mod packets;
 mod queries;
 mod source;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod values;
 
 pub use queries::{QueriesError, QuerySet};
-pub use source::{DataSource, SourceError};
+pub use source::{DataSource, EncryptionMode, SourceError};
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use protos::prometheus::exposition::Exposition;
+use rustls::ClientConfig;
 use tokio::time::Instant;
 
 use crate::{
@@ -37,6 +44,8 @@ pub struct SqlServerOptions {
     pub source: DataSource,
     /// Opens connections.
     pub dialer: Dialer,
+    /// TLS settings, unless encryption is disabled.
+    pub tls: Option<Arc<ClientConfig>>,
     /// Maximum time to reuse a connection. 0 means no limit.
     pub lifetime: Duration,
     /// Value of the `target` label of `up` and `scrape_duration_seconds`. If empty, they are
@@ -64,6 +73,7 @@ impl SqlServer {
         let login = LoginSettings {
             source: options.source,
             dialer: options.dialer,
+            tls: options.tls,
             lifetime: options.lifetime,
         };
         Self {

@@ -52,19 +52,19 @@ pub struct DataSource {
     pub(super) application: String,
     pub(super) is_read_only: bool,
     /// The encryption mode.
-    pub(super) encryption: EncryptionMode,
+    pub encryption: EncryptionMode,
     /// Whether to skip verification of the server certificate.
-    pub(super) trusts_all: bool,
+    pub trusts_all: bool,
     /// Path to the CA certificates to verify the server with.
-    pub(super) certificate_file: String,
+    pub certificate_file: String,
     /// Name to verify the certificate against, if not the host.
     pub(super) server_name: String,
 }
 
 /// The encryption mode of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum EncryptionMode {
-    /// Use TLS only if the server requires it.
+pub enum EncryptionMode {
+    /// Never use TLS.
     Never,
     /// Use TLS if the server supports it.
     Preferred,
