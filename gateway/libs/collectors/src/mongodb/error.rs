@@ -11,8 +11,10 @@ use crate::dial::{DialError, LIMIT};
 pub(super) enum MongoError {
     #[error("no servers to connect to")]
     NoServers,
-    #[error("unsupported server version: MongoDB 4.4 or later is required")]
+    #[error("unsupported server version: MongoDB 3.6 or later is required")]
     UnsupportedVersion,
+    #[error("invalid message length {0}; check that the address is a MongoDB server")]
+    MessageLength(u32),
     #[error(transparent)]
     Dial(#[from] DialError),
     #[error("timed out after {LIMIT:?}")]

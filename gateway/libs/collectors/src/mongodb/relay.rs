@@ -6,9 +6,12 @@
 
 use std::{io, path::PathBuf, process};
 
-use mongodb::options::ServerAddress;
+use mongodb::{
+    bson::{Document, RawDocument},
+    options::ServerAddress,
+};
 use tokio::{
-    io::copy_bidirectional,
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split},
     net::{UnixListener, UnixStream},
     sync::mpsc,
     task::JoinSet,
@@ -17,6 +20,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error::MongoError;
 use crate::dial::{Dialer, LIMIT};
+
+/// The wire version of MongoDB 3.6, which introduced `OP_MSG`.
+const SERVER_WIRE_VERSION_MIN: i32 = 6;
+
+/// The wire version of MongoDB 4.4, the oldest that the driver accepts.
+const DRIVER_WIRE_VERSION_MIN: i32 = 9;
+
+/// The offset of the document in an `OP_MSG`, after the header, the flags and the section kind.
+const BODY_OFFSET: usize = 21;
+
+/// MongoDB's `maxMessageSizeBytes`.
+const MESSAGE_BYTES_MAX: usize = 48_000_000;
 
 /// Forwards connections to one server. Dropping it closes them.
 #[derive(Debug)]
@@ -70,7 +85,49 @@ fn is_own_process(stream: &UnixStream) -> bool {
 }
 
 async fn forward(driver: &mut UnixStream, dialer: &Dialer, server: &str) -> Result<(), MongoError> {
-    let mut stream = dialer.dial(server, LIMIT).await?;
-    copy_bidirectional(driver, &mut stream).await?;
+    let stream = dialer.dial(server, LIMIT).await?;
+    let (from_server, mut to_server) = split(stream);
+    let (mut from_driver, to_driver) = UnixStream::split(driver);
+    tokio::select! {
+        result = copy(&mut from_driver, &mut to_server) => { result?; }
+        result = forward_responses(from_server, to_driver) => result?,
+    }
     Ok(())
+}
+
+/// Forwards messages until the server closes the connection.
+async fn forward_responses(
+    mut server: impl AsyncRead + Unpin,
+    mut driver: impl AsyncWrite + Unpin,
+) -> Result<(), MongoError> {
+    loop {
+        let prefix = match server.read_u32_le().await {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+            prefix => prefix?,
+        };
+        let length = usize::try_from(prefix).unwrap_or(usize::MAX);
+        if !(BODY_OFFSET..=MESSAGE_BYTES_MAX).contains(&length) {
+            return Err(MongoError::MessageLength(prefix));
+        }
+        let mut message = vec![0_u8; length];
+        message[..4].copy_from_slice(&prefix.to_le_bytes());
+        server.read_exact(&mut message[4..]).await?;
+        if let Some(body) = raise_wire_version(&message[BODY_OFFSET..]) {
+            message[BODY_OFFSET..].copy_from_slice(&body);
+        }
+        driver.write_all(&message).await?;
+    }
+}
+
+/// Rewrites a `hello` response of MongoDB 3.6 to 4.2, keeping its length. The driver rejects these
+/// versions, although the exporter only runs plain commands, which they support.
+fn raise_wire_version(body: &[u8]) -> Option<Vec<u8>> {
+    let raw = RawDocument::from_bytes(body).ok()?;
+    let version = raw.get_i32("maxWireVersion").ok()?;
+    if !(SERVER_WIRE_VERSION_MIN..DRIVER_WIRE_VERSION_MIN).contains(&version) {
+        return None;
+    }
+    let mut hello = Document::from_reader(body).ok()?;
+    hello.insert("maxWireVersion", DRIVER_WIRE_VERSION_MIN);
+    hello.to_vec().ok().filter(|new| new.len() == body.len())
 }

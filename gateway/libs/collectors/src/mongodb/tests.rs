@@ -285,13 +285,28 @@ async fn unreachable_server_or_failed_login_is_down() {
 
 #[tokio::test]
 async fn connection_errors_name_the_server_and_the_cause() {
-    let old = |_: &str, _: &Document| Some(doc! { "ismaster": true, "maxWireVersion": 8 });
+    let old = |_: &str, _: &Document| Some(doc! { "ismaster": true, "maxWireVersion": 5 });
     let (dialer, _) = dialer(&[("old:1", Arc::new(old))]);
-    for (host, cause) in [("gone:1", "connection refused"), ("old:1", "4.4 or later")] {
+    for (host, cause) in [("gone:1", "connection refused"), ("old:1", "3.6 or later")] {
         let address = ConnectionString::parse(&format!("mongodb://{host}")).unwrap();
         let found =
             ConnectedServer::find(&address, &dialer, false, tokio::time::Instant::now()).await;
         let error = found.unwrap_err().to_string();
         assert!(error.starts_with(host) && error.contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn scrapes_mongodb_3_6_to_4_4() {
+    for version in 6..=9_i32 {
+        let answers = move |name: &str, _: &Document| match name {
+            "isMaster" => Some(doc! { "ismaster": true, "maxWireVersion": version }),
+            "serverStatus" => Some(doc! { "uptime": 3 }),
+            _ => None,
+        };
+        let (dialer, _) = dialer(&[("a:27017", Arc::new(answers))]);
+        let address = ConnectionString::parse("mongodb://a").unwrap();
+        let text = shown(&MongoDb::new(address, dialer, options())).await;
+        assert!(text.contains("\nmongodb_ss_uptime{"), "{version}: {text}");
     }
 }
