@@ -83,6 +83,19 @@ fn has_any(profile: &Profile, keys: &[&str]) -> bool {
         .any(|key| profile.get(key).is_some_and(|value| !value.is_empty()))
 }
 
+/// Percent-encodes the characters that the SDK rejects in a profile name, such as spaces.
+pub(super) fn escape_name(name: &str) -> String {
+    let mut escaped = String::new();
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"_-/.@:+".contains(&byte) {
+            escaped.push(char::from(byte));
+        } else {
+            escaped += &format!("%{byte:02X}");
+        }
+    }
+    escaped
+}
+
 /// Rewrites the forms that the SDK's parser rejects or misreads: a byte order mark, indented
 /// comments, stray lines, and profile names that are quoted or lack the `profile` prefix.
 fn normalize(text: &str) -> String {
@@ -94,12 +107,18 @@ fn normalize(text: &str) -> String {
             .and_then(|rest| rest.split_once(']'))
         {
             let title = title.trim().replace('"', "");
-            let prefix = if title.contains(char::is_whitespace) {
-                ""
-            } else {
-                "profile "
+            normalized += &match title.split_once(char::is_whitespace) {
+                Some(("sso-session" | "services", _)) => format!("[{title}]"),
+                Some(("profile", name)) => format!("[profile {}]", escape_name(name.trim())),
+                _ => format!("[profile {}]", escape_name(&title)),
             };
-            normalized += &format!("[{prefix}{title}]");
+        } else if let Some((key, value)) = line.split_once('=')
+            && key.trim().eq_ignore_ascii_case("source_profile")
+        {
+            let comments = [" #", " ;", "\t#", "\t;"];
+            let end = comments.iter().filter_map(|start| value.find(*start)).min();
+            let name = value[..end.unwrap_or(value.len())].trim();
+            normalized += &format!("{key}= {}", escape_name(name));
         } else if trimmed.contains('=') && !trimmed.starts_with(['#', ';']) {
             normalized += line;
         }

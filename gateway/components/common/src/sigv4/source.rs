@@ -27,7 +27,7 @@ use super::{
     connector::{local_client, remote_client},
     endpoint_override,
     error::AwsError,
-    profile::{SharedFiles, provides_credentials},
+    profile::{SharedFiles, escape_name, provides_credentials},
 };
 
 /// Timeout for a whole fetch. The SDK has none for a `credential_process`.
@@ -79,7 +79,7 @@ impl CredentialSource {
         let profile = files
             .as_ref()
             .ok()
-            .and_then(|files| files.profiles.get_profile(name));
+            .and_then(|files| files.profiles.get_profile(&escape_name(name)));
         if requested.is_some() && files.is_ok() && profile.is_none() {
             return Err(AwsError::MissingProfile(name.to_owned()));
         }
@@ -105,7 +105,7 @@ impl CredentialSource {
             source
         } else if files.is_err() || profile.is_some_and(provides_credentials) {
             let host_source = if in_container { CONTAINER } else { INSTANCE };
-            BaseSource::Profile(name.to_owned(), files?.with_explicit_sources(host_source))
+            BaseSource::Profile(escape_name(name), files?.with_explicit_sources(host_source))
         } else if in_container {
             BaseSource::Container
         } else if imds_disabled {

@@ -147,13 +147,13 @@ async fn check_sources(server: String) {
     std::fs::write(&token, "jwt\n").unwrap();
     let files = folder.path().join(".aws");
     std::fs::create_dir(&files).unwrap();
-    let config = "[profile keys]\naws_access_key_id = KEYS\naws_secret_access_key = s\nregion = eu-west-1\n\
-                  [profile chain]\nrole_arn = CHAIN\nsource_profile = keys\n\
+    let config = "[profile my keys]\naws_access_key_id = KEYS\naws_secret_access_key = s\nregion = eu-west-1\n\
+                  [profile chain]\nrole_arn = CHAIN\nsource_profile = my keys # comment\n\
                   [profile machine]\nrole_arn = ROLE\ncredential_source = Ec2InstanceMetadata\n\
                   [profile program]\ncredential_process = echo '{\"Version\": 1, \"AccessKeyId\": \"PROGRAM\", \"SecretAccessKey\": \"s\"}'\n\
                   [profile circle]\nrole_arn = a\nsource_profile = other\n[profile other]\nrole_arn = a\nsource_profile = circle\n";
     std::fs::write(files.join("config"), config).unwrap();
-    let credentials = "\u{feff}[own]\r\nAWS_Access_Key_Id = OWN # comment\r\n  # a = b\r\n\
+    let credentials = "\u{feff}[my own]\r\nAWS_Access_Key_Id = OWN # comment\r\n  # a = b\r\n\
                        aws_secret_access_key = s\r\nrole_arn = SELF\r\n\
                        [profile \"implicit\"]\r\nrole_arn = IMPLICIT\r\n";
     std::fs::write(files.join("credentials"), credentials).unwrap();
@@ -194,12 +194,12 @@ async fn check_sources(server: String) {
         |block: &mut Sigv4| (block.role_arn, block.external_id) = ("MINE".into(), "x".into());
     type Variables<'a> = &'a [(&'a str, &'a str)];
     let cases: [(Variables, Sigv4, &str); 17] = [
-        (&[], profile("own"), "SELF-BY-OWN"),
+        (&[], profile("my own"), "SELF-BY-OWN"),
         (&[], profile("implicit"), "IMPLICIT-BY-MACHINE"),
         (&pod, profile("implicit"), "IMPLICIT-BY-POD"),
         (&own, Sigv4::of_role("", ("FIPS", ""), true), "FIPS-BY-ENV"),
         (
-            &[identity[0], identity[1], ("AWS_PROFILE", "keys")],
+            &[identity[0], identity[1], ("AWS_PROFILE", "my keys")],
             block(|_| {}),
             "POD-BY-IDENTITY",
         ),
@@ -214,8 +214,8 @@ async fn check_sources(server: String) {
         (&pod, block(|_| {}), "POD"),
         (&[], block(|_| {}), "MACHINE"),
         (&[], block(role), "MINEX-BY-MACHINE"),
-        (&own, profile("keys"), "KEYS"),
-        (&[("AWS_PROFILE", "keys")], block(|_| {}), "KEYS"),
+        (&own, profile("my keys"), "KEYS"),
+        (&[("AWS_PROFILE", "my keys")], block(|_| {}), "KEYS"),
         (&[], profile("chain"), "CHAIN-BY-KEYS"),
         (&[], profile("machine"), "ROLE-BY-MACHINE"),
         (&[], profile("program"), "PROGRAM"),
