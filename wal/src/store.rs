@@ -18,6 +18,7 @@ pub(crate) mod scan;
 pub(crate) mod tuning;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -123,7 +124,7 @@ impl RocksStore {
         // A bulk file that was not ingested was not acknowledged.
         let emptied = match fs::remove_dir_all(&outbox) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => fs::create_dir_all(&outbox),
+            _ => fs::DirBuilder::new().mode(0o700).create(&outbox),
         };
         emptied.map_err(|error| StoreError::other(&format!("{}: {error}", outbox.display())))?;
         Self::new(db, outbox, memory)

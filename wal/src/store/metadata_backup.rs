@@ -6,6 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -46,7 +47,13 @@ pub(crate) fn encode(notes: impl IntoIterator<Item = (MetadataKey, Vec<u8>)>) ->
 /// Writes the result of [`encode`] atomically.
 pub(crate) fn write(log: &Path, chunks: &[Vec<u8>]) -> io::Result<()> {
     let beside = log.join("notes.new");
-    let mut file = File::create(&beside)?;
+    // Queue names contain the names of tenants.
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&beside)?;
     let mut sum = 0;
     for chunk in chunks {
         sum = crc32c::crc32c_append(sum, chunk);

@@ -368,7 +368,7 @@ fn directories_with_records_are_private_to_their_owner() {
 
     let folder = folder();
     let _log = open(folder.path());
-    for directory in ["store", crate::format::segment::FOLDER] {
+    for directory in ["store", "store.outbox", crate::format::segment::FOLDER] {
         let metadata = std::fs::metadata(folder.path().join(directory)).unwrap();
         assert_eq!(metadata.permissions().mode() & 0o777, 0o700, "{directory}");
     }
