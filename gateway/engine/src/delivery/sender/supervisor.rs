@@ -45,7 +45,7 @@ const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const RESIDENT_CONSUMERS: usize = 64;
 
 /// The first and the longest interval at which any other consumer checks whether it is idle.
-const IDLE_CHECKS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(5)];
+const IDLE_CHECKS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(30)];
 
 /// Queues removed in one round. Each removal is an fsync, and new consumers start between rounds.
 const REMOVALS_PER_ROUND: usize = 64;
@@ -331,6 +331,6 @@ async fn until_idle(consumer: &QueueConsumer) {
         if accepted() == before && consumer.is_replaceable() {
             return;
         }
-        interval = (2 * interval).min(longest);
+        interval = (4 * interval).min(longest);
     }
 }
