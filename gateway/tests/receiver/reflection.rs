@@ -50,7 +50,7 @@ async fn authenticated_clients_can_list_and_describe_services() {
             "opentelemetry.proto.collector.trace.v1.TraceService"
         ]
     );
-    for name in names.into_iter().take(2) {
+    for name in names {
         let symbol = MessageRequest::FileContainingSymbol(name.to_owned());
         let response = query(&gateway, "sesame", symbol).await.unwrap();
         assert!(matches!(

@@ -145,7 +145,7 @@ impl Component {
             form: BodyFormat::Protobuf,
         });
         let service = GrpcService::new(settings, self.admission(), identification, methods.into());
-        let service = service.with_reflection(&[])?;
+        let service = service.with_reflection(opentelemetry_proto::DESCRIPTORS)?;
         Ok(Some((grpc.address()?, server, service)))
     }
 
