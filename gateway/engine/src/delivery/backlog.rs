@@ -120,9 +120,13 @@ impl InputBacklog {
                     workers.spawn(work.map_ok(|()| key));
                 }
             }
+            // A queue that was opened just before the stop has a worker now, which flushes it.
+            if stop.is_cancelled() {
+                break;
+            }
             tokio::select! {
                 biased;
-                () = stop.cancelled() => break,
+                () = stop.cancelled() => {}
                 Some(ended) = workers.join_next() => {
                     let key = ended.map_err(failed)??;
                     if running.get(&key).is_some_and(|worker| worker.is_idle) {
