@@ -186,8 +186,8 @@ fn filter(level: LogLevel) -> EnvFilter {
         LogLevel::Debug => ("debug", "info"),
     };
     let own = OWN.map(|name| format!("{name}={ours}")).join(",");
-    // These libraries log every error that they also return, which Corten logs once.
-    EnvFilter::new(format!("{others},{own},aws_config=error,tiberius=off"))
+    // aws-config logs every error that it also returns, which Corten logs once.
+    EnvFilter::new(format!("{others},{own},aws_config=error"))
 }
 
 /// Formats a log line.
