@@ -29,7 +29,7 @@
 //!
 //! `mongodb_up` is 0 while the server does not respond. Collection stops after eight seconds;
 //! per-collection metrics are the first to be omitted. Connections are reused across scrapes.
-//! MongoDB 3.6 or later is required, and 4.4 or later for password (SCRAM) authentication.
+//! MongoDB 3.6 or later is required.
 
 use std::time::Duration;
 

@@ -7,13 +7,13 @@
 use std::{io, path::PathBuf, process};
 
 use mongodb::{
-    bson::{Document, RawDocument},
+    bson::{Binary, Bson, Document, RawDocument, spec::BinarySubtype},
     options::ServerAddress,
 };
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
     net::{UnixListener, UnixStream},
-    sync::mpsc,
+    sync::{Mutex, mpsc},
     task::JoinSet,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -86,37 +86,96 @@ fn is_own_process(stream: &UnixStream) -> bool {
 
 async fn forward(driver: &mut UnixStream, dialer: &Dialer, server: &str) -> Result<(), MongoError> {
     let stream = dialer.dial(server, LIMIT).await?;
-    let (from_server, mut to_server) = split(stream);
-    let (mut from_driver, to_driver) = UnixStream::split(driver);
-    tokio::select! {
-        result = copy(&mut from_driver, &mut to_server) => { result?; }
-        result = forward_responses(from_server, to_driver) => result?,
-    }
-    Ok(())
+    relay(driver, stream).await
 }
 
-/// Forwards messages until the server closes the connection.
-async fn forward_responses(
-    mut server: impl AsyncRead + Unpin,
-    mut driver: impl AsyncWrite + Unpin,
+/// Forwards messages until either side closes the connection.
+async fn relay(
+    driver: impl AsyncRead + AsyncWrite,
+    server: impl AsyncRead + AsyncWrite,
 ) -> Result<(), MongoError> {
-    loop {
-        let prefix = match server.read_u32_le().await {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            prefix => prefix?,
-        };
-        let length = usize::try_from(prefix).unwrap_or(usize::MAX);
-        if !(BODY_OFFSET..=MESSAGE_BYTES_MAX).contains(&length) {
-            return Err(MongoError::MessageLength(prefix));
+    let (mut from_driver, mut to_driver) = split(driver);
+    let (mut from_server, to_server) = split(server);
+    let outgoing = Mutex::new((to_server, Vec::new()));
+    let requests = async {
+        while let Some(request) = read_message(&mut from_driver).await? {
+            let (server, last_request) = &mut *outgoing.lock().await;
+            server.write_all(&request).await?;
+            server.flush().await?;
+            *last_request = request;
         }
-        let mut message = vec![0_u8; length];
-        message[..4].copy_from_slice(&prefix.to_le_bytes());
-        server.read_exact(&mut message[4..]).await?;
-        if let Some(body) = raise_wire_version(&message[BODY_OFFSET..]) {
-            message[BODY_OFFSET..].copy_from_slice(&body);
+        Ok::<_, MongoError>(())
+    };
+    let responses = async {
+        while let Some(mut response) = read_message(&mut from_server).await? {
+            if let Some(body) = raise_wire_version(&response[BODY_OFFSET..]) {
+                response[BODY_OFFSET..].copy_from_slice(&body);
+            } else if needs_empty_exchange(&response) {
+                let (server, last_request) = &mut *outgoing.lock().await;
+                let empty = Binary {
+                    subtype: BinarySubtype::Generic,
+                    bytes: Vec::new(),
+                };
+                server
+                    .write_all(&with_field(last_request, "payload", empty.into())?)
+                    .await?;
+                server.flush().await?;
+                let last = read_message(&mut from_server).await?.unwrap_or_default();
+                let is_done =
+                    body(&last).is_some_and(|body| matches!(body.get_bool("done"), Ok(true)));
+                response = with_field(&response, "done", is_done.into())?;
+            }
+            to_driver.write_all(&response).await?;
         }
-        driver.write_all(&message).await?;
+        Ok::<_, MongoError>(())
+    };
+    tokio::select! {
+        result = requests => result,
+        result = responses => result,
     }
+}
+
+async fn read_message(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> Result<Option<Vec<u8>>, MongoError> {
+    let prefix = match stream.read_u32_le().await {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        prefix => prefix?,
+    };
+    let length = usize::try_from(prefix).unwrap_or(usize::MAX);
+    if !(BODY_OFFSET..=MESSAGE_BYTES_MAX).contains(&length) {
+        return Err(MongoError::MessageLength(prefix));
+    }
+    let mut message = vec![0_u8; length];
+    message[..4].copy_from_slice(&prefix.to_le_bytes());
+    stream.read_exact(&mut message[4..]).await?;
+    Ok(Some(message))
+}
+
+fn body(message: &[u8]) -> Option<&RawDocument> {
+    RawDocument::from_bytes(message.get(BODY_OFFSET..)?).ok()
+}
+
+/// Whether this is the last SCRAM message of a server before 4.4. Those complete the login only
+/// after another, empty `saslContinue`, which the driver does not send.
+fn needs_empty_exchange(response: &[u8]) -> bool {
+    body(response).is_some_and(|body| {
+        matches!(body.get_bool("done"), Ok(false))
+            && body
+                .get_binary("payload")
+                .is_ok_and(|payload| payload.bytes.starts_with(b"v="))
+    })
+}
+
+/// Returns a copy of a message in which one field has another value.
+fn with_field(message: &[u8], name: &str, value: Bson) -> io::Result<Vec<u8>> {
+    let parts = message.split_at_checked(BODY_OFFSET);
+    let (header, body) = parts.ok_or(io::ErrorKind::InvalidData)?;
+    let mut document = Document::from_reader(body).map_err(io::Error::other)?;
+    document.insert(name, value);
+    let body = document.to_vec().map_err(io::Error::other)?;
+    let length = u32::try_from(BODY_OFFSET + body.len()).map_err(io::Error::other)?;
+    Ok([&length.to_le_bytes()[..], &header[4..], &body].concat())
 }
 
 /// Rewrites a `hello` response of MongoDB 3.6 to 4.2, keeping its length. The driver rejects these
@@ -130,4 +189,42 @@ fn raise_wire_version(body: &[u8]) -> Option<Vec<u8>> {
     let mut hello = Document::from_reader(body).ok()?;
     hello.insert("maxWireVersion", DRIVER_WIRE_VERSION_MIN);
     hello.to_vec().ok().filter(|new| new.len() == body.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use mongodb::bson::doc;
+
+    use super::*;
+
+    fn sasl(payload: &[u8], done: bool) -> Vec<u8> {
+        let payload = Binary {
+            subtype: BinarySubtype::Generic,
+            bytes: payload.to_vec(),
+        };
+        let message = [
+            vec![0; BODY_OFFSET],
+            doc! {"payload": payload}.to_vec().unwrap(),
+        ]
+        .concat();
+        with_field(&message, "done", done.into()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn completes_the_scram_login_of_an_old_server() {
+        let [(mut driver, near), (mut server, far)] = [1024; 2].map(tokio::io::duplex);
+        tokio::spawn(relay(near, far));
+        driver.write_all(&sasl(b"p=proof", false)).await.unwrap();
+        for (request, response) in [
+            (sasl(b"p=proof", false), sasl(b"v=signature", false)),
+            (sasl(b"", false), sasl(b"", true)),
+        ] {
+            assert_eq!(read_message(&mut server).await.unwrap(), Some(request));
+            server.write_all(&response).await.unwrap();
+        }
+        assert_eq!(
+            read_message(&mut driver).await.unwrap(),
+            Some(sasl(b"v=signature", true))
+        );
+    }
 }
