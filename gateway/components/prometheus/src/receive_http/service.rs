@@ -266,6 +266,8 @@ fn text_response(status: StatusCode, text: impl Into<String>) -> Answer {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use engine::batch::RefusalKind;
     use http::header::RETRY_AFTER;
 

@@ -91,6 +91,8 @@ fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use protos::prometheus::{LabelSet, Metadata, SeriesWriter};
 
     use super::*;
