@@ -71,7 +71,7 @@ impl App {
     /// Creates a gateway without a configuration.
     pub fn new(services: Services, stability: Stability, sources: ReadSources) -> Self {
         let engine = Engine::new(*registry::REGISTRY, stability, services.clone());
-        let loads = Arc::new(ConfigLoadMetrics::new(services.tier().cluster()));
+        let loads = Arc::new(ConfigLoadMetrics::new(services.cluster().cluster_name()));
         services.metrics().collect(Box::new(loads.clone()));
         services
             .metrics()
@@ -159,12 +159,12 @@ impl App {
         if !self.ready.load(Ordering::Relaxed) {
             return Err(NotReadyError::NotRunning);
         }
-        if let Some(standing) = self.services.tier().standing()
-            && standing.superseded
+        if let Some(cluster_status) = self.services.cluster().status()
+            && cluster_status.superseded
         {
             return Err(NotReadyError::Superseded);
         }
-        if let Some(why) = self.services.tier().gossip_fault() {
+        if let Some(why) = self.services.cluster().gossip_fault() {
             return Err(NotReadyError::NoGossip(why));
         }
         let missing = self.engine.not_started().await;
@@ -206,7 +206,7 @@ impl App {
     /// The WAL's problems: why it refuses writes, and corruption found since the start. Corruption
     /// is reported until the process exits, because the lost data does not come back.
     pub fn log_problems(&self) -> Vec<String> {
-        self.services.log().problems()
+        self.services.wal().problems()
     }
 
     /// Reads the configuration and replaces the running one. Waits a few seconds at most for the
@@ -231,11 +231,11 @@ impl App {
             Err(error) => self.loads.failed(error),
         }
         drop(stopped);
-        let tier = self.services.tier();
+        let tier = self.services.cluster();
         tier.set_configuration(&result?).await;
         // Without the lock, so that shutdown does not wait for this.
         self.engine.settle().await;
-        self.services.gate().configured();
+        self.services.admin_auth().configured();
         self.services.logs().lines().configured();
         let stopped = self.stopped.lock().await;
         self.ready.store(!*stopped, Ordering::Relaxed);
@@ -286,7 +286,7 @@ impl App {
         let mut pending: BTreeMap<String, u64> = BTreeMap::new();
         for queue in self
             .services
-            .log()
+            .wal()
             .queues()
             .iter()
             .filter(|queue| queue.items > 0)
@@ -322,10 +322,10 @@ impl App {
             let memory = self.services.memory();
             let percent = memory.used().saturating_mul(100) / memory.limit().max(1);
             let load = Load {
-                owed_bytes: self.services.log().room().0,
+                owed_bytes: self.services.wal().room().0,
                 memory_percent: u8::try_from(percent).unwrap_or(u8::MAX),
             };
-            self.services.tier().set_load(load).await;
+            self.services.cluster().set_load(load).await;
         }
     }
 
@@ -339,18 +339,18 @@ impl App {
             self.ready.store(false, Ordering::Relaxed);
         }
         // Peers take over this node's work before its components stop.
-        self.services.tier().leave().await;
+        self.services.cluster().leave().await;
         // Authentication stays enforced during shutdown.
-        self.services.gate().seal();
+        self.services.admin_auth().seal();
         self.services.tenants().seal();
         self.services.remote_graph().close().await;
         self.services.listeners().close();
         tokio::join!(self.engine.stop(), self.remote.stop());
-        self.services.tier().stop().await;
+        self.services.cluster().stop().await;
         if let Some(storage) = self.services.storage() {
             self.services.tenants().save_usage(storage).await;
         }
-        let log = self.services.log().clone();
+        let log = self.services.wal().clone();
         let _ = tokio::task::spawn_blocking(move || log.close()).await;
     }
 }

@@ -100,7 +100,7 @@ impl CountingSink {
         self.refuses.store(refuses, Ordering::Relaxed);
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> (StatusCode, &'static str) {
+    async fn respond(&self, request: Request<Incoming>) -> (StatusCode, &'static str) {
         let body = Limited::new(request.into_body(), BODY_BYTES_MAX)
             .collect()
             .await;
@@ -136,7 +136,7 @@ async fn serve(listener: TcpListener, sink: Arc<CountingSink>) {
         let service = service_fn(move |request| {
             let sink = Arc::clone(&sink);
             async move {
-                let (status, error) = sink.answer(request).await;
+                let (status, error) = sink.respond(request).await;
                 let mut response = Response::new(Full::<Bytes>::from(error));
                 *response.status_mut() = status;
                 // Connect clients expect an empty message. Other clients ignore the body.

@@ -120,7 +120,7 @@ impl Services {
     ///
     /// # Panics
     /// Before [`Services::open`]. Components access the WAL only when they run.
-    pub fn log(&self) -> &wal::Wal {
+    pub fn wal(&self) -> &wal::Wal {
         self.shared
             .log
             .get()
@@ -145,7 +145,7 @@ impl Services {
     }
 
     /// This process's cluster node.
-    pub fn tier(&self) -> &ClusterNode {
+    pub fn cluster(&self) -> &ClusterNode {
         self.shared.tier.get_or_init(ClusterNode::alone)
     }
 
@@ -173,7 +173,7 @@ impl Services {
     }
 
     /// The TLS and authentication settings of the admin server.
-    pub fn gate(&self) -> &AdminAuth {
+    pub fn admin_auth(&self) -> &AdminAuth {
         &self.shared.gate
     }
 

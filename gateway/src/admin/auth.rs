@@ -99,7 +99,7 @@ impl AccessPolicy {
 pub(super) fn refuse_payloads(app: &App, headers: &HeaderMap) -> Option<Response> {
     let services = app.services();
     let is_allowed =
-        services.live_debugging().is_allowed() || services.gate().is_logged_in(headers);
+        services.live_debugging().is_allowed() || services.admin_auth().is_logged_in(headers);
     let reason = "payloads are only shown with livedebugging { enabled = true }, or to the user in \
                   http { auth { basic { ... } } }\n";
     (!is_allowed).then(|| (StatusCode::FORBIDDEN, reason).into_response())
@@ -107,7 +107,7 @@ pub(super) fn refuse_payloads(app: &App, headers: &HeaderMap) -> Option<Response
 
 /// Logs a warning if other hosts can use the admin server without a login.
 pub fn warn_if_unprotected(app: &App, listen: SocketAddr) {
-    if !listen.ip().is_loopback() && !app.services().gate().has_user() {
+    if !listen.ip().is_loopback() && !app.services().admin_auth().has_user() {
         tracing::warn!(
             admin = %listen,
             "the admin server is reachable from other hosts without authentication, so anyone can \

@@ -13,14 +13,18 @@ use crate::{app::App, cluster::PeerStatus};
 
 /// `GET /api/v0/web/peers`: an array, empty if there is no cluster.
 pub(super) async fn peers(State(app): State<Arc<App>>) -> Json<Vec<PeerStatus>> {
-    let standing = app.services().tier().standing();
-    Json(standing.map(|standing| standing.peers).unwrap_or_default())
+    let cluster_status = app.services().cluster().status();
+    Json(
+        cluster_status
+            .map(|cluster_status| cluster_status.peers)
+            .unwrap_or_default(),
+    )
 }
 
 /// `GET /api/v0/cluster`
-pub(super) async fn standing(State(app): State<Arc<App>>) -> Response {
-    match app.services().tier().standing() {
-        Some(standing) => Json(standing).into_response(),
+pub(super) async fn cluster_status(State(app): State<Arc<App>>) -> Response {
+    match app.services().cluster().status() {
+        Some(cluster_status) => Json(cluster_status).into_response(),
         None => {
             let text = "this node is not part of a cluster (--cluster.enabled)\n";
             (StatusCode::NOT_FOUND, text).into_response()

@@ -158,7 +158,7 @@ pub(super) async fn remove(
 }
 
 fn letters(app: &App) -> DeadLetters {
-    DeadLetters::new(app.services().log().clone())
+    DeadLetters::new(app.services().wal().clone())
 }
 
 fn answer(moved: Result<MovedTotals, DeadLetterError>) -> Response {

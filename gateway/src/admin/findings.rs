@@ -42,7 +42,7 @@ pub(super) enum FindingKind {
 /// Returns all findings, in chronological order where that is known.
 pub(super) async fn of(app: &App, id: &TraceId) -> Vec<TraceFinding> {
     let services = app.services();
-    let log = services.log().clone();
+    let log = services.wal().clone();
     let (trace, dead_lettered, views) = tokio::join!(
         services.trail().search(id),
         search::dead_lettered(&log, id),

@@ -78,7 +78,7 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         get(refuse_get).post(reload)
     };
     let access = Arc::new(auth::AccessPolicy {
-        gate: app.services().gate().clone(),
+        gate: app.services().admin_auth().clone(),
         listen,
         prefix: prefix.to_owned(),
     });
@@ -121,7 +121,7 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
 /// Routes that are specific to Corten.
 fn corten_api() -> Router<Arc<App>> {
     Router::new()
-        .route("/api/v0/cluster", get(cluster::standing))
+        .route("/api/v0/cluster", get(cluster::cluster_status))
         .route("/api/v0/status", get(status::status))
         .route(
             "/api/v0/dead-letters",
@@ -159,7 +159,7 @@ fn alloy_api() -> Router<Arc<App>> {
 
 /// Returns the URL of the web UI for a browser on this host.
 pub fn window(app: &App, mut listen: SocketAddr, prefix: &str) -> String {
-    let scheme = match app.services().gate().encryption().config() {
+    let scheme = match app.services().admin_auth().encryption().config() {
         Some(_) => "https",
         None => "http",
     };
@@ -189,7 +189,7 @@ async fn healthy(State(app): State<Arc<App>>) -> Response {
         .map(|view| view.id.to_string())
         .collect();
     problems.extend(app.log_problems());
-    let gossip = app.services().tier().gossip_fault();
+    let gossip = app.services().cluster().gossip_fault();
     problems.extend(gossip.map(|fault| format!("cluster gossip: {fault}")));
     if problems.is_empty() {
         return (StatusCode::OK, "All Corten components are healthy.\n").into_response();

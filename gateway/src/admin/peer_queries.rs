@@ -69,7 +69,7 @@ pub(super) struct PeerResponses<T> {
 /// Responds to queries from other members until the returned guard is dropped.
 pub(super) fn open(app: &Arc<App>) -> HandlerGuard {
     let handler = Arc::new(PeerQueryHandler(Arc::downgrade(app)));
-    app.services().tier().register_handler(HANDLER, handler)
+    app.services().cluster().register_handler(HANDLER, handler)
 }
 
 /// Queries all members, including this one.
@@ -77,8 +77,10 @@ pub(super) async fn query_all<T: DeserializeOwned>(
     app: &App,
     question: &PeerQuery,
 ) -> PeerResponses<T> {
-    let standing = app.services().tier().standing();
-    let peers = standing.map(|standing| standing.peers).unwrap_or_default();
+    let cluster_status = app.services().cluster().status();
+    let peers = cluster_status
+        .map(|cluster_status| cluster_status.peers)
+        .unwrap_or_default();
     let others = peers.iter().filter(|peer| !peer.is_self);
     let asked = others.map(|peer| async move {
         let answer = send(app, &peer.name, question).await;
@@ -104,8 +106,8 @@ pub(super) async fn query_selected<T: DeserializeOwned>(
     question: &PeerQuery,
     selection: &mut ui::PageSelection,
 ) -> BTreeMap<String, T> {
-    let standing = app.services().tier().standing();
-    let (peers, missing) = standing
+    let cluster_status = app.services().cluster().status();
+    let (peers, missing) = cluster_status
         .map(|it| (it.peers, it.missing))
         .unwrap_or_default();
     selection.members = peers.iter().map(|peer| peer.name.clone()).collect();
@@ -144,7 +146,7 @@ pub(super) async fn send(app: &App, member: &str, question: &PeerQuery) -> Optio
         ring: None,
         body: serde_json::to_vec(question).ok()?.into(),
     };
-    match app.services().tier().send(member, peer_request).await {
+    match app.services().cluster().send(member, peer_request).await {
         Ok(taken) => taken.message,
         Err(why) => {
             tracing::debug!(member, "member did not respond to a query: {why:?}");

@@ -71,7 +71,7 @@ pub(super) async fn bundle(
         ),
         (
             "cluster.json",
-            pretty(&json!(app.services().tier().standing())),
+            pretty(&json!(app.services().cluster().status())),
         ),
         ("dead-letters.json", pretty(&dead_letters(&app).await)),
         ("metrics-sample-start.txt", start),
@@ -109,7 +109,7 @@ fn flags() -> String {
 
 /// Lists the dead letters without their payloads.
 async fn dead_letters(app: &App) -> Json {
-    let letters = DeadLetters::new(app.services().log().clone());
+    let letters = DeadLetters::new(app.services().wal().clone());
     let kept = letters
         .list(&DeadLetterSelection::default())
         .await

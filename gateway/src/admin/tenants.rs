@@ -56,7 +56,7 @@ pub(super) struct ClusterUsage {
 
 impl ClusterUsage {
     pub(super) async fn collect(app: &App) -> Self {
-        let status = app.services().tier().standing();
+        let status = app.services().cluster().status();
         let peers = status.map(|status| status.peers).unwrap_or_default();
         let mut sum = Self {
             tenants: app.services().tenants().usage(),

@@ -11,7 +11,7 @@ impl App {
     pub(super) async fn mark_orphans(&self) -> BTreeMap<String, u64> {
         let views = self.components().await;
         let configured: HashSet<&str> = views.iter().map(|view| &*view.id).collect();
-        let (log, mut orphans) = (self.services.log(), BTreeMap::new());
+        let (log, mut orphans) = (self.services.wal(), BTreeMap::new());
         for stats in log.iter_queues().filter(|stats| stats.records > 0) {
             let Some((destination, _)) = QueueKey::parse(&stats.name) else {
                 continue;

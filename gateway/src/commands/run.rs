@@ -135,7 +135,7 @@ async fn gateway(
         Err(reason) => Err(reason),
     };
     if ended.is_err() {
-        let log = services.log().clone();
+        let log = services.wal().clone();
         let closed = tokio::task::spawn_blocking(move || log.close());
         let _ = tokio::time::timeout(CLOSE_GRACE, closed).await;
     }
@@ -153,7 +153,7 @@ async fn serve(
     let stability = options.config.stability.into();
     let app = App::new(services, stability, Box::new(move || sources.read()));
     let drain = options.drain_timeout.unwrap_or(DRAIN_TIMEOUT);
-    let stall = if app.services().tier().is_clustered() {
+    let stall = if app.services().cluster().is_clustered() {
         CLUSTER_DRAIN_STALL_TIMEOUT
     } else {
         DRAIN_STALL_TIMEOUT
@@ -184,7 +184,7 @@ async fn serve(
     let server = ServerConfig {
         limits: ServerLimits::default(),
         versions: HttpVersions::All,
-        tls: app.services().gate().encryption(),
+        tls: app.services().admin_auth().encryption(),
     };
     let admin = tokio::spawn(server.serve(listener, router, stop_admin.clone()));
     tokio::select! {
@@ -243,9 +243,9 @@ async fn start_background_tasks(
     });
     let (tenants, directory) = (app.services().tenants().clone(), storage.to_owned());
     tokio::spawn(async move { tenants.maintain(&directory).await });
-    if app.services().tier().is_clustered() {
+    if app.services().cluster().is_clustered() {
         let (app, services) = (app.clone(), app.services().clone());
-        tokio::spawn(async move { services.tenants().share_limits(services.tier()).await });
+        tokio::spawn(async move { services.tenants().share_limits(services.cluster()).await });
         tokio::spawn(async move { app.report_load().await });
     }
     match app.readiness().await {
@@ -278,7 +278,7 @@ fn notify_systemd(state: &str) -> io::Result<()> {
 async fn join(options: &RunOptions, services: &Services) -> Result<(), CommandError> {
     if let Some(membership) = membership(&options.cluster, &options.listen)? {
         let (metrics, listeners) = (services.metrics(), services.listeners());
-        let (memory, wal, storage) = (services.memory(), services.log(), &options.storage);
+        let (memory, wal, storage) = (services.memory(), services.wal(), &options.storage);
         let node = ClusterNode::join(membership, metrics, listeners, memory, wal, storage);
         services.join(node.await.map_err(ComponentError::into_boxed)?);
     }

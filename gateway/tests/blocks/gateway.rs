@@ -60,7 +60,7 @@ impl Gateway {
         let server = ServerConfig {
             limits: ServerLimits::default(),
             versions: HttpVersions::All,
-            tls: app.services().gate().encryption(),
+            tls: app.services().admin_auth().encryption(),
         };
         let router = admin::router(
             app.clone(),

@@ -188,7 +188,7 @@ async fn reload(node: &TestNode, example: &ReferenceExample) -> Result<(), Strin
 
 fn has_queued(node: &TestNode) -> bool {
     node.services
-        .log()
+        .wal()
         .queues()
         .iter()
         .any(|queue| queue.items > 0)

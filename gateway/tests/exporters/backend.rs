@@ -23,7 +23,7 @@ use tokio::{io::AsyncWriteExt, net::TcpListener, task::JoinSet};
 use tokio_rustls::TlsAcceptor;
 
 pub(crate) type Body = BoxBody<Bytes, Infallible>;
-pub(crate) type Answer = Response<Body>;
+pub(crate) type HttpResponse = Response<Body>;
 
 /// A request that the backend received.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl ReceivedRequest {
 }
 
 /// Produces the response to a request.
-pub(crate) type Script = Arc<dyn Fn(&ReceivedRequest) -> Answer + Send + Sync>;
+pub(crate) type Script = Arc<dyn Fn(&ReceivedRequest) -> HttpResponse + Send + Sync>;
 
 /// A server on loopback that stops when dropped.
 pub(crate) struct MockBackend {
@@ -57,26 +57,29 @@ pub(crate) struct MockBackend {
 impl MockBackend {
     /// Starts a backend with this script.
     pub(crate) async fn start(
-        script: impl Fn(&ReceivedRequest) -> Answer + Send + Sync + 'static,
+        script: impl Fn(&ReceivedRequest) -> HttpResponse + Send + Sync + 'static,
     ) -> Self {
         Self::listen(script, None, Duration::ZERO).await
     }
 
     /// Starts a backend that delays each response.
-    pub(crate) async fn slow(pause: Duration, script: fn(&ReceivedRequest) -> Answer) -> Self {
+    pub(crate) async fn slow(
+        pause: Duration,
+        script: fn(&ReceivedRequest) -> HttpResponse,
+    ) -> Self {
         Self::listen(script, None, pause).await
     }
 
     /// Starts a backend with TLS.
     pub(crate) async fn secure(
         tls: Arc<rustls::ServerConfig>,
-        script: impl Fn(&ReceivedRequest) -> Answer + Send + Sync + 'static,
+        script: impl Fn(&ReceivedRequest) -> HttpResponse + Send + Sync + 'static,
     ) -> Self {
         Self::listen(script, Some(tls), Duration::ZERO).await
     }
 
     async fn listen(
-        script: impl Fn(&ReceivedRequest) -> Answer + Send + Sync + 'static,
+        script: impl Fn(&ReceivedRequest) -> HttpResponse + Send + Sync + 'static,
         tls: Option<Arc<rustls::ServerConfig>>,
         pause: Duration,
     ) -> Self {
@@ -139,7 +142,7 @@ impl MockBackend {
     }
 }
 
-type Service = tower::util::BoxCloneSyncService<Request<Incoming>, Answer, hyper::Error>;
+type Service = tower::util::BoxCloneSyncService<Request<Incoming>, HttpResponse, hyper::Error>;
 
 fn service(script: Script, seen: Arc<Mutex<Vec<ReceivedRequest>>>, pause: Duration) -> Service {
     let service = tower::service_fn(move |request: Request<Incoming>| {
@@ -165,7 +168,7 @@ fn service(script: Script, seen: Arc<Mutex<Vec<ReceivedRequest>>>, pause: Durati
 }
 
 /// An HTTP response.
-pub(crate) fn http(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Answer {
+pub(crate) fn http(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> HttpResponse {
     let mut builder = Response::builder().status(status);
     for (name, value) in headers {
         builder = builder.header(*name, *value);
@@ -174,7 +177,7 @@ pub(crate) fn http(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>
 }
 
 /// A gRPC response with an optional message, followed by the status trailers.
-pub(crate) fn grpc(message: Option<Bytes>, status: &tonic::Status) -> Answer {
+pub(crate) fn grpc(message: Option<Bytes>, status: &tonic::Status) -> HttpResponse {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers).unwrap();
     let frames = message
@@ -190,7 +193,7 @@ pub(crate) fn grpc(message: Option<Bytes>, status: &tonic::Status) -> Answer {
 }
 
 /// An empty success response.
-pub(crate) fn grpc_ok(_: &ReceivedRequest) -> Answer {
+pub(crate) fn grpc_ok(_: &ReceivedRequest) -> HttpResponse {
     grpc(Some(Bytes::from_static(&[0; 5])), &tonic::Status::ok(""))
 }
 

@@ -14,11 +14,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{
     PAYLOAD,
-    backend::{Answer, ConnectProxy, MockBackend, ReceivedRequest, http},
+    backend::{ConnectProxy, HttpResponse, MockBackend, ReceivedRequest, http},
     decode, message, request, word,
 };
 
-fn ok(_: &ReceivedRequest) -> Answer {
+fn ok(_: &ReceivedRequest) -> HttpResponse {
     http(200, &[("content-type", "application/x-protobuf")], "")
 }
 

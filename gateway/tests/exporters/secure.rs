@@ -19,7 +19,7 @@ use protos::Signal;
 use syntax::{Object, ToValue};
 
 use super::{
-    backend::{Answer, ConnectProxy, MockBackend, ReceivedRequest, grpc_ok, http},
+    backend::{ConnectProxy, HttpResponse, MockBackend, ReceivedRequest, grpc_ok, http},
     decode, decode_in, message, request, word,
 };
 
@@ -72,7 +72,7 @@ fn trusting(server: &TlsIdentity) -> String {
     format!("ca_pem = `{}`", server.certificate)
 }
 
-fn ok(_: &ReceivedRequest) -> Answer {
+fn ok(_: &ReceivedRequest) -> HttpResponse {
     http(200, &[], "")
 }
 

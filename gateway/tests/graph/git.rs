@@ -189,7 +189,7 @@ async fn oversized_or_invalid_git_response_is_reported() {
         "application/x-git-upload-pack-advertisement".to_owned(),
     );
     let engine = keeping(folder.path());
-    let answers: [(&str, crate::server::Answer); 5] = [
+    let answers: [(&str, crate::server::HttpResponse); 5] = [
         (
             "response has more than",
             (200, vec![kind.clone()], vec![b'0'; 65 << 20]),

@@ -26,11 +26,11 @@ impl ReceivedRequest {
 }
 
 /// The status, headers and body of a response.
-pub(crate) type Answer = (u16, Vec<(&'static str, String)>, Vec<u8>);
+pub(crate) type HttpResponse = (u16, Vec<(&'static str, String)>, Vec<u8>);
 
 /// Serves on loopback for as long as the test runs.
 pub(crate) fn serve(
-    script: impl Fn(&ReceivedRequest) -> Answer + Send + Sync + 'static,
+    script: impl Fn(&ReceivedRequest) -> HttpResponse + Send + Sync + 'static,
 ) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
     let (address, script) = (
@@ -46,7 +46,7 @@ pub(crate) fn serve(
     address
 }
 
-fn exchange(stream: &TcpStream, script: &impl Fn(&ReceivedRequest) -> Answer) -> Option<()> {
+fn exchange(stream: &TcpStream, script: &impl Fn(&ReceivedRequest) -> HttpResponse) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut line = || {
         let mut line = String::new();

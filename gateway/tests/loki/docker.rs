@@ -56,7 +56,7 @@ impl MockContainer {
         bytes
     }
 
-    fn answer(&self, request: &Request) -> Response<Body> {
+    fn respond(&self, request: &Request) -> Response<Body> {
         let (path, query) = (
             request.uri().path(),
             request.uri().query().unwrap_or_default(),
@@ -89,7 +89,7 @@ impl MockContainer {
     fn listen(&self, socket: &Path, tasks: &mut JoinSet<()>) {
         let listener = tokio::net::UnixListener::bind(socket).unwrap();
         let this = self.clone();
-        let router = Router::new().fallback(async move |request: Request| this.answer(&request));
+        let router = Router::new().fallback(async move |request: Request| this.respond(&request));
         tasks.spawn(async move { axum::serve(listener, router).await.unwrap() });
     }
 }

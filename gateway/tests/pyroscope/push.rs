@@ -165,7 +165,7 @@ async fn call(
     let message = framed(compressed, bytes);
     let request = request.body(Full::new(message)).unwrap();
     let answer = sender.send_request(request).await.unwrap();
-    grpc::answer(answer, 1024, None).await
+    grpc::read_response(answer, 1024, None).await
 }
 
 fn framed(compressed: bool, bytes: Vec<u8>) -> Bytes {

@@ -122,7 +122,7 @@ pub(crate) async fn call_over(
 ) -> Result<Bytes, Status> {
     let response = exchange(stream, path, headers, body).await;
     let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
-    grpc::answer(response, 1 << 20, None)
+    grpc::read_response(response, 1 << 20, None)
         .await
         .map(|message| message.bytes)
 }

@@ -74,14 +74,14 @@ pub(crate) struct DecodedRequest {
     pub(crate) metadata: BTreeMap<String, (i32, String)>,
 }
 
-type Judge = Box<dyn Fn(&DecodedRequest) -> ScriptedResponse + Send>;
+type Responder = Box<dyn Fn(&DecodedRequest) -> ScriptedResponse + Send>;
 
 #[derive(Default)]
 struct EndpointState {
     /// The next responses. After these, all requests succeed.
     script: Mutex<VecDeque<ScriptedResponse>>,
     /// An optional function that decides all responses.
-    judge: Mutex<Option<Judge>>,
+    responder: Mutex<Option<Responder>>,
     taken: Mutex<Vec<DecodedRequest>>,
     /// All requests, including rejected ones.
     seen: Mutex<Vec<DecodedRequest>>,
@@ -139,16 +139,16 @@ impl MockEndpoint {
     }
 
     /// Sets the next responses.
-    pub(crate) fn answer(&self, answers: impl IntoIterator<Item = ScriptedResponse>) {
+    pub(crate) fn respond(&self, answers: impl IntoIterator<Item = ScriptedResponse>) {
         self.shared.script.lock().unwrap().extend(answers);
     }
 
     /// Sets the function that decides all further responses.
-    pub(crate) fn judge(
+    pub(crate) fn respond_with(
         &self,
-        judge: impl Fn(&DecodedRequest) -> ScriptedResponse + Send + 'static,
+        responder: impl Fn(&DecodedRequest) -> ScriptedResponse + Send + 'static,
     ) {
-        *self.shared.judge.lock().unwrap() = Some(Box::new(judge));
+        *self.shared.responder.lock().unwrap() = Some(Box::new(responder));
     }
 
     /// Delays each response.
@@ -212,11 +212,11 @@ async fn receive(
     let scripted = shared.script.lock().unwrap().pop_front();
     let judged = || {
         shared
-            .judge
+            .responder
             .lock()
             .unwrap()
             .as_ref()
-            .map(|judge| judge(&taken))
+            .map(|responder| responder(&taken))
     };
     let answer = scripted
         .or_else(judged)

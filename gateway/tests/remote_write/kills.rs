@@ -71,10 +71,10 @@ impl GatewayProcess {
 
 /// Responds as Prometheus does: a request with an out-of-order sample is rejected as a whole. Some
 /// requests are stored but get an error.
-fn judge(endpoint: &MockEndpoint) {
+fn enforce_order(endpoint: &MockEndpoint) {
     let newest: Mutex<HashMap<String, i64>> = Mutex::default();
     let requests = Mutex::new(0_u64);
-    endpoint.judge(move |taken| {
+    endpoint.respond_with(move |taken| {
         let mut newest = newest.lock().unwrap();
         let is_old = taken.arrived.iter().any(|one| {
             let before = newest.get(&one.labels["instance"]);
@@ -104,7 +104,7 @@ async fn acknowledged_samples_survive_kills() {
     let folder = tempfile::tempdir().unwrap();
     let endpoint = MockEndpoint::start().await;
     endpoint.slow(Duration::from_millis(3));
-    judge(&endpoint);
+    enforce_order(&endpoint);
     let receiver = free_address().to_string();
     let mut process = GatewayProcess::start(folder.path(), &receiver, &endpoint.url()).await;
     let mut moment = 0;

@@ -30,7 +30,7 @@ async fn transient_errors_are_retried() {
     for status in [408, 425, 429, 500, 502, 503, 504, 507, 599] {
         let folder = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
-        backend.answer([status, status].map(ScriptedResponse::status));
+        backend.respond([status, status].map(ScriptedResponse::status));
         let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(3, 1)).await;
         backend.until(3).await;
@@ -45,7 +45,7 @@ async fn configuration_errors_keep_samples_queued() {
     for status in [301, 302, 401, 403, 404, 405, 410, 415, 501] {
         let folder = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
-        backend.judge(move |_| ScriptedResponse::status(status));
+        backend.respond_with(move |_| ScriptedResponse::status(status));
         let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(3, 1)).await;
         wait_until(async || !backend.seen().is_empty()).await;
@@ -65,7 +65,7 @@ async fn configuration_errors_keep_samples_queued() {
 async fn component_health_follows_worst_endpoint() {
     let folder = tempfile::tempdir().unwrap();
     let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
-    one.judge(|_| ScriptedResponse::status(401));
+    one.respond_with(|_| ScriptedResponse::status(401));
     let text = endpoint(&one.url(), "") + "\n" + &endpoint(&other.url(), "");
     let gateway = Gateway::start(folder.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
@@ -90,7 +90,7 @@ async fn rejected_series_does_not_affect_others() {
     ] {
         let folder = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
-        backend.judge(move |taken| {
+        backend.respond_with(move |taken| {
             let is_bad = taken
                 .arrived
                 .iter()
@@ -123,7 +123,7 @@ async fn exemplar_error_does_not_hide_rejected_series() {
         let folder = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         // Mimir stores what is valid, and reports only the first error.
-        backend.judge(|request| {
+        backend.respond_with(|request| {
             let errors = request.arrived.iter().filter_map(|one| match one.what {
                 ItemValue::Exemplar { .. } => Some("(err-mimir-exemplar-labels-missing)"),
                 _ if one.labels["instance"] == "host-7" => Some("(err-mimir-label-value-too-long)"),
@@ -156,11 +156,11 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
     let folder = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     // The endpoint stores the samples but returns an error.
-    backend.answer([ScriptedResponse {
+    backend.respond([ScriptedResponse {
         keeps: true,
         ..ScriptedResponse::status(500)
     }]);
-    backend.judge(|taken| {
+    backend.respond_with(|taken| {
         let is_known = taken.arrived.iter().any(|one| one.timestamp == THEN + 1);
         if is_known {
             ScriptedResponse {
@@ -187,7 +187,7 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
 async fn rate_limit_drops_samples_if_retries_are_disabled() {
     let folder = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    backend.answer([ScriptedResponse::status(429)]);
+    backend.respond([ScriptedResponse::status(429)]);
     let text = endpoint(&backend.url(), "retry_on_http_429 = false");
     let gateway = Gateway::start(folder.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
@@ -204,7 +204,7 @@ async fn rate_limit_drops_samples_if_retries_are_disabled() {
 async fn oversized_request_is_split() {
     let folder = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    backend.judge(|taken| match taken.arrived.len() {
+    backend.respond_with(|taken| match taken.arrived.len() {
         0..=10 => ScriptedResponse {
             keeps: true,
             ..ScriptedResponse::status(204)
@@ -248,7 +248,7 @@ async fn samples_above_age_limit_are_dropped() {
 async fn success_status_counts_with_any_content_type() {
     let folder = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    backend.judge(|_| ScriptedResponse {
+    backend.respond_with(|_| ScriptedResponse {
         keeps: true,
         headers: vec![("content-type", "text/html; charset=utf-8".to_owned())],
         ..ScriptedResponse::status(200)
@@ -264,8 +264,8 @@ async fn success_status_counts_with_any_content_type() {
 async fn too_old_after_rate_limit_is_dead_lettered() {
     let folder = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    backend.answer([ScriptedResponse::status(429)]);
-    backend.judge(|_| ScriptedResponse {
+    backend.respond([ScriptedResponse::status(429)]);
+    backend.respond_with(|_| ScriptedResponse {
         body: "its timestamp is too old (err-mimir-sample-timestamp-too-old)",
         ..ScriptedResponse::status(400)
     });

@@ -80,7 +80,7 @@ async fn endpoint_that_ignores_content_type_falls_back_to_v1() {
     // The endpoint returns 204 for a 2.0 request that it did not understand, without written-count
     // headers.
     let backend = MockEndpoint::start().await;
-    backend.answer([ScriptedResponse::status(204)]);
+    backend.respond([ScriptedResponse::status(204)]);
     let more = "protobuf_message = \"io.prometheus.write.v2.Request\"";
     let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), more)).await;
     gateway.send(&scrape(3, 1)).await;
@@ -143,7 +143,7 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
         backend.url()
     );
     let gateway = Gateway::start(folder.path(), &text).await;
-    backend.answer([503, 200, 503].map(|status| ScriptedResponse {
+    backend.respond([503, 200, 503].map(|status| ScriptedResponse {
         keeps: status == 200,
         ..ScriptedResponse::status(status)
     }));
@@ -192,7 +192,7 @@ async fn restart_during_outage_loses_nothing() {
 async fn max_keepalive_time_drops_old_samples() {
     let folder = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    backend.judge(|_| ScriptedResponse::status(503));
+    backend.respond_with(|_| ScriptedResponse::status(503));
     let wal = "wal {\n min_keepalive_time = \"1ms\"\n max_keepalive_time = \"3s\"\n }";
     // A long backoff would let the second scrape expire too.
     let backoff = "queue_config {\n max_backoff = \"100ms\"\n";
@@ -201,7 +201,7 @@ async fn max_keepalive_time_drops_old_samples() {
     gateway.send(&scrape(3, 1)).await;
     let dropped = gateway.drained().await;
     assert_eq!(dropped.values().sum::<u64>(), 3, "{dropped:?}");
-    backend.judge(|_| ScriptedResponse {
+    backend.respond_with(|_| ScriptedResponse {
         keeps: true,
         ..ScriptedResponse::status(204)
     });
@@ -214,7 +214,7 @@ async fn max_keepalive_time_drops_old_samples() {
 async fn each_endpoint_has_its_own_queue() {
     let folder = tempfile::tempdir().unwrap();
     let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
-    other.judge(|_| ScriptedResponse::status(503));
+    other.respond_with(|_| ScriptedResponse::status(503));
     let text = |names: &[(&str, &MockEndpoint)]| -> String {
         let blocks = names
             .iter()
@@ -229,7 +229,7 @@ async fn each_endpoint_has_its_own_queue() {
     assert_eq!(gateway.queue("prometheus.remote_write.out#b/").0, 50);
     gateway.stop().await;
     // The backlog follows the endpoint's name, not its position.
-    other.judge(|_| ScriptedResponse {
+    other.respond_with(|_| ScriptedResponse {
         keeps: true,
         ..ScriptedResponse::status(204)
     });
@@ -244,7 +244,7 @@ async fn each_endpoint_has_its_own_queue() {
 async fn backlog_survives_endpoint_changes() {
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (MockEndpoint::start().await, MockEndpoint::start().await);
-    first.judge(|_| ScriptedResponse::status(503));
+    first.respond_with(|_| ScriptedResponse::status(503));
     let (one, two) = (endpoint(&first.url(), ""), endpoint(&second.url(), ""));
     let gateway = Gateway::start(folder.path(), &one).await;
     gateway.send(&scrape(10, 1)).await;
@@ -254,7 +254,7 @@ async fn backlog_survives_endpoint_changes() {
     gateway.send(&scrape(10, 2)).await;
     second.until(10).await;
     gateway.stop().await;
-    first.judge(|_| ScriptedResponse {
+    first.respond_with(|_| ScriptedResponse {
         keeps: true,
         ..ScriptedResponse::status(204)
     });
@@ -262,7 +262,7 @@ async fn backlog_survives_endpoint_changes() {
     let arrived = first.until(20).await;
     assert_eq!(times(&arrived, "host-3"), [1, 2]);
     // The first endpoint is removed. Its backlog goes to its replacement, before newer samples.
-    first.judge(|_| ScriptedResponse::status(503));
+    first.respond_with(|_| ScriptedResponse::status(503));
     gateway.send(&scrape(10, 3)).await;
     second.until(20).await;
     gateway.stop().await;
@@ -292,7 +292,7 @@ async fn unnamed_endpoint_is_identified_by_url() {
 async fn endpoint_metrics_are_exposed() {
     let folder = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    backend.answer([ScriptedResponse::status(503)]);
+    backend.respond([ScriptedResponse::status(503)]);
     let text = endpoint(
         &backend.url(),
         "name = \"mimir\"\n send_native_histograms = true",

@@ -89,7 +89,7 @@ async fn serve(relay: Arc<TcpRelay>, listener: TcpListener) {
         let relay = Arc::clone(&relay);
         let service = service_fn(move |request| {
             let relay = Arc::clone(&relay);
-            async move { Ok::<_, Infallible>(relay.answer(request).await) }
+            async move { Ok::<_, Infallible>(relay.respond(request).await) }
         });
         tokio::spawn(async move {
             let server = auto::Builder::new(TokioExecutor::new());
@@ -100,7 +100,7 @@ async fn serve(relay: Arc<TcpRelay>, listener: TcpListener) {
 }
 
 impl TcpRelay {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
         let grpc = request
             .headers()
             .get("content-type")

@@ -87,7 +87,7 @@ impl MockTargets {
         (0..self.asked.len()).map(|number| (format!("/{number}"), format!("target-{number}")))
     }
 
-    fn answer(&self, request: &Request<Incoming>, by: IpAddr) -> Response<Full<Bytes>> {
+    fn respond(&self, request: &Request<Incoming>, by: IpAddr) -> Response<Full<Bytes>> {
         let number = request.uri().path().strip_prefix('/');
         let number = number.and_then(|number| number.parse::<usize>().ok());
         let asked = number.and_then(|number| self.asked.get(number));
@@ -142,7 +142,7 @@ async fn serve(listener: TcpListener, targets: Arc<MockTargets>) {
         };
         let targets = Arc::clone(&targets);
         let service = service_fn(move |request| {
-            let response = targets.answer(&request, from.ip());
+            let response = targets.respond(&request, from.ip());
             async move { Ok::<_, Infallible>(response) }
         });
         tokio::spawn(async move {

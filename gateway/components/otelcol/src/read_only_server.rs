@@ -7,7 +7,7 @@ use engine::{
     graph::{ComponentContext, ComponentError},
     net::{
         ListenAddress, ServerConfig,
-        response::{Answer, plain, refuse},
+        response::{HttpResponse, plain, refuse},
         server::{HttpVersions, ServerLimits},
     },
 };
@@ -21,7 +21,7 @@ use crate::{AuthHandler, ServerTlsBlock, receiver::ClientIdentifier};
 
 /// Responds to authenticated requests.
 pub(crate) trait ReadHandler: Send + Sync + 'static {
-    fn respond(&self, head: &Parts) -> impl Future<Output = Answer> + Send;
+    fn respond(&self, head: &Parts) -> impl Future<Output = HttpResponse> + Send;
 }
 
 /// Arguments of a read-only HTTP server.
@@ -59,7 +59,7 @@ pub(crate) fn check_endpoint(endpoint: &str) -> Result<(), ArgumentError> {
 }
 
 /// The response for any path other than `served`.
-pub(crate) fn not_found(served: &str) -> Answer {
+pub(crate) fn not_found(served: &str) -> HttpResponse {
     plain(
         StatusCode::NOT_FOUND,
         format!("not found; this port serves {served}\n"),
@@ -146,7 +146,11 @@ fn header((name, value): (&String, &String)) -> Option<(HeaderName, HeaderValue)
     Some((name.parse().ok()?, value.parse().ok()?))
 }
 
-async fn respond(handler: &impl ReadHandler, clients: &ClientIdentifier, head: &Parts) -> Answer {
+async fn respond(
+    handler: &impl ReadHandler,
+    clients: &ClientIdentifier,
+    head: &Parts,
+) -> HttpResponse {
     if let Err(refusal) = clients.identify_headers(&head.headers).await {
         return refuse(&refusal);
     }

@@ -92,7 +92,7 @@ impl graph::Component for Component {
             .transpose();
         let tls = tls.context("tls")?;
         Ok(Self {
-            hold: ctx.services().gate().hold(),
+            hold: ctx.services().admin_auth().hold(),
             tls: tls.map(Arc::new),
             lock: arguments.auth.and_then(AdminAuthBlock::lock).map(Arc::new),
         })

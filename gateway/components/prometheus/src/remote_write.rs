@@ -265,7 +265,7 @@ impl Component {
         loop {
             timer.tick().await;
             self.input.update_active_series();
-            let queues = self.ctx.services().log().queues();
+            let queues = self.ctx.services().wal().queues();
             for endpoint in self.endpoints() {
                 let name = endpoint.sender.name();
                 let own = queues.iter().filter(|queue| {

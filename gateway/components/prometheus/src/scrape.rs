@@ -386,7 +386,7 @@ impl graph::Component for Component {
             let handoff_inbox = Arc::new(HandoffInbox(kept.letters.clone()));
             self.ctx
                 .services()
-                .tier()
+                .cluster()
                 .register_handler(self.ctx.id(), handoff_inbox)
         });
         schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;

@@ -277,7 +277,7 @@ impl ClusterNode {
     }
 
     /// The cluster's name, or an empty string without a cluster.
-    pub fn cluster(&self) -> &str {
+    pub fn cluster_name(&self) -> &str {
         self.node.as_ref().map_or("", |node| &node.shared.name)
     }
 
@@ -484,7 +484,7 @@ impl ClusterNode {
     }
 
     /// The cluster's status, or `None` without a cluster.
-    pub fn standing(&self) -> Option<ClusterStatus> {
+    pub fn status(&self) -> Option<ClusterStatus> {
         let shared = &self.node.as_ref()?.shared;
         Some(ClusterStatus::new(
             &shared.name,

@@ -316,7 +316,7 @@ pub(super) struct PeerServer {
 // === impl PeerServer ===
 
 impl grpc_server::GrpcMethodService for PeerServer {
-    async fn answer(&self, call: &mut grpc_server::IncomingCall) -> Response<GrpcResponseBody> {
+    async fn respond(&self, call: &mut grpc_server::IncomingCall) -> Response<GrpcResponseBody> {
         if call.head.method != Method::POST || call.head.uri.path() != METHOD {
             let mut response = Response::new(GrpcResponseBody::default());
             *response.status_mut() = StatusCode::NOT_FOUND;

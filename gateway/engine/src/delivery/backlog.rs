@@ -163,7 +163,7 @@ impl InputBacklog {
     /// Opens the queues of earlier runs. If there are many, the empty ones are removed instead, so that
     /// tenants that are gone do not count against the limit.
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
-        let queues = self.ctx.services().log().queues();
+        let queues = self.ctx.services().wal().queues();
         let own = queues.iter().filter_map(|stats| {
             let (component, key) = QueueKey::parse(&stats.name)?;
             (component == &**self.ctx.id()).then_some((key, stats))
@@ -190,7 +190,7 @@ impl InputBacklog {
             return Ok(queue.clone());
         }
         let _opening = self.opening.read().await;
-        let log = self.ctx.services().log().clone();
+        let log = self.ctx.services().wal().clone();
         let name = key.queue_name(self.ctx.id(), QueueLocation::First);
         // Creating a queue blocks on an fsync.
         let opened = tokio::task::spawn_blocking(move || {
@@ -273,7 +273,7 @@ impl InputBacklog {
             tenant: tenant.clone(),
         };
         let queue = self.lock().get(&key).cloned();
-        let log = self.ctx.services().log();
+        let log = self.ctx.services().wal();
         let find = || log.find_queue(&key.queue_name(self.ctx.id(), QueueLocation::First));
         queue
             .or_else(find)

@@ -221,7 +221,7 @@ impl DeliveryVerdict {
     }
 
     /// Whether the backend processed the request.
-    pub(super) fn is_answer(&self) -> bool {
+    pub(super) fn has_response(&self) -> bool {
         !matches!(
             self,
             Self::Retry { .. }
@@ -325,7 +325,7 @@ impl DeliveryVerdict {
     }
 
     /// An attempt that may have stored the data, but got no response.
-    pub fn unanswered(message: impl Into<String>) -> Self {
+    pub fn no_response(message: impl Into<String>) -> Self {
         let (after, message) = (None, message.into());
         Self::Unanswered { after, message }
     }

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use tracing::{Instrument, Span, debug_span};
 
-use super::repeat;
+use super::dedup;
 use crate::{
     batch::{
         Batch, CommitEffects, Consumer, DroppedItems, Payload, QueueKey, Refusal, RefusalKind,
@@ -183,7 +183,7 @@ impl Intake {
         // A batch that moves a read position is new, even if its bytes repeat.
         let may_repeat = self.counts_in_ledger && counts.is_empty();
         let key = if self.services.remembers_requests() && may_repeat {
-            repeat::key(&self.component, &batch)
+            dedup::key(&self.component, &batch)
         } else {
             None
         };
@@ -403,7 +403,7 @@ impl Intake {
         counts: Vec<(wal::PersistentCounter, u64)>,
         shares: bool,
     ) -> Result<wal::Committed, wal::CommitError> {
-        let log = self.services.log();
+        let log = self.services.wal();
         match key {
             key if shares => log.commit_sharing(key, appends, counts).await,
             Some(key) => log.commit_once(key, appends, counts).await,

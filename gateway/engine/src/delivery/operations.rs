@@ -151,11 +151,11 @@ impl QueueAdmin {
 
     /// The selected queues, sorted by destination, signal and tenant.
     pub fn list(&self, selector: &QueueSelector) -> Vec<QueueContents> {
-        let queues = self.services.log().queues().into_iter();
+        let queues = self.services.wal().queues().into_iter();
         let selected = queues.filter_map(|stats| {
             let (destination, key) = QueueKey::parse(&stats.name)?;
             let destination = destination.to_owned();
-            let end = self.services.log().find_queue(&stats.name)?.end();
+            let end = self.services.wal().find_queue(&stats.name)?.end();
             selector
                 .matches(&destination, &key)
                 .then_some(QueueContents {
@@ -302,7 +302,7 @@ impl QueueAdmin {
     async fn commit(&self, appends: Vec<wal::Append>) -> Result<(), wal::CommitError> {
         let deadline = Instant::now() + FULL_TARGET_TIMEOUT;
         loop {
-            match self.services.log().commit(appends.clone()).await {
+            match self.services.wal().commit(appends.clone()).await {
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
                     tokio::time::sleep(FULL_TARGET_POLL).await;
                 }
@@ -341,7 +341,7 @@ impl QueueAdmin {
         let places = [QueueLocation::First, QueueLocation::Second].into_iter();
         let names = places.map(|place| contents.key.queue_name(&contents.destination, place));
         let mut queues: Vec<_> = names
-            .filter_map(|name| self.services.log().find_queue(&name))
+            .filter_map(|name| self.services.wal().find_queue(&name))
             .collect();
         queues.sort_by_cached_key(wal::Queue::oldest);
         queues
@@ -350,7 +350,7 @@ impl QueueAdmin {
     /// Opens a target queue, and makes its destination read it.
     async fn open(&self, destination: &str, key: &QueueKey) -> Result<wal::Queue, wal::Error> {
         let (log, name) = (
-            self.services.log().clone(),
+            self.services.wal().clone(),
             key.queue_name(destination, QueueLocation::First),
         );
         let open = move || match log.find_queue(&name) {

@@ -97,7 +97,7 @@ impl QueueSlot {
         if !self.pair.wants_split(self.place) {
             return;
         }
-        let (log, pair, place) = (ctx.services().log().clone(), self.pair.clone(), self.place);
+        let (log, pair, place) = (ctx.services().wal().clone(), self.pair.clone(), self.place);
         let split = tokio::task::spawn_blocking(move || pair.split(&log, place)).await;
         let (component, key) = (ctx.id(), &self.pair.key);
         match split {

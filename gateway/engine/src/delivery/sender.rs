@@ -115,7 +115,7 @@ impl QueueSender {
         let reserve = |_| {
             self.ctx
                 .services()
-                .log()
+                .wal()
                 .reserve_share(wal::Pool::Destination(self.name()))
         };
         let _share = self.settings.queue.as_ref().map(reserve);
@@ -187,12 +187,12 @@ impl QueueSender {
 
     /// The destination's name: the component ID, followed by `#NAME` if it has several endpoints.
     pub fn name(&self) -> Arc<str> {
-        self.name.get(self.ctx.services().log())
+        self.name.get(self.ctx.services().wal())
     }
 
     /// Opens the queues of earlier runs, and those inherited from a removed endpoint.
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
-        let (log, name) = (self.ctx.services().log(), self.name());
+        let (log, name) = (self.ctx.services().wal(), self.name());
         for stats in log.iter_queues() {
             let Some((owner, key)) = QueueKey::parse(&stats.name) else {
                 continue;
@@ -225,7 +225,7 @@ impl QueueSender {
         if let Some(pair) = lock(&self.queues).get(&of) {
             return Ok(pair.clone());
         }
-        let log = self.ctx.services().log().clone();
+        let log = self.ctx.services().wal().clone();
         let payload_format = PayloadFormat::of(self.family, key.signal);
         let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());
         let (name, key) = of.clone();
@@ -372,10 +372,10 @@ impl QueueSender {
             attempt: 0,
         };
         let verdict = self.destination.send(request).await;
-        self.answer(verdict, signal, items, &tenant)
+        self.respond(verdict, signal, items, &tenant)
     }
 
-    fn answer(
+    fn respond(
         &self,
         verdict: DeliveryVerdict,
         signal: Signal,

@@ -267,7 +267,7 @@ impl DeliveryFixture {
     fn stats(&self, tenant: &str) -> wal::QueueStats {
         let name = format!("otelcol.exporter.otlp.x/logs/{tenant}");
         let second = format!("second-queue/{name}");
-        let all = self.services.log().queues();
+        let all = self.services.wal().queues();
         let mut found = all.into_iter().filter(|stats| {
             assert!(stats.balances(), "{stats:?}");
             stats.name == name || stats.name == second
@@ -295,7 +295,7 @@ impl DeliveryFixture {
         if let Some(running) = self.running.take() {
             running.await.unwrap().unwrap();
         }
-        self.services.log().clone().close();
+        self.services.wal().clone().close();
         self.folder
     }
 }
@@ -539,7 +539,7 @@ async fn only_invalid_items_become_dead_letters_and_replay_once() {
         backend.attempts().len()
     );
 
-    let letters = DeadLetters::new(rig.services.log().clone());
+    let letters = DeadLetters::new(rig.services.wal().clone());
     let all = DeadLetterSelection::default();
     let kept = letters.list(&all).await.unwrap();
     assert_eq!(
@@ -561,7 +561,7 @@ async fn only_invalid_items_become_dead_letters_and_replay_once() {
     let backend = ScriptedBackend::answering([]);
     let mut rig = DeliveryFixture::in_folder(folder, &backend, gzip);
     rig.run();
-    let letters = DeadLetters::new(rig.services.log().clone());
+    let letters = DeadLetters::new(rig.services.wal().clone());
     let other = DeadLetterSelection {
         tenant: Some("b".to_owned()),
         ..DeadLetterSelection::default()
@@ -603,7 +603,7 @@ async fn removed_dead_letters_stay_removed() {
     }
     rig.run();
     rig.drained("a").await;
-    let letters = DeadLetters::new(rig.services.log().clone());
+    let letters = DeadLetters::new(rig.services.wal().clone());
     let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
     let ids: Vec<_> = kept[0].letters.iter().map(DeadLetter::id).collect();
     assert_eq!(ids.len(), 6);
@@ -618,7 +618,7 @@ async fn removed_dead_letters_stay_removed() {
     assert_eq!(letters.remove(&some).await.unwrap(), moved);
     let folder = rig.end().await;
     let rig = DeliveryFixture::in_folder(folder, &backend, settings());
-    let letters = DeadLetters::new(rig.services.log().clone());
+    let letters = DeadLetters::new(rig.services.wal().clone());
     let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
     let mut left: Vec<_> = kept[0].letters.iter().map(DeadLetter::id).collect();
     let mut expected = [&ids[0], &ids[2], &ids[3], &ids[5]].map(String::clone);
@@ -661,7 +661,7 @@ fn throttled_stream_does_not_delay_others() {
         // Once on the main path and once off it.
         let backend = ScriptedBackend::answering([throttled(), throttled()]);
         let mut rig = DeliveryFixture::new(&backend, settings());
-        clock::wait_for(rig.services.log());
+        clock::wait_for(rig.services.wal());
         rig.run();
         rig.submit("", logs([1, 2]), 2).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -896,7 +896,7 @@ fn log_backlog_is_sent_concurrently_only_if_its_timestamps_are_close() {
                 rig.submit("a", logs([time]), 1).await.unwrap();
             }
             let mut rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings);
-            clock::wait_for(rig.services.log());
+            clock::wait_for(rig.services.wal());
             rig.run();
             assert_eq!(rig.drained("a").await.delivered, 8);
             assert_eq!(backend.under_way_max.load(Ordering::Relaxed), concurrency);

@@ -200,11 +200,11 @@ impl CountedService {
     }
 }
 
-type Answer = Result<Response<CountedBody>, Infallible>;
+type HttpResponse = Result<Response<CountedBody>, Infallible>;
 
 type Counting = future::Map<
     future::Join<BoxFuture<'static, Response<AnyBody>>, future::Ready<InFlightGuard>>,
-    fn((Response<AnyBody>, InFlightGuard)) -> Answer,
+    fn((Response<AnyBody>, InFlightGuard)) -> HttpResponse,
 >;
 
 impl Service<Request<Incoming>> for CountedService {
@@ -222,7 +222,7 @@ impl Service<Request<Incoming>> for CountedService {
         let is_http1 = request.version() <= Version::HTTP_11;
         self.activity.is_http1.store(is_http1, Ordering::Relaxed);
         let in_flight = future::ready(self.activity.begin());
-        let answer = self.service.answer(request);
+        let answer = self.service.respond(request);
         future::join(answer, in_flight).map(|(mut response, in_flight)| {
             if in_flight.0.is_expired.load(Ordering::Relaxed) {
                 let close = HeaderValue::from_static("close");

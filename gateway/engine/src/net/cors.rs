@@ -136,7 +136,7 @@ struct CorsService {
 }
 
 impl AnyService for CorsService {
-    fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
+    fn respond(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
         let is_options = request.method() == Method::OPTIONS;
         // tower-http treats every OPTIONS request as a preflight, but Splunk HEC has its own.
         if is_options
@@ -144,10 +144,10 @@ impl AnyService for CorsService {
                 .headers()
                 .contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         {
-            return self.inner.answer(request);
+            return self.inner.respond(request);
         }
         let inner = self.inner.clone();
-        let inner = service_fn(move |request| inner.answer(request).map(Ok::<_, Infallible>));
+        let inner = service_fn(move |request| inner.respond(request).map(Ok::<_, Infallible>));
         let response = self.layer.layer(inner).oneshot(request);
         Box::pin(response.map(move |Ok(mut response)| {
             if is_options {

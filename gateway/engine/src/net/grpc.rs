@@ -383,7 +383,7 @@ pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, GrpcError> {
 /// # Errors
 /// The server's status, or the one that gRPC derives from the HTTP status. An incomplete response
 /// is `UNAVAILABLE`.
-pub async fn answer<B: Body<Data = Bytes> + Unpin>(
+pub async fn read_response<B: Body<Data = Bytes> + Unpin>(
     response: Response<B>,
     limit: u64,
     timeout: Option<Duration>,
@@ -608,7 +608,7 @@ mod tests {
         let mut head = Response::new(());
         change(&mut head);
         let response = head.map(|()| FrameBody(frames.into()));
-        match answer(response, 1024, None).await {
+        match read_response(response, 1024, None).await {
             Ok(message) => (Code::Ok, message.bytes),
             Err(status) => (status.code(), Bytes::new()),
         }
@@ -671,9 +671,11 @@ mod tests {
             compressed: false,
             bytes: Bytes::from_static(b"ab"),
         });
-        let read = answer(succeed(framed), 1024, None).await.unwrap();
+        let read = read_response(succeed(framed), 1024, None).await.unwrap();
         assert_eq!(&read.bytes[..], b"ab");
-        let refused = answer(refuse(invalid("no")), 1024, None).await.unwrap_err();
+        let refused = read_response(refuse(invalid("no")), 1024, None)
+            .await
+            .unwrap_err();
         assert_eq!(
             (refused.code(), refused.message()),
             (Code::InvalidArgument, "no")

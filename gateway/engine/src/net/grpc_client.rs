@@ -154,7 +154,7 @@ impl GrpcChannel {
             hand_overs += 1;
         };
         let encoding = response.headers().get(grpc::ENCODING).cloned();
-        let answer = grpc::answer(response, RESPONSE_BYTES_MAX as u64, None).await;
+        let answer = grpc::read_response(response, RESPONSE_BYTES_MAX as u64, None).await;
         attempt.answered();
         let status = answer.as_ref().err().map(Status::code);
         lease

@@ -52,7 +52,7 @@ impl<S> GrpcHealthService<S> {
 }
 
 impl<S: GrpcMethodService> GrpcMethodService for GrpcHealthService<S> {
-    async fn answer(&self, call: &mut IncomingCall) -> http::Response<GrpcResponseBody> {
+    async fn respond(&self, call: &mut IncomingCall) -> http::Response<GrpcResponseBody> {
         if call.head.uri.path().starts_with("/grpc.health.v1.Health/")
             && grpc::is_grpc(&call.head.headers)
         {
@@ -60,7 +60,7 @@ impl<S: GrpcMethodService> GrpcMethodService for GrpcHealthService<S> {
             let response = Box::pin(respond(self.server.clone(), call)).await;
             return response.unwrap_or_else(grpc::refuse);
         }
-        self.inner.answer(call).await
+        self.inner.respond(call).await
     }
 }
 

@@ -39,7 +39,7 @@ use super::{
 /// The methods of a server.
 pub trait GrpcMethodService: Send + Sync + 'static {
     /// Handles a call. The future is dropped if the client cancels.
-    fn answer(
+    fn respond(
         &self,
         call: &mut IncomingCall,
     ) -> impl Future<Output = Response<GrpcResponseBody>> + Send;
@@ -110,7 +110,7 @@ impl<S: GrpcMethodService> ErasedGrpcService for S {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let response = {
-                let mut answer = pin!(self.answer(&mut call));
+                let mut answer = pin!(self.respond(&mut call));
                 // Reset streams do not count towards the stream limit, so their work must be cancelled.
                 poll_fn(|context| match answer.as_mut().poll(context) {
                     Poll::Ready(response) => Poll::Ready(Some(response)),

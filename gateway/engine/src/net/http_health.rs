@@ -20,14 +20,14 @@ pub(super) struct HttpHealthService {
 }
 
 impl AnyService for HttpHealthService {
-    fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
+    fn respond(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
         // HAProxy probes with OPTIONS by default.
         let is_probe = matches!(
             *request.method(),
             Method::GET | Method::HEAD | Method::OPTIONS
         );
         if !is_probe || request.uri().path() != "/-/ready" {
-            return self.inner.answer(request);
+            return self.inner.respond(request);
         }
         let response = if self.shutdown.is_cancelled() {
             plain(StatusCode::SERVICE_UNAVAILABLE, "shutting down")

@@ -34,10 +34,10 @@ pub async fn within<T>(
 }
 
 /// A response with a complete body.
-pub type Answer = Response<Full<Bytes>>;
+pub type HttpResponse = Response<Full<Bytes>>;
 
 /// Builds a plain text response.
-pub fn plain(status: StatusCode, text: impl Into<Bytes>) -> Answer {
+pub fn plain(status: StatusCode, text: impl Into<Bytes>) -> HttpResponse {
     let mut answer = Response::new(Full::new(text.into()));
     *answer.status_mut() = status;
     let kind = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -46,7 +46,7 @@ pub fn plain(status: StatusCode, text: impl Into<Bytes>) -> Answer {
 }
 
 /// The 405 response for methods other than POST.
-pub fn only_post() -> Answer {
+pub fn only_post() -> HttpResponse {
     let mut answer = plain(StatusCode::METHOD_NOT_ALLOWED, "only POST is allowed\n");
     let headers = answer.headers_mut();
     headers.insert(ALLOW, HeaderValue::from_static("POST"));
@@ -54,7 +54,7 @@ pub fn only_post() -> Answer {
 }
 
 /// Converts a refusal to a response. Retryable refusals get 429 or 503, with `Retry-After`.
-pub fn refuse(refusal: &Refusal) -> Answer {
+pub fn refuse(refusal: &Refusal) -> HttpResponse {
     let status = match refusal.kind {
         RefusalKind::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
         RefusalKind::Throttled { .. } => StatusCode::TOO_MANY_REQUESTS,
@@ -69,7 +69,7 @@ pub fn refuse(refusal: &Refusal) -> Answer {
 }
 
 /// Adds `Retry-After` if the refusal is retryable.
-pub fn delay(answer: &mut Answer, refusal: &Refusal) {
+pub fn delay(answer: &mut HttpResponse, refusal: &Refusal) {
     if let RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after } =
         refusal.kind
     {

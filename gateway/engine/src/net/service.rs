@@ -20,7 +20,7 @@ pub(super) type AnyBody = UnsyncBoxBody<Bytes, AnyError>;
 /// A type-erased HTTP service.
 pub(super) trait AnyService: Send + Sync {
     /// Handles a request.
-    fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>>;
+    fn respond(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>>;
 }
 
 /// Adapts a tower service to [`AnyService`].
@@ -34,7 +34,7 @@ where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<AnyError>,
 {
-    fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
+    fn respond(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
         let answer = self.0.clone().oneshot(request);
         answer
             .map(|Ok(response)| response.map(|body| body.map_err(Into::into).boxed_unsync()))

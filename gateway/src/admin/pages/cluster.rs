@@ -20,21 +20,21 @@ pub(super) struct SearchQuery {
 }
 
 pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) -> Response {
-    let standing = visit.app.services().tier().standing();
-    let mut cluster = standing.map(cluster);
+    let cluster_status = visit.app.services().cluster().status();
+    let mut cluster = cluster_status.map(cluster);
     if let Some(cluster) = &mut cluster {
         cluster.sought = seek(&visit.app, search.q.trim()).await;
     }
-    visit.answer(ClusterPage::render(cluster.as_ref(), &visit.frame))
+    visit.respond(ClusterPage::render(cluster.as_ref(), &visit.frame))
 }
 
-fn cluster(standing: ClusterStatus) -> ClusterPage {
+fn cluster(cluster_status: ClusterStatus) -> ClusterPage {
     ClusterPage {
-        faults: faults(&standing),
-        remarks: remarks(&standing),
-        name: standing.cluster,
-        members: standing.peers.into_iter().map(member).collect(),
-        missing: standing.missing,
+        faults: faults(&cluster_status),
+        remarks: remarks(&cluster_status),
+        name: cluster_status.cluster,
+        members: cluster_status.peers.into_iter().map(member).collect(),
+        missing: cluster_status.missing,
         sought: OwnerQuery::default(),
     }
 }
@@ -69,7 +69,7 @@ async fn seek(app: &App, query: &str) -> OwnerQuery {
 
 /// Returns the owner of a trace, or `None` without a cluster.
 pub(super) fn owned(app: &App, id: &TraceId) -> Option<TraceOwner> {
-    let ownership = app.services().tier().ownership(RingKey::of(id))?;
+    let ownership = app.services().cluster().ownership(RingKey::of(id))?;
     Some(TraceOwner {
         now: ownership.now,
         before: ownership.before,
@@ -77,39 +77,39 @@ pub(super) fn owned(app: &App, id: &TraceId) -> Option<TraceOwner> {
 }
 
 /// Problems that need an operator's attention.
-fn faults(standing: &ClusterStatus) -> Vec<String> {
+fn faults(cluster_status: &ClusterStatus) -> Vec<String> {
     let told = [
         (
-            standing.superseded,
+            cluster_status.superseded,
             "Another process started with this node's name and took over its data ownership.",
         ),
         (
-            !standing.admitted,
+            !cluster_status.admitted,
             "The cluster has too few nodes for clustered components to run \
              (--cluster.wait-for-size).",
         ),
         (
-            standing.minority,
+            cluster_status.minority,
             "This node sees at most half of the known members: the network may be partitioned.",
         ),
         (
-            standing.left_out > 0,
+            cluster_status.left_out > 0,
             "The cluster exceeds the maximum number of members; some are assigned no work.",
         ),
     ];
     let told = told.into_iter().filter(|(is_so, _)| *is_so);
     let told = told.map(|(_, fault)| fault.to_owned());
-    let conflicts = standing.conflicts.iter();
+    let conflicts = cluster_status.conflicts.iter();
     let conflicts = conflicts.map(|name| format!("Several live members are named {name}."));
-    let gossip = standing.gossip_fault.iter();
+    let gossip = cluster_status.gossip_fault.iter();
     let gossip =
         gossip.map(|fault| format!("This node receives no gossip from other members: {fault}"));
     told.chain(conflicts).chain(gossip).collect()
 }
 
 /// Conditions that are normal during a rollout, or if nodes differ on purpose.
-fn remarks(standing: &ClusterStatus) -> Vec<String> {
-    match standing.configurations.len() {
+fn remarks(cluster_status: &ClusterStatus) -> Vec<String> {
+    match cluster_status.configurations.len() {
         0 | 1 => Vec::new(),
         many => vec![format!(
             "Members run {many} different configurations. This is expected during a rollout."

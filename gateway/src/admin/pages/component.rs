@@ -78,7 +78,7 @@ pub(super) async fn page(
         can_be_watched: view.can_be_watched,
         can_be_tried: App::can_be_tried(&view.name),
     };
-    visit.answer(details.render(&visit.frame))
+    visit.respond(details.render(&visit.frame))
 }
 
 /// Shows the reference of a component type.
@@ -87,7 +87,7 @@ pub(super) async fn reference_page(visit: PageRequest, Path(name): Path<String>)
         return visit.missing("No component type has this name.");
     };
     let text = reference::terminal::plain_text(&reference::component(definition));
-    visit.answer(visit.frame.reference(&name, &text))
+    visit.respond(visit.frame.reference(&name, &text))
 }
 
 /// Omits the exits of earlier instances, which were replaced because their arguments changed.

@@ -61,7 +61,7 @@ pub(super) async fn page(
         order: selection.sort,
     };
     let nodes = query_selected(&visit.app, &query, &mut selection).await;
-    visit.answer(merge(nodes.into_values().collect(), selection).render(&visit.frame))
+    visit.respond(merge(nodes.into_values().collect(), selection).render(&visit.frame))
 }
 
 /// Returns this node's rows for the last `seconds`.

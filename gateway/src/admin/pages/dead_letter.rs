@@ -39,7 +39,7 @@ pub(super) async fn page(visit: PageRequest, Query(query): Query<LetterQuery>) -
         ids: [query.id].into(),
         ..DeadLetterSelection::default()
     };
-    let store = DeadLetters::new(visit.app.services().log().clone());
+    let store = DeadLetters::new(visit.app.services().wal().clone());
     let found = match store.list(&selection).await {
         Ok(found) => found,
         Err(error) => {
@@ -56,7 +56,7 @@ pub(super) async fn page(visit: PageRequest, Query(query): Query<LetterQuery>) -
         Some(text) => text,
         None => NOT_DECODED.to_owned(),
     };
-    visit.answer(
+    visit.respond(
         visit
             .frame
             .dead_letter(&query.component, &redact::text(&letter.words), &text),

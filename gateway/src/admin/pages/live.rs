@@ -73,7 +73,7 @@ async fn draw(
         targets,
         search,
     };
-    visit.answer(live.render(&visit.frame))
+    visit.respond(live.render(&visit.frame))
 }
 
 /// Returns the name of the export in which this type of component has its targets.

@@ -18,7 +18,7 @@ pub(super) async fn page(
     Query(query): Query<QueueQuery>,
 ) -> Result<Response, QueueApiError> {
     let page = forms(&visit, &query)?;
-    Ok(visit.answer(page.render(&visit.frame)))
+    Ok(visit.respond(page.render(&visit.frame)))
 }
 
 /// Shows the data that an operation would affect. It never applies the operation.
@@ -42,7 +42,7 @@ pub(super) async fn plan(
         }
         Err(error) => page.error = Some(error.1),
     }
-    Ok(visit.answer(page.render(&visit.frame)))
+    Ok(visit.respond(page.render(&visit.frame)))
 }
 
 /// Applies an operation and returns to the list of queues.

@@ -91,7 +91,7 @@ pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) 
             page.losses = missing_data::losses(&visit.app);
         }
     }
-    visit.answer(page.render(&visit.frame))
+    visit.respond(page.render(&visit.frame))
 }
 
 /// Returns a file pattern and its component, if the terms match only patterns without files.

@@ -170,9 +170,9 @@ impl FromRequestParts<UiState> for PageRequest {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, window: &UiState) -> Result<Self, Infallible> {
-        let standing = window.app.services().tier().standing();
-        let member = standing.and_then(|standing| {
-            let mut peers = standing.peers.into_iter();
+        let cluster_status = window.app.services().cluster().status();
+        let member = cluster_status.and_then(|cluster_status| {
+            let mut peers = cluster_status.peers.into_iter();
             Some(peers.find(|peer| peer.is_self)?.name)
         });
         Ok(Self {
@@ -192,11 +192,11 @@ impl PageRequest {
     /// Responds with a 404 page.
     fn missing(&self, sentence: &str) -> Response {
         let page = self.frame.missing(sentence);
-        (StatusCode::NOT_FOUND, self.answer(page)).into_response()
+        (StatusCode::NOT_FOUND, self.respond(page)).into_response()
     }
 
     /// Responds with a page.
-    fn answer(&self, page: String) -> Response {
+    fn respond(&self, page: String) -> Response {
         let fresh = [(CACHE_CONTROL, "no-store")];
         (
             fresh,

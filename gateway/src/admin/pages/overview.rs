@@ -42,7 +42,7 @@ pub(super) async fn page(
 ) -> Response {
     let nodes = query_selected(&visit.app, &PeerQuery::Overview, &mut selection).await;
     let overview = cluster_totals::sum(nodes, &visit.frame.node, selection);
-    visit.answer(overview.render(&visit.frame))
+    visit.respond(overview.render(&visit.frame))
 }
 
 /// Collects this node's data for the overview page, which the status API also returns.
@@ -50,15 +50,18 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
     let views = app.components().await;
     let accounts = app.services().ledger().accounts();
     let history = app.services().ledger().history();
-    let standing = app.services().tier().standing();
+    let cluster_status = app.services().cluster().status();
     OverviewPage {
         pipeline_problems: pipeline_problems(app, &views, &accounts),
         targets_down: targets_down(app).await,
         components: views.len(),
-        members: standing.map(|standing| {
+        members: cluster_status.map(|cluster_status| {
             let works = |peer: &&crate::cluster::PeerStatus| peer.state == "participant";
-            let active = standing.peers.iter().filter(works).count();
-            (active, standing.peers.len() + standing.missing.len())
+            let active = cluster_status.peers.iter().filter(works).count();
+            (
+                active,
+                cluster_status.peers.len() + cluster_status.missing.len(),
+            )
         }),
         flows: flows(&history),
         interval: INTERVAL,
@@ -66,7 +69,7 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
         dead_letter_nodes: Vec::new(),
         accounts: destinations(&views, &accounts),
         room: room(app, &history),
-        dead_letters: DeadLetters::new(app.services().log().clone())
+        dead_letters: DeadLetters::new(app.services().wal().clone())
             .items()
             .iter()
             .map(|(_, items)| items)
@@ -90,7 +93,7 @@ fn pipeline_problems(
     let load = load.map(|fault| {
         format!("failed to load the configuration; the previous one is still running: {fault}")
     });
-    let gossip = app.services().tier().gossip_fault();
+    let gossip = app.services().cluster().gossip_fault();
     let gossip =
         gossip.map(|fault| format!("this node receives no gossip from its cluster: {fault}"));
     let mut pipeline_problems: Vec<HealthProblem> = load
@@ -269,7 +272,7 @@ fn flows(history: &[HistorySample]) -> Vec<SignalFlow> {
 
 /// Returns the free WAL space, and how long it would last if nothing were delivered.
 fn room(app: &App, history: &[HistorySample]) -> DiskCapacity {
-    let (owed, free) = app.services().log().room();
+    let (owed, free) = app.services().wal().room();
     let lately = &history[history.len().saturating_sub(RECENT_ROWS + 1)..];
     let rate = match lately {
         [first, .., last] => {

@@ -98,7 +98,7 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQue
         module,
         search: search.q,
     };
-    visit.answer(pipeline.render(&visit.frame))
+    visit.respond(pipeline.render(&visit.frame))
 }
 
 /// Returns the number of targets that each component exports.

@@ -69,7 +69,7 @@ pub(super) async fn page(
         queue.can_be_paused = can_be_paused.contains(&queue.destination) || queue.paused.is_some();
     }
     sort(&mut queues);
-    let letters = DeadLetters::new(services.log().clone());
+    let letters = DeadLetters::new(services.wal().clone());
     let (listed, kept) = match wanted.only {
         Some(_) => (Vec::new(), Vec::new()),
         // Dead letters cannot be listed during a replay or removal. Their count is still shown.
@@ -84,7 +84,7 @@ pub(super) async fn page(
         kept,
         done: wanted.done(),
     };
-    visit.answer(page.render(&visit.frame))
+    visit.respond(page.render(&visit.frame))
 }
 
 /// Sorts by name only, so that the buttons do not move between refreshes.
@@ -162,7 +162,7 @@ pub(super) async fn replay(visit: PageRequest, Query(choice): Query<DeadLetterQu
 }
 
 pub(super) async fn remove(visit: PageRequest, Query(choice): Query<DeadLetterQuery>) -> Response {
-    let letters = DeadLetters::new(visit.app.services().log().clone());
+    let letters = DeadLetters::new(visit.app.services().wal().clone());
     let selection = match choice.explicit_selection() {
         Ok(selection) => selection,
         Err(reason) => return (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),

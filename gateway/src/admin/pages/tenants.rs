@@ -44,5 +44,5 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
         more,
         unreachable_nodes: usage.unreachable_nodes,
     };
-    request.answer(page.render(&request.frame))
+    request.respond(page.render(&request.frame))
 }

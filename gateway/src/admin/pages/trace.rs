@@ -18,7 +18,7 @@ pub(super) async fn find(app: &App, id: &TraceId) -> TraceReport {
     let text = format!("{:032x}", u128::from_be_bytes(*id));
     let PeerResponses { given, silent } =
         peer_queries::query_all::<Vec<findings::TraceFinding>>(app, &PeerQuery::Trace(text)).await;
-    let me = app.services().tier().member().unwrap_or_default();
+    let me = app.services().cluster().member().unwrap_or_default();
     let findings = given.into_iter().flat_map(|(node, findings)| {
         let node = if node == me { String::new() } else { node };
         findings

@@ -69,7 +69,7 @@ pub(super) async fn page(
         is_allowed,
         ..TrialPage::default()
     };
-    visit.answer(trial.render(&visit.frame))
+    visit.respond(trial.render(&visit.frame))
 }
 
 /// Shows the output of the edited block next to that of the running one.
@@ -139,7 +139,7 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
         Err(why) => trial.failure = format!("The trial did not run: {why}."),
     }
     (trial.block, trial.input, trial.tenant) = (after, input, tenant);
-    visit.answer(trial.render(&visit.frame))
+    visit.respond(trial.render(&visit.frame))
 }
 
 /// Returns completions at the cursor position in the edited block.
@@ -156,7 +156,7 @@ pub(super) async fn complete(visit: PageRequest, Path(id): Path<String>, form: B
         replaces: found.replaces,
         all: all.map(offer).collect(),
     };
-    visit.answer(offered.render())
+    visit.respond(offered.render())
 }
 
 fn offer(candidate: CompletionCandidate) -> Completion {

@@ -203,7 +203,7 @@ impl RemoteWriteEndpoint {
                         body: response_body,
                         retries_429: true,
                     };
-                    match answer.judge() {
+                    match answer.classify() {
                         ResponseClass::UnknownMessage { message } => {
                             return Err(self.rejection_error(&message));
                         }

@@ -286,7 +286,7 @@ impl TestHarness {
     /// Reads the new data in an exporter's queue. With several endpoints, it reads the one in the
     /// ID, or else the first.
     async fn read_queued(&mut self, id: &str) -> Result<Vec<Batch>, CommandError> {
-        let log = self.services.log().clone();
+        let log = self.services.wal().clone();
         let queues = log.queues().into_iter();
         let queues: Vec<(String, String, QueueKey, u64)> = queues
             .filter_map(|queue| {
@@ -403,7 +403,7 @@ impl TestHarness {
 
     /// Returns counters that change whenever the graph makes progress.
     fn progress(&self) -> (u64, u64, usize) {
-        let written = self.services.log().written_bytes();
+        let written = self.services.wal().written_bytes();
         let captured = self
             .captured
             .values()
@@ -414,7 +414,7 @@ impl TestHarness {
 
     /// Whether a WAL write is in progress, or a component has not started reading its queue.
     fn is_busy(&self) -> bool {
-        let log = self.services.log();
+        let log = self.services.wal();
         let is_unread = |queue: wal::QueueStats| {
             let owner = QueueKey::parse(&queue.name).map(|(owner, _)| owner);
             let part = owner.and_then(|owner| self.parts.get(owner));

@@ -30,7 +30,7 @@ use crate::{handler::AuthHandler, identity::ClientIdentifier};
 /// Handles a receiver's HTTP requests. `B` is the response body type.
 pub trait HttpRequestHandler<B = Full<Bytes>>: Send + Sync + 'static {
     /// Handles one request.
-    fn answer(&self, head: &Parts, body: Incoming) -> impl Future<Output = Response<B>> + Send;
+    fn respond(&self, head: &Parts, body: Incoming) -> impl Future<Output = Response<B>> + Send;
 
     /// The cross-origin requests that browsers may send.
     fn cors(&self) -> CorsPolicy {
@@ -159,7 +159,7 @@ impl HttpServer {
             async move {
                 let (head, body) = request.into_parts();
                 let (receiver, identification) = &*shared;
-                let mut response = receiver.answer(&head, body).await;
+                let mut response = receiver.respond(&head, body).await;
                 identification.add_challenge(&mut response);
                 Ok::<_, Infallible>(response)
             }

@@ -55,7 +55,7 @@ pub enum HandoffOutcome {
 
 impl LocalShard {
     pub fn new(ctx: &ComponentContext, clustering: Option<&ClusteringBlock>) -> Self {
-        let (tier, component) = (ctx.services().tier(), ctx.id().clone());
+        let (tier, component) = (ctx.services().cluster(), ctx.id().clone());
         let is_clustered = clustering.is_some_and(|clustering| clustering.enabled);
         Self {
             component,

@@ -86,7 +86,7 @@ impl ShardRouter {
         consumer: Arc<dyn Consumer>,
         signals: impl IntoIterator<Item = Signal>,
     ) -> Option<Self> {
-        let cluster = ctx.services().tier();
+        let cluster = ctx.services().cluster();
         cluster.is_clustered().then(|| Self {
             cluster: cluster.clone(),
             format: Arc::new(format),

@@ -110,12 +110,12 @@ async fn receive<S: LineProtocol>(
         )
         .await
         {
-            let answer = reader.answer();
+            let answer = reader.respond();
             let heard = timeout(ANSWER_TIMEOUT, stream.write_all(&answer)).await;
             ends |= !matches!(heard, Ok(Ok(())));
         } else {
             // Closing makes the sender retry, and keeps these acknowledgements from being sent later.
-            ends |= !reader.answer().is_empty();
+            ends |= !reader.respond().is_empty();
         }
         if ends || reader.is_lost() {
             return;

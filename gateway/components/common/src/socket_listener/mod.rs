@@ -60,7 +60,7 @@ pub trait StreamParser: Send {
     fn take(&mut self) -> (Payload, Drops);
 
     /// The acknowledgement to send once all lines returned so far are durable.
-    fn answer(&mut self) -> Vec<u8> {
+    fn respond(&mut self) -> Vec<u8> {
         Vec::new()
     }
 

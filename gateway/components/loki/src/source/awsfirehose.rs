@@ -44,7 +44,7 @@ use engine::{
     net::{
         credential::is_right,
         reservation::RequestReservation,
-        response::{Answer, delay, only_post, plain, refuse},
+        response::{HttpResponse, delay, only_post, plain, refuse},
     },
     relabel::RelabelRules,
 };
@@ -205,7 +205,7 @@ struct CommonAttributes {
 }
 
 impl HttpRequestHandler for FirehoseService {
-    async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
+    async fn respond(&self, head: &Parts, body: Incoming) -> HttpResponse {
         match head.uri.path() {
             "/awsfirehose/api/v1/push" if head.method != Method::POST => return only_post(),
             "/awsfirehose/api/v1/push" => {}
@@ -230,7 +230,7 @@ fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
     value.unwrap_or_default()
 }
 
-fn respond(id: &str, refusal: Option<&Refusal>) -> Answer {
+fn respond(id: &str, refusal: Option<&Refusal>) -> HttpResponse {
     let mut answer = refusal.map_or_else(|| Response::new(Full::default()), refuse);
     let mut body = serde_json::json!({ "requestId": id, "timestamp": now() / 1_000_000 });
     if let Some(refusal) = refusal {

@@ -218,7 +218,7 @@ impl graph::Component for Component {
         let Arguments {
             labels, zone_id, ..
         } = &self.arguments;
-        let log = self.ctx.services().log();
+        let log = self.ctx.services().wal();
         let positions = PositionStore::open(log, self.ctx.id(), ["nanoseconds"]).await?;
         let position = positions.of(xxh3_64(zone_id.as_bytes()).max(1))?;
         let mut labeler = EntryLabeler::with_job(&self.ctx, labels, RelabelRules::default());

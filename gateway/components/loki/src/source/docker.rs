@@ -179,7 +179,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let log = self.ctx.services().log().clone();
+        let log = self.ctx.services().wal().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
         let shared = SharedState {
             positions: PositionStore::open(&log, self.ctx.id(), ["time", "lines"]).await?,

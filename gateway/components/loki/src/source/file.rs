@@ -294,7 +294,7 @@ struct TailerContext {
 
 impl TailerContext {
     async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let places = FilePositions::open(ctx.services().log(), ctx.id()).await?;
+        let places = FilePositions::open(ctx.services().wal(), ctx.id()).await?;
         let archives = arguments.decompression.as_ref();
         let archives = archives.filter(|block| block.enabled);
         let first_run = places.first_run(clock::nanoseconds())?;

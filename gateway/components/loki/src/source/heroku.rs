@@ -38,7 +38,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
     net::{
         reservation::RequestReservation,
-        response::{Answer, only_post, plain, refuse},
+        response::{HttpResponse, only_post, plain, refuse},
     },
     relabel::RelabelRules,
 };
@@ -160,7 +160,7 @@ struct DrainMessage<'m> {
 }
 
 impl HttpRequestHandler for DrainService {
-    async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
+    async fn respond(&self, head: &Parts, body: Incoming) -> HttpResponse {
         match (head.uri.path(), &head.method) {
             ("/healthy", &Method::GET) => return plain(StatusCode::OK, ""),
             ("/heroku/api/v1/drain", &Method::POST) => {}

@@ -161,7 +161,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let log = self.ctx.services().log().clone();
+        let log = self.ctx.services().wal().clone();
         let positions = PositionStore::open(&log, self.ctx.id(), cursor::NAMES).await?;
         let position = positions.of(KEY)?;
         let known = position.get().map(JournalCursor);

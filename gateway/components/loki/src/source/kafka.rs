@@ -355,7 +355,7 @@ impl RecordConverter {
         let Component { arguments, ctx } = component;
         let (labels, rules) = (&arguments.labels, arguments.relabel_rules.clone());
         let names = ["committed", "taken"];
-        let positions = PositionStore::open(ctx.services().log(), ctx.id(), names).await?;
+        let positions = PositionStore::open(ctx.services().wal(), ctx.id(), names).await?;
         Ok(Self {
             ctx: ctx.clone(),
             group: group.to_owned(),

@@ -183,7 +183,7 @@ impl graph::Component for Component {
         let events = EventSource {
             client: arguments.client.access()?.connect(Arc::new(())).await?,
             outlet: SourceOutput::new(&self.ctx, &arguments.forward_to),
-            wal: self.ctx.services().log().clone(),
+            wal: self.ctx.services().wal().clone(),
             instance: self.ctx.id().clone(),
             times: self.times.clone(),
             health: HealthErrors::new(&self.ctx, "watching events"),

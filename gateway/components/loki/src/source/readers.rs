@@ -150,14 +150,14 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let positions = match kept.positions.get() {
             Some(positions) => positions.clone(),
             None => {
-                let opened = PositionStore::open(services.log(), ctx.id(), S::NAMES).await?;
+                let opened = PositionStore::open(services.wal(), ctx.id(), S::NAMES).await?;
                 kept.positions.get_or_init(|| Arc::new(opened)).clone()
             }
         };
         let clustering = clustering.filter(|clustering| clustering.enabled);
         let inbox = clustering.map(|_| {
             let inbox = Arc::new(HandoffInbox(kept.handoffs.clone()));
-            services.tier().register_handler(ctx.id(), inbox)
+            services.cluster().register_handler(ctx.id(), inbox)
         });
         Ok(Self {
             ctx: ctx.clone(),
@@ -345,7 +345,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         };
         let (handoffs, log) = (
             self.kept.handoffs.clone(),
-            self.ctx.services().log().clone(),
+            self.ctx.services().wal().clone(),
         );
         let id = self.ctx.id().clone();
         let position_message = async move {

@@ -151,7 +151,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
-        let log = shared.ctx.services().log();
+        let log = shared.ctx.services().wal();
         let flushed_sequence = log.tally(&format!("counted:{}", queue.name()));
         let flushed_sequence = flushed_sequence.map_err(|error| error.to_string())?;
         let (owed, room) = log.room();

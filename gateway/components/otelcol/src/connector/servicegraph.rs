@@ -160,7 +160,7 @@ impl AggregationArguments for Arguments {
             },
             waiting_max: usize::try_from(self.store.max_items).unwrap_or(usize::MAX),
             wait: self.store.ttl,
-            instance: ctx.services().tier().member(),
+            instance: ctx.services().cluster().member(),
         }
     }
 

@@ -365,7 +365,7 @@ impl AggregationArguments for Arguments {
             scopes: self.include_instrumentation_scope.clone(),
             instance: has_instance
                 .then(|| aggregation::instance::<SpanMetrics>(ctx))
-                .or_else(|| ctx.services().tier().member()),
+                .or_else(|| ctx.services().cluster().member()),
             resource_keys: self.resource_metrics_key_attributes.clone(),
             resources_max: size(self.resource_metrics_cache_size),
             series_max: size(self.aggregation_cardinality_limit),

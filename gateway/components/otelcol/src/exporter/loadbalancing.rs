@@ -364,7 +364,7 @@ impl Component {
             let queues = if present.is_empty() {
                 Vec::new()
             } else {
-                self.ctx.services().log().queues()
+                self.ctx.services().wal().queues()
             };
             for stats in queues {
                 let Some((owner, key)) = QueueKey::parse(&stats.name) else {
@@ -388,7 +388,7 @@ impl Component {
         key: &QueueKey,
         removal: &Removal,
     ) -> Result<(), ComponentError> {
-        let log = self.ctx.services().log().clone();
+        let log = self.ctx.services().wal().clone();
         let Some(queue) = log.find_queue(name) else {
             return Ok(());
         };

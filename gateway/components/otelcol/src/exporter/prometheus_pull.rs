@@ -46,7 +46,7 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, StagedWrites, offload},
     graph::{self, ComponentContext, ComponentError},
     ledger::ItemOutcome,
-    net::response::{Answer, refuse},
+    net::response::{HttpResponse, refuse},
 };
 use http::request::Parts;
 use syntax::ByteSize;
@@ -226,7 +226,7 @@ impl Component {
 }
 
 impl ReadHandler for Component {
-    async fn respond(&self, head: &Parts) -> Answer {
+    async fn respond(&self, head: &Parts) -> HttpResponse {
         if head.uri.path() != "/metrics" {
             return not_found("/metrics");
         }

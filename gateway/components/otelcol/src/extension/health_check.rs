@@ -20,7 +20,7 @@ use std::{
 use common::{ArgumentError, clock};
 use engine::{
     graph::{self, ComponentContext, ComponentError},
-    net::response::{Answer, plain},
+    net::response::{HttpResponse, plain},
 };
 use http::{HeaderValue, StatusCode, header::CONTENT_TYPE, request::Parts};
 use jiff::Timestamp;
@@ -113,7 +113,7 @@ impl graph::Component for Component {
 }
 
 impl ReadHandler for Component {
-    async fn respond(&self, head: &Parts) -> Answer {
+    async fn respond(&self, head: &Parts) -> HttpResponse {
         let (requested, path) = (head.uri.path(), self.arguments.path.as_str());
         let matches = requested == path || path.ends_with('/') && requested.starts_with(path);
         if !matches {

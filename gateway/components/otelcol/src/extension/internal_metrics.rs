@@ -31,7 +31,7 @@ use engine::{
     batch::Signal,
     graph::{self, ComponentContext, ComponentError},
     ledger::LedgerAccount,
-    net::response::{Answer, plain},
+    net::response::{HttpResponse, plain},
     telemetry::{CLASSIC, classic},
 };
 use http::{HeaderValue, StatusCode, header::CONTENT_TYPE, request::Parts};
@@ -242,7 +242,7 @@ impl graph::Component for Component {
 }
 
 impl ReadHandler for Component {
-    async fn respond(&self, head: &Parts) -> Answer {
+    async fn respond(&self, head: &Parts) -> HttpResponse {
         if head.uri.path() != "/metrics" {
             return not_found("/metrics");
         }

@@ -33,7 +33,7 @@ use engine::{
         grpc_health::GrpcHealthService,
         grpc_server::{GrpcMethodService, IncomingCall},
         reservation::RequestReservation,
-        response::{Answer, plain, refuse},
+        response::{HttpResponse, plain, refuse},
         tonic_adapter,
     },
 };
@@ -218,7 +218,7 @@ impl Component {
         let service = tower::service_fn(move |request: Request<Incoming>| {
             let (provider, handler) = (provider.clone(), handler.clone());
             let (head, _) = request.into_parts();
-            async move { Ok::<_, Infallible>(handler.answer(&head, &provider).await) }
+            async move { Ok::<_, Infallible>(handler.respond(&head, &provider).await) }
         });
         let address = ListenAddress::new("tcp", &http.endpoint)?;
         let listener = self.ctx.services().listeners().open(&address).await?;
@@ -275,7 +275,7 @@ struct HttpHandler {
 }
 
 impl HttpHandler {
-    async fn answer(&self, head: &Parts, provider: &StrategyProvider) -> Answer {
+    async fn respond(&self, head: &Parts, provider: &StrategyProvider) -> HttpResponse {
         let headers = &head.headers;
         match self.identification.identify_headers(headers).await {
             Ok(_) => serve_strategy(head, provider).await,
@@ -284,7 +284,7 @@ impl HttpHandler {
     }
 }
 
-async fn serve_strategy(head: &Parts, provider: &StrategyProvider) -> Answer {
+async fn serve_strategy(head: &Parts, provider: &StrategyProvider) -> HttpResponse {
     if head.uri.path() != "/sampling" {
         let text = "not found; strategies are served at /sampling?service=NAME\n";
         return plain(StatusCode::NOT_FOUND, text);
@@ -326,7 +326,7 @@ struct GrpcService {
 }
 
 impl GrpcMethodService for GrpcService {
-    async fn answer(&self, call: &mut IncomingCall) -> Response<GrpcResponseBody> {
+    async fn respond(&self, call: &mut IncomingCall) -> Response<GrpcResponseBody> {
         if !is_grpc(&call.head.headers) {
             let mut response = Response::new(GrpcResponseBody::default());
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;

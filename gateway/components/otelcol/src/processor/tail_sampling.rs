@@ -242,7 +242,7 @@ impl graph::Component for Component {
         self.common.open.store(0, Ordering::Relaxed);
         self.common.tenants.store(0, Ordering::Relaxed);
         let door = self.common.sharing.clone().map(Arc::new);
-        let tier = self.ctx.services().tier();
+        let tier = self.ctx.services().cluster();
         let _open = door.map(|door| tier.register_handler(self.ctx.id(), door));
         let work = |key, queue, stop| {
             let common = self.common.clone();

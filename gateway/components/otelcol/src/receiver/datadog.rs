@@ -37,7 +37,7 @@ mod intake;
 use std::{sync::Arc, time::Duration};
 
 use common::clock;
-use engine::net::response::{Answer, plain, refuse};
+use engine::net::response::{HttpResponse, plain, refuse};
 use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::{Body, Incoming};
 use protos::{
@@ -226,7 +226,11 @@ impl RouteHandler for DatadogHandler {
         &self.ingest
     }
 
-    async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
+    async fn respond(
+        &self,
+        head: &Parts,
+        body: Incoming,
+    ) -> Result<HttpResponse, Box<HttpResponse>> {
         let path = head.uri.path();
         let known = PATHS.iter().find(|(known, ..)| *known == path);
         let Some((_, kind, status, text)) = known else {
@@ -340,7 +344,7 @@ fn tracer(head: &Parts) -> Tracer {
 }
 
 /// Builds a response whose body is JSON or `OK`.
-fn text_response(status: StatusCode, text: impl Into<String>) -> Answer {
+fn text_response(status: StatusCode, text: impl Into<String>) -> HttpResponse {
     let text = text.into();
     let is_json = text.starts_with('{');
     let mut answer = plain(status, text);

@@ -412,7 +412,7 @@ impl FilelogSource {
     }
 
     async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let places = FilePositions::open(ctx.services().log(), ctx.id()).await?;
+        let places = FilePositions::open(ctx.services().wal(), ctx.id()).await?;
         let first_run = places.first_run(clock::nanoseconds())?;
         let outputs = arguments.output.outputs(ctx);
         let pauses = [

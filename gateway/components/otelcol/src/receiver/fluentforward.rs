@@ -367,7 +367,7 @@ impl StreamParser for ForwardConnection {
         (Payload::Otlp(otlp), drops)
     }
 
-    fn answer(&mut self) -> Vec<u8> {
+    fn respond(&mut self) -> Vec<u8> {
         self.translated.shrink_to(0);
         std::mem::take(&mut self.answer)
     }

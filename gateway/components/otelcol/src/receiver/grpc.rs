@@ -175,7 +175,7 @@ impl GrpcService {
 }
 
 impl GrpcMethodService for GrpcService {
-    async fn answer(&self, call: &mut IncomingCall) -> Response<GrpcResponseBody> {
+    async fn respond(&self, call: &mut IncomingCall) -> Response<GrpcResponseBody> {
         let (head, path) = (&call.head, call.head.uri.path());
         if head.method != http::Method::POST || !is_grpc(&head.headers) {
             let mut response = Response::new(GrpcResponseBody::default());

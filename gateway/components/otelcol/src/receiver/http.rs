@@ -11,7 +11,7 @@ use engine::{
     net::{
         body::PacedBodyReader,
         reservation::RequestReservation,
-        response::{Answer, plain},
+        response::{HttpResponse, plain},
     },
 };
 use http::{
@@ -36,23 +36,24 @@ pub(super) trait RouteHandler: Send + Sync + 'static {
     fn ingest(&self) -> &HttpIngest;
 
     /// Handles a request. Both variants of the result are sent as the response.
-    fn answer(
+    fn respond(
         &self,
         head: &Parts,
         body: Incoming,
-    ) -> impl Future<Output = Result<Answer, Box<Answer>>> + Send;
+    ) -> impl Future<Output = Result<HttpResponse, Box<HttpResponse>>> + Send;
 }
 
 /// Builds the service for a receiver's routes.
 pub(super) fn service(
     handler: impl RouteHandler,
-) -> impl Service<Request<Incoming>, Response = Answer, Error = Infallible, Future: Send> + Clone {
+) -> impl Service<Request<Incoming>, Response = HttpResponse, Error = Infallible, Future: Send> + Clone
+{
     let handler = Arc::new(handler);
     tower::service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
         async move {
             let (head, body) = request.into_parts();
-            let answer = handler.answer(&head, body).await;
+            let answer = handler.respond(&head, body).await;
             let mut answer = answer.unwrap_or_else(|answer| *answer);
             handler.ingest().identification.add_challenge(&mut answer);
             Ok(answer)
@@ -126,11 +127,11 @@ impl HttpIngest {
     }
 
     /// Handles a request with `route`, and adds the authentication challenge to a refusal.
-    pub(super) async fn answer<B>(
+    pub(super) async fn respond<B>(
         &self,
         request: Request<B>,
-        route: impl AsyncFnOnce(&Parts, B) -> Answer,
-    ) -> Answer {
+        route: impl AsyncFnOnce(&Parts, B) -> HttpResponse,
+    ) -> HttpResponse {
         let (head, body) = request.into_parts();
         let mut answer = route(&head, body).await;
         self.identification.add_challenge(&mut answer);
@@ -229,7 +230,7 @@ impl HttpIngest {
     ///
     /// # Errors
     /// A 415 response if the encoding is not supported.
-    pub(super) fn codec(&self, headers: &HeaderMap) -> Result<Codec, Box<Answer>> {
+    pub(super) fn codec(&self, headers: &HeaderMap) -> Result<Codec, Box<HttpResponse>> {
         self.find_codec(headers).ok_or_else(|| {
             let message =
                 "content-encoding is not supported; accept-encoding lists the supported ones\n";

@@ -22,7 +22,7 @@ use common::clock;
 use engine::{
     batch::{Refusal, RefusalKind},
     net::{
-        response::{Answer, only_post, plain, refuse},
+        response::{HttpResponse, only_post, plain, refuse},
         url::query_pairs,
     },
 };
@@ -91,7 +91,11 @@ impl RouteHandler for InfluxWriteHandler {
         &self.0
     }
 
-    async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
+    async fn respond(
+        &self,
+        head: &Parts,
+        body: Incoming,
+    ) -> Result<HttpResponse, Box<HttpResponse>> {
         let mut answer = self.write(head, body).await?;
         let name = HeaderName::from_static("x-influxdb-version");
         let version = HeaderValue::from_static(VERSION);
@@ -101,7 +105,7 @@ impl RouteHandler for InfluxWriteHandler {
 }
 
 impl InfluxWriteHandler {
-    async fn write(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
+    async fn write(&self, head: &Parts, body: Incoming) -> Result<HttpResponse, Box<HttpResponse>> {
         match head.uri.path() {
             "/ping" => return Ok(plain(StatusCode::NO_CONTENT, "")),
             // Proxmox checks this before it uses a server.
@@ -156,14 +160,14 @@ impl InfluxWriteHandler {
 type ParseFailure = Arc<OnceLock<FormatError>>;
 
 /// Adds an error message in InfluxDB's format. Telegraf matches its wording to decide not to retry.
-fn error_response(mut answer: Answer, why: &str) -> Answer {
+fn error_response(mut answer: HttpResponse, why: &str) -> HttpResponse {
     let (parts, body) = json_response(&json!({"error": why})).into_parts();
     answer.headers_mut().extend(parts.headers);
     *answer.body_mut() = body;
     answer
 }
 
-fn json_response(body: &serde_json::Value) -> Answer {
+fn json_response(body: &serde_json::Value) -> HttpResponse {
     let mut answer = plain(StatusCode::OK, body.to_string());
     let kind = HeaderValue::from_static("application/json");
     answer.headers_mut().insert(CONTENT_TYPE, kind);

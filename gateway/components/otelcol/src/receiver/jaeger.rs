@@ -34,7 +34,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
         ListenAddress,
-        response::{Answer, plain},
+        response::{HttpResponse, plain},
     },
 };
 use futures::future::try_join_all;
@@ -324,7 +324,7 @@ impl Component {
 ///
 /// # Errors
 /// A 400 response if the content type is not supported.
-fn form(head: &Parts) -> Result<BodyFormat, Box<Answer>> {
+fn form(head: &Parts) -> Result<BodyFormat, Box<HttpResponse>> {
     let kind = content_type(&head.headers).unwrap_or_default();
     if ![
         "application/x-thrift",

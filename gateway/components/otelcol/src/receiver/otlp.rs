@@ -92,7 +92,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let listeners = self.ctx.services().listeners();
         let sharing = self.sharing(&self.outputs()).map(Arc::new);
-        let tier = self.ctx.services().tier();
+        let tier = self.ctx.services().cluster();
         let _open = sharing.map(|sharing| tier.register_handler(self.ctx.id(), sharing));
         let grpc = open(listeners, self.grpc()?).await?;
         let http = open(listeners, self.http()?).await?;

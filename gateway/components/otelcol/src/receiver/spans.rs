@@ -1,7 +1,7 @@
 //! The HTTP handler for spans in formats other than OTLP. It responds with 202 once they are on
 //! disk.
 
-use engine::net::response::{Answer, only_post, plain, refuse};
+use engine::net::response::{HttpResponse, only_post, plain, refuse};
 use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
 use protos::Signal;
@@ -19,14 +19,18 @@ pub(super) struct SpanRouteHandler<F> {
     pub(super) form: F,
 }
 
-impl<F: Fn(&Parts) -> Result<BodyFormat, Box<Answer>> + Send + Sync + 'static> RouteHandler
+impl<F: Fn(&Parts) -> Result<BodyFormat, Box<HttpResponse>> + Send + Sync + 'static> RouteHandler
     for SpanRouteHandler<F>
 {
     fn ingest(&self) -> &HttpIngest {
         &self.ingest
     }
 
-    async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
+    async fn respond(
+        &self,
+        head: &Parts,
+        body: Incoming,
+    ) -> Result<HttpResponse, Box<HttpResponse>> {
         if let Some(path) = self.path.filter(|path| head.uri.path() != *path) {
             let text = format!("no such path; send spans to {path}\n");
             return Ok(plain(StatusCode::NOT_FOUND, text));

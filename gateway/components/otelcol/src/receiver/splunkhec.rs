@@ -27,7 +27,7 @@ use common::clock;
 use engine::{
     batch::{Refusal, RefusalKind},
     net::{
-        response::{Answer, delay, plain},
+        response::{HttpResponse, delay, plain},
         url::query_pairs,
     },
 };
@@ -176,7 +176,11 @@ impl RouteHandler for HecHandler {
         &self.ingest
     }
 
-    async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
+    async fn respond(
+        &self,
+        head: &Parts,
+        body: Incoming,
+    ) -> Result<HttpResponse, Box<HttpResponse>> {
         let (path, health) = (head.uri.path(), &*self.arguments.health_path);
         if path == health || path.strip_prefix(health) == Some("/1.0") {
             return Ok(hec_response(StatusCode::OK, "HEC is healthy", 17, None));
@@ -240,7 +244,7 @@ impl RouteHandler for HecHandler {
 }
 
 impl HecHandler {
-    fn check_output(&self, signal: Signal) -> Result<(), Box<Answer>> {
+    fn check_output(&self, signal: Signal) -> Result<(), Box<HttpResponse>> {
         match self.ingest.admission.refuse_unrouted(signal) {
             Some(reason) => Err(Box::new(hec_response(
                 StatusCode::NOT_FOUND,
@@ -312,7 +316,7 @@ impl HecHandler {
         uri: &Uri,
         options: Options,
         parse_failure: ParseFailure,
-    ) -> Result<BodyFormat, Box<Answer>> {
+    ) -> Result<BodyFormat, Box<HttpResponse>> {
         let get = |wanted: &str| {
             let mut pairs = query_pairs(uri.query().unwrap_or_default());
             pairs
@@ -363,7 +367,7 @@ fn record_failure(parse_failure: &ParseFailure, failure: HecError) -> FormatErro
 }
 
 /// Builds a response in Splunk's format.
-fn hec_response(status: StatusCode, text: &str, code: u32, event: Option<usize>) -> Answer {
+fn hec_response(status: StatusCode, text: &str, code: u32, event: Option<usize>) -> HttpResponse {
     let mut body = json!({"text": text, "code": code});
     if let Some(event) = event {
         body["invalid-event-number"] = event.into();
@@ -375,7 +379,7 @@ fn hec_response(status: StatusCode, text: &str, code: u32, event: Option<usize>)
 }
 
 /// Builds the response for a refusal that is not a parse failure.
-fn refuse(refusal: &Refusal) -> Answer {
+fn refuse(refusal: &Refusal) -> HttpResponse {
     let (status, code) = match refusal.kind {
         RefusalKind::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, 9),
         RefusalKind::Throttled { .. } => (StatusCode::TOO_MANY_REQUESTS, 9),

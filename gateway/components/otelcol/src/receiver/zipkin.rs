@@ -20,7 +20,7 @@
 use std::sync::Arc;
 
 use common::clock;
-use engine::net::response::Answer;
+use engine::net::response::HttpResponse;
 use http::{HeaderMap, request::Parts};
 use protos::zipkin::{Format, Options, translate};
 
@@ -74,7 +74,7 @@ impl HttpReceiver for Arguments {
         SpanRouteHandler {
             ingest,
             path: None,
-            form: move |head: &Parts| Ok::<_, Box<Answer>>(form(head, parse_string_tags)),
+            form: move |head: &Parts| Ok::<_, Box<HttpResponse>>(form(head, parse_string_tags)),
         }
     }
 }

@@ -109,7 +109,7 @@ impl QueueImporter<'_> {
         let Some(queue) = self.open(path).await.map_err(|error| error.to_string())? else {
             return Ok(());
         };
-        let log = self.ctx.services().log();
+        let log = self.ctx.services().wal();
         let positions = PositionStore::open(log, self.ctx.id(), ["unsent"]).await?;
         let key = xxh64(path.as_os_str().as_encoded_bytes(), 0).max(1);
         let position = positions.of(key)?;

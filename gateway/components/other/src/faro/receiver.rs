@@ -57,7 +57,7 @@ use engine::{
         cors::CorsPolicy,
         credential::is_right,
         reservation::RequestReservation,
-        response::{Answer, only_post, plain, refuse},
+        response::{HttpResponse, only_post, plain, refuse},
     },
 };
 use http::{HeaderMap, Method, Response, StatusCode, request::Parts};
@@ -343,7 +343,7 @@ impl FaroService {
 }
 
 impl HttpRequestHandler for FaroService {
-    async fn answer(&self, head: &Parts, body: Incoming) -> Response<Full<Bytes>> {
+    async fn respond(&self, head: &Parts, body: Incoming) -> Response<Full<Bytes>> {
         self.route(head, body).await
     }
 
@@ -353,7 +353,7 @@ impl HttpRequestHandler for FaroService {
 }
 
 impl FaroService {
-    async fn route(&self, head: &Parts, body: Incoming) -> Answer {
+    async fn route(&self, head: &Parts, body: Incoming) -> HttpResponse {
         match head.uri.path() {
             "/collect" if head.method != Method::POST => only_post(),
             "/collect" => {
@@ -509,7 +509,7 @@ impl FaroService {
     }
 }
 
-fn too_many() -> Answer {
+fn too_many() -> HttpResponse {
     plain(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests\n")
 }
 

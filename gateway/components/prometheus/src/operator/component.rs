@@ -115,7 +115,7 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
         let clustering = common.clustering.as_ref();
         let _letterbox = clustering.filter(|it| it.enabled).map(|_| {
             let handoff_inbox = Arc::new(HandoffInbox(kept.letters.clone()));
-            let tier = self.ctx.services().tier();
+            let tier = self.ctx.services().cluster();
             tier.register_handler(self.ctx.id(), handoff_inbox)
         });
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.

@@ -10,7 +10,7 @@ use engine::{
     graph::ComponentContext,
     net::{
         reservation::RequestReservation,
-        response::{self, Answer},
+        response::{self, HttpResponse},
     },
 };
 use http::{
@@ -61,7 +61,7 @@ struct WriteOutcome {
 }
 
 impl HttpRequestHandler for RemoteWriteService {
-    async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
+    async fn respond(&self, head: &Parts, body: Incoming) -> HttpResponse {
         if head.uri.path() != PATH {
             return text_response(StatusCode::NOT_FOUND, format!("not found; use {PATH}"));
         }
@@ -73,7 +73,7 @@ impl HttpRequestHandler for RemoteWriteService {
             Err(message) => return text_response(StatusCode::UNSUPPORTED_MEDIA_TYPE, message),
         };
         match self.ingest(version, head, body).await {
-            Ok(outcome) => outcome.answer(),
+            Ok(outcome) => outcome.respond(),
             Err(refusal) => refuse(&refusal),
         }
     }
@@ -184,7 +184,7 @@ impl RemoteWriteService {
 
 impl WriteOutcome {
     /// Responds with 204, or with 400 if anything was rejected.
-    fn answer(self) -> Answer {
+    fn respond(self) -> HttpResponse {
         let mut answer = match (self.rejected, self.reason) {
             (0, None) => {
                 let mut answer = Response::new(Full::default());
@@ -252,7 +252,7 @@ fn version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String>
 }
 
 /// Converts a refusal to a response. Prometheus drops data on any 4xx status, including 429.
-fn refuse(refusal: &Refusal) -> Answer {
+fn refuse(refusal: &Refusal) -> HttpResponse {
     let mut answer = response::refuse(refusal);
     if answer.status() == StatusCode::TOO_MANY_REQUESTS {
         *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
@@ -260,7 +260,7 @@ fn refuse(refusal: &Refusal) -> Answer {
     answer
 }
 
-fn text_response(status: StatusCode, text: impl Into<String>) -> Answer {
+fn text_response(status: StatusCode, text: impl Into<String>) -> HttpResponse {
     response::plain(status, text.into() + "\n")
 }
 

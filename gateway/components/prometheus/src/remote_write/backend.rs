@@ -168,7 +168,7 @@ impl RemoteWriteBackend {
             Ok::<_, CodecError>((Codec::Snappy.compress(&plain), written))
         };
         let Ok(Ok((body, written))) = offload(sent.body.len(), encode).await else {
-            return DeliveryVerdict::unanswered("failed to encode the request without exemplars");
+            return DeliveryVerdict::no_response("failed to encode the request without exemplars");
         };
         let newest = EncodedRequest {
             body,
@@ -237,9 +237,9 @@ impl RemoteWriteBackend {
         self.meters.seconds.observe(started.elapsed().as_secs_f64());
         self.meters.shards.dec();
         match answered {
-            Ok(Ok(answer)) => answer.judge(),
+            Ok(Ok(answer)) => answer.classify(),
             Ok(Err(error)) => ResponseClass::Known(no_response(&self.client, error).await),
-            Err(_) => ResponseClass::Known(DeliveryVerdict::unanswered(format!(
+            Err(_) => ResponseClass::Known(DeliveryVerdict::no_response(format!(
                 "{} did not respond within {:?}",
                 self.url, self.limit
             ))),

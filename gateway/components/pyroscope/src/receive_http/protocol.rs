@@ -6,7 +6,7 @@ use engine::{
     net::{
         body::media_type,
         grpc::{self, GrpcResponseBody},
-        response::{self, Answer, plain},
+        response::{self, HttpResponse, plain},
     },
 };
 use http::{
@@ -51,7 +51,7 @@ impl PushProtocol {
     ///
     /// # Errors
     /// Returns the error response if the path, method or content type is unsupported.
-    pub(super) fn of(head: &Parts) -> Result<Self, Box<Answer>> {
+    pub(super) fn of(head: &Parts) -> Result<Self, Box<HttpResponse>> {
         let no = |status, text: String| Err(Box::new(plain(status, text + "\n")));
         let path = head.uri.path();
         if path.starts_with(DEBUG_INFO) {
@@ -129,7 +129,7 @@ fn grpc_error(refusal: &Refusal) -> Response<GrpcResponseBody> {
 
 /// Converts a refusal to a Connect error. Clients retry `unavailable` and `resource_exhausted`, so
 /// oversized requests use neither.
-fn connect_error(refusal: &Refusal) -> Answer {
+fn connect_error(refusal: &Refusal) -> HttpResponse {
     let (status, code) = match refusal.kind {
         RefusalKind::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         RefusalKind::Throttled { .. } => (StatusCode::TOO_MANY_REQUESTS, "resource_exhausted"),

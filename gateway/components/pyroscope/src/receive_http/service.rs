@@ -38,7 +38,7 @@ pub(super) struct IngestService {
 }
 
 impl HttpRequestHandler<Body> for IngestService {
-    async fn answer(&self, head: &Parts, body: Incoming) -> Response<Body> {
+    async fn respond(&self, head: &Parts, body: Incoming) -> Response<Body> {
         let protocol = match PushProtocol::of(head) {
             Ok(protocol) => protocol,
             Err(answer) => return answer.map(Either::Left),

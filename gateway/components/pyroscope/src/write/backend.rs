@@ -99,7 +99,7 @@ impl PyroscopeBackend {
         self.metrics
             .took(&format!("{kind}_downstream"), started.elapsed());
         let verdict = match answer {
-            Ok(answer) => judge(
+            Ok(answer) => classify_response(
                 answer.status(),
                 answer.headers(),
                 answer.body(),
@@ -175,7 +175,7 @@ struct ConnectError {
 
 /// Classifies a response. Pyroscope returns 422 for any `/ingest` failure, including internal
 /// outages, so it is retried until other requests are shown to succeed.
-fn judge(
+fn classify_response(
     status: StatusCode,
     headers: &HeaderMap,
     body: &[u8],
@@ -261,7 +261,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
         let status = StatusCode::from_u16(status).unwrap();
-        match judge(status, &headers, body.as_bytes(), retries_429) {
+        match classify_response(status, &headers, body.as_bytes(), retries_429) {
             DeliveryVerdict::Delivered => "delivered",
             DeliveryVerdict::Retry { .. } => "retry",
             DeliveryVerdict::Throttled { .. } => "throttled",

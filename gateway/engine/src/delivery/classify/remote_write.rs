@@ -64,7 +64,7 @@ pub enum ResponseClass {
 
 impl WriteResponse {
     /// Classifies the response.
-    pub fn judge(&self) -> ResponseClass {
+    pub fn classify(&self) -> ResponseClass {
         if self.status.is_success() {
             return self.success();
         }
@@ -237,7 +237,7 @@ mod tests {
             let mut response = answer(400, "(err-mimir-exemplar-labels-missing)");
             response.sent = Version::V2;
             response.headers.insert(WRITTEN[0], written.into());
-            assert_eq!(word(&response.judge()), expected);
+            assert_eq!(word(&response.classify()), expected);
         }
     }
 
@@ -256,7 +256,7 @@ mod tests {
                 499..600 => "unanswered",
                 _ => "refused",
             };
-            let found = answer(status, "").judge();
+            let found = answer(status, "").classify();
             assert_eq!(word(&found), expected, "{status}");
         }
     }
@@ -299,7 +299,7 @@ mod tests {
                 ValidItemsOutcome::Unknown,
             ),
         ] {
-            let judgement = answer(400, body).judge();
+            let judgement = answer(400, body).classify();
             assert_eq!(word(&judgement), expected, "{body}");
             if let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = judgement {
                 assert_eq!(refused.rest, rest, "{body}");
@@ -310,12 +310,12 @@ mod tests {
     #[test]
     fn proxy_errors_pause_instead_of_rejecting_data() {
         let go = answer(400, "Client sent an HTTP request to an HTTPS server.\n");
-        assert_eq!(word(&go.judge()), "pause");
+        assert_eq!(word(&go.classify()), "pause");
         let mut page = answer(400, "<html><title>400 No required SSL certificate was sent");
-        assert_eq!(word(&page.judge()), "invalid");
+        assert_eq!(word(&page.classify()), "invalid");
         let html = "text/html".parse().unwrap();
         page.headers.insert("content-type", html);
-        assert_eq!(word(&page.judge()), "pause");
+        assert_eq!(word(&page.classify()), "pause");
     }
 
     #[test]
@@ -332,9 +332,9 @@ mod tests {
             ),
             ("conflict", "unanswered"),
         ] {
-            assert_eq!(word(&answer(500, body).judge()), expected, "{body}");
+            assert_eq!(word(&answer(500, body).classify()), expected, "{body}");
         }
-        assert_eq!(word(&answer(503, "too old sample").judge()), "retry");
+        assert_eq!(word(&answer(503, "too old sample").classify()), "retry");
     }
 
     #[test]
@@ -344,7 +344,7 @@ mod tests {
         for retries_429 in [true, false] {
             let mut answer = answer(429, body);
             answer.retries_429 = retries_429;
-            assert_eq!(word(&answer.judge()), "series_limit");
+            assert_eq!(word(&answer.classify()), "series_limit");
         }
     }
 
@@ -354,7 +354,7 @@ mod tests {
         answer.sent = Version::V2;
         let name = "x-prometheus-remote-write-samples-written";
         answer.headers.insert(name, "4".parse().unwrap());
-        let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = answer.judge() else {
+        let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = answer.classify() else {
             panic!("expected a rejection");
         };
         assert_eq!(
@@ -367,12 +367,13 @@ mod tests {
     fn rate_limit_is_retried_unless_disabled() {
         let mut limited = answer(429, "");
         limited.headers.insert("retry-after", "7".parse().unwrap());
-        let ResponseClass::Known(DeliveryVerdict::Retry { after, .. }) = limited.judge() else {
+        let ResponseClass::Known(DeliveryVerdict::Retry { after, .. }) = limited.classify() else {
             panic!("expected a retry");
         };
         assert_eq!(after.unwrap().as_secs(), 7);
         limited.retries_429 = false;
-        let ResponseClass::Known(DeliveryVerdict::Dropped { items, .. }) = limited.judge() else {
+        let ResponseClass::Known(DeliveryVerdict::Dropped { items, .. }) = limited.classify()
+        else {
             panic!("expected a drop");
         };
         assert_eq!(items, 5);
@@ -398,14 +399,14 @@ mod tests {
                 let name: http::HeaderName = name.parse().unwrap();
                 answer.headers.insert(name, value.parse().unwrap());
             }
-            assert_eq!(word(&answer.judge()), expected, "{headers:?}");
+            assert_eq!(word(&answer.classify()), expected, "{headers:?}");
         }
         let mut unknown = answer(415, "");
         unknown.sent = Version::V2;
-        assert_eq!(word(&unknown.judge()), "unknown message");
+        assert_eq!(word(&unknown.classify()), "unknown message");
         let mut page = answer(200, "<html><body>log in");
         page.headers
             .insert("content-type", "text/html".parse().unwrap());
-        assert_eq!(word(&page.judge()), "pause");
+        assert_eq!(word(&page.classify()), "pause");
     }
 }

@@ -177,7 +177,7 @@ impl RequestBuilder {
 impl QueueConsumer {
     /// The order of this queue among the nodes of a cluster, if it matters.
     pub(super) fn cluster_order(&self) -> Option<QueueOrder> {
-        self.ctx.services().tier().queue_order(self.queue.name())
+        self.ctx.services().cluster().queue_order(self.queue.name())
     }
 
     /// Starts a request with its first record.

@@ -127,7 +127,7 @@ impl RequestSender {
                 .attempt(request, &AttemptOptions::of(progress), &sub)
                 .await;
             if let AttemptResult::Sent(response) = &attempt
-                && response.verdict.is_answer()
+                && response.verdict.has_response()
             {
                 self.limit.answered(response.latency);
             }
@@ -262,7 +262,7 @@ impl RequestSender {
         });
         let verdict = sent.await;
         let latency = transfer.elapsed();
-        let timed_out = if verdict.is_answer() {
+        let timed_out = if verdict.has_response() {
             transfer.completed();
             false
         } else {

@@ -224,7 +224,7 @@ impl QueueConsumer {
         progress.finish_verification(|| request.samples(), health.was_delayed(first));
         // A clean stop waits for responses, so the requests that it leaves behind did not succeed.
         let was_left =
-            first < self.slot.pair.end_at_open && !self.ctx.services().log().predates_crash(first);
+            first < self.slot.pair.end_at_open && !self.ctx.services().wal().predates_crash(first);
         if was_left || health.may_be_overtaken(first) {
             progress.keep_replayed();
         }
@@ -301,7 +301,7 @@ impl QueueConsumer {
                 %component, %signal, %tenant, items, reason, "permanent error from the backend: {message}"
             );
         }
-        let store = DeadLetters::new(self.ctx.services().log().clone());
+        let store = DeadLetters::new(self.ctx.services().wal().clone());
         let deadline = Instant::now() + DEAD_LETTER_TIMEOUT;
         while let Err(error) = store.write_dead_letters(component, &letters).boxed().await {
             let is_permanent = matches!(error, wal::CommitError::TooLarge { .. });

@@ -61,7 +61,7 @@ fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, Stagin
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     services.open(wal::Wal::open(options).unwrap());
     let queue = services
-        .log()
+        .wal()
         .queue("x/logs/", wal::QueueLimits::default())
         .unwrap();
     let intake = Intake::new(&ComponentContext::alone(
@@ -99,7 +99,7 @@ async fn repeated_request_is_stored_once_if_deduplication_is_enabled() {
             if round == 3 {
                 assert_eq!(to.0.stats().unwrap().records, kept);
             }
-            services.log().clone().close();
+            services.wal().clone().close();
         }
     }
 }
@@ -126,7 +126,7 @@ async fn full_queue_does_not_block_another_destination() {
             records,
             ..wal::QueueLimits::default()
         };
-        services.log().queue(name, limits).unwrap()
+        services.wal().queue(name, limits).unwrap()
     };
     let (well, away) = (
         queue("a.b.well/logs/", Some(3)),
@@ -159,7 +159,7 @@ async fn full_queue_does_not_block_another_destination() {
         services.metrics().encode().unwrap().matches(missed).count(),
         1
     );
-    services.log().clone().close();
+    services.wal().clone().close();
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
     let staged = |owner: &str| {
         let (name, limits) = (format!("{owner}/logs/"), wal::QueueLimits::default());
         let record = super::super::record_of(&BatchContext::default(), Bytes::new(), 1);
-        let staged = StagedWrites::append(services.log().queue(&name, limits).unwrap(), record);
+        let staged = StagedWrites::append(services.wal().queue(&name, limits).unwrap(), record);
         match owner {
             "backlog" => staged.with_role(&Backlog),
             "rest" => staged.with_role(&Backlog).with_role(&Rest),
@@ -195,7 +195,7 @@ fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
         let full = format!("{}/logs/", owners[0]);
         assert_eq!(all.may_miss(&full), may_miss, "{owners:?}");
     }
-    services.log().clone().close();
+    services.wal().clone().close();
 }
 
 #[tokio::test]
@@ -260,7 +260,7 @@ async fn source_that_cannot_wait_skips_only_the_destination_whose_share_is_full(
     services.open(wal::Wal::open(options).unwrap());
     let [down, up] = ["a.b.down", "a.b.up"].map(|name| {
         let queue = services
-            .log()
+            .wal()
             .queue(&format!("{name}/logs/"), wal::QueueLimits::default());
         let queue = queue.unwrap();
         queue
@@ -294,5 +294,5 @@ async fn source_that_cannot_wait_skips_only_the_destination_whose_share_is_full(
         r#"component="a.b.down",signal="logs",tenant="",outcome="dropped",reason="log_full"} 3"#;
     let metrics = services.metrics().encode().unwrap();
     assert!(metrics.contains(missed), "{metrics}");
-    services.log().clone().close();
+    services.wal().clone().close();
 }

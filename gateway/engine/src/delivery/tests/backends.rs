@@ -304,7 +304,7 @@ impl BackendModel {
                     body: words.into(),
                     retries_429: true,
                 };
-                let ResponseClass::Known(verdict) = answer.judge() else {
+                let ResponseClass::Known(verdict) = answer.classify() else {
                     panic!("remote write 2.0 is supported");
                 };
                 return verdict;
@@ -504,13 +504,13 @@ impl GatewayRun {
             record,
         };
         let appends = staged.unwrap().appends.into_iter().map(append);
-        let log = self.services.log();
+        let log = self.services.wal();
         log.commit(appends.collect()).await.unwrap();
     }
 
     /// The queue's counters.
     fn stats(&self) -> wal::QueueStats {
-        let mut queues = self.services.log().queues().into_iter();
+        let mut queues = self.services.wal().queues().into_iter();
         queues
             .find(|stats| stats.name.starts_with("a.b.c/"))
             .unwrap()
@@ -519,7 +519,7 @@ impl GatewayRun {
     async fn end(self) {
         self.running.abort();
         let _ = self.running.await;
-        self.services.log().clone().close();
+        self.services.wal().clone().close();
     }
 }
 
@@ -556,7 +556,7 @@ async fn run(
         }
     }
     until("the queue is empty", || life.stats().items == 0).await;
-    let letters = DeadLetters::new(life.services.log().clone());
+    let letters = DeadLetters::new(life.services.wal().clone());
     let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
     let letters = kept.iter().flat_map(|kept| &kept.letters);
     let letters = letters.filter(|letter| letter.reason != "unconfirmed");

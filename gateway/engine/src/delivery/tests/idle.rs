@@ -10,7 +10,7 @@ async fn idle_tenant_queue_is_removed_and_its_counts_are_kept() {
     rig.run();
     let has_queue = |rig: &DeliveryFixture| {
         rig.services
-            .log()
+            .wal()
             .find_queue("otelcol.exporter.otlp.x/logs/a")
             .is_some()
     };
@@ -39,7 +39,7 @@ fn parked_queues_deliver_new_data_and_are_removed_when_idle() {
     clock::run(async {
         let backend = ScriptedBackend::answering([]);
         let mut rig = DeliveryFixture::new(&backend, settings());
-        clock::wait_for(rig.services.log());
+        clock::wait_for(rig.services.wal());
         rig.run();
         let tenants: Vec<_> = (0..80).map(|number| format!("t{number}")).collect();
         for round in 1..=3 {
@@ -53,7 +53,7 @@ fn parked_queues_deliver_new_data_and_are_removed_when_idle() {
             assert!(consumers <= 64, "{consumers}");
             if round == 2 {
                 tokio::time::sleep(Duration::from_secs(70 * 60)).await;
-                assert!(rig.services.log().queues().is_empty());
+                assert!(rig.services.wal().queues().is_empty());
             }
         }
         let accounts = rig.services.ledger().accounts();
@@ -67,7 +67,7 @@ fn parked_queues_deliver_new_data_and_are_removed_when_idle() {
 fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
     clock::run(async {
         let rig = DeliveryFixture::new(&ScriptedBackend::answering([]), settings());
-        clock::wait_for(rig.services.log());
+        clock::wait_for(rig.services.wal());
         let mut backlog = InputBacklog::new(rig.ctx.clone());
         backlog.crowded_queues = 1;
         let work = |key: QueueKey, queue: wal::Queue, stop: CancellationToken| async move {
@@ -94,7 +94,7 @@ fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
                 tokio::time::sleep(Duration::from_secs(20 * 60)).await;
                 let names: Vec<_> = rig
                     .services
-                    .log()
+                    .wal()
                     .queues()
                     .into_iter()
                     .map(|queue| queue.name)

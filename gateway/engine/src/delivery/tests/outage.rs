@@ -112,7 +112,7 @@ async fn long_outage_loses_nothing_and_delays_no_other_destination() {
         (10..=outage.as_secs() / 15 + 10).contains(&attempts),
         "one attempt per backoff: {attempts} in {outage:?}"
     );
-    let log = rig.services.log().stats();
+    let log = rig.services.wal().stats();
     assert!(log.tail_bytes <= 20_000, "memory is flat: {log:?}");
     assert_eq!(rig.stats("a").items, RECORDS);
 
@@ -133,7 +133,7 @@ async fn new_data_passes_a_backlog_and_both_survive_a_restart() {
     let backend = ScriptedBackend::answering([]);
     backend.down.store(true, Ordering::Relaxed);
     let mut rig = DeliveryFixture::new(&backend, settings());
-    let log = rig.services.log().clone();
+    let log = rig.services.wal().clone();
     pile_up(&log, NAME, 0..BACKLOG, Duration::from_secs(300)).await;
     rig.run();
     until("it is tried", || !backend.attempts().is_empty()).await;
@@ -179,7 +179,7 @@ async fn new_data_passes_a_backlog_and_both_survive_a_restart() {
     );
 
     // The first queue is empty now, so it takes the new data during the next backlog.
-    let log = rig.services.log().clone();
+    let log = rig.services.wal().clone();
     pile_up(&log, SECOND, 5000..6100, Duration::from_secs(300)).await;
     rig.drained("a").await;
     rig.submit("a", logs([9000]), 1).await.unwrap();
@@ -242,7 +242,7 @@ async fn new_data_waits_when_order_is_required() {
     for (settings, age) in [(in_order(4), minutes(5)), (settings(), minutes(40))] {
         let backend = ScriptedBackend::answering([]);
         let mut rig = DeliveryFixture::new(&backend, settings);
-        pile_up(rig.services.log(), NAME, 0..1100, age).await;
+        pile_up(rig.services.wal(), NAME, 0..1100, age).await;
         rig.run();
         until("it flows", || backend.taken().len() > 20).await;
         rig.submit_with(singly(), "a", logs([9999]), 1)
@@ -252,7 +252,7 @@ async fn new_data_waits_when_order_is_required() {
         let taken = backend.taken();
         let last = taken.iter().position(|number| *number == 9999).unwrap();
         assert!(last + 4 >= taken.len(), "{last} of {}", taken.len());
-        assert!(rig.services.log().find_queue(SECOND).is_none());
+        assert!(rig.services.wal().find_queue(SECOND).is_none());
         rig.end().await;
     }
 }
@@ -261,7 +261,7 @@ async fn new_data_waits_when_order_is_required() {
 async fn fresh_logs_wait_when_the_backlog_would_become_too_old() {
     let backend = ScriptedBackend::answering([]);
     let mut rig = DeliveryFixture::new(&backend, settings());
-    let log = rig.services.log().clone();
+    let log = rig.services.wal().clone();
     pile_up(&log, NAME, 0..100, Duration::from_secs(50 * 60)).await;
     pile_up(&log, SECOND, 100..110, Duration::ZERO).await;
     rig.run();
@@ -284,7 +284,7 @@ async fn drop_oldest_evicts_and_keeps_the_ledger_balanced() {
         on_full: OnFull::DropOldest,
     };
     let rig = DeliveryFixture::new(&backend, settings.clone());
-    pile_up(rig.services.log(), NAME, 0..3, Duration::from_secs(61)).await;
+    pile_up(rig.services.wal(), NAME, 0..3, Duration::from_secs(61)).await;
     rig.submit("a", logs([3]), 1).await.unwrap();
     until("the old ones are dropped", || {
         rig.stats("a").dropped.get("budget_age") == Some(&3)
@@ -328,7 +328,7 @@ async fn full_budget_applies_backpressure_by_default() {
         let mut rig = DeliveryFixture::new(&backend, settings);
         // Records that are already in the WAL are not subject to admission.
         let old = Duration::from_secs(61);
-        pile_up(rig.services.log(), NAME, 0..20, old).await;
+        pile_up(rig.services.wal(), NAME, 0..20, old).await;
         let refusal = rig.submit("a", logs([20]), 1).await.unwrap_err();
         assert_eq!(
             (refusal.reason, refusal.is_retryable()),
@@ -399,7 +399,7 @@ async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
     rig.stop.cancel();
     // Its requests never finish, so the task is aborted.
     rig.running.take().unwrap().abort();
-    rig.services.log().clone().close();
+    rig.services.wal().clone().close();
 }
 
 /// Copies the files of an idle WAL, as a kill would leave them.

@@ -218,7 +218,7 @@ impl Simulation {
         }
         let deadline = Instant::now() + RECOVERY_MAX;
         while !gateway.wait(MINUTE, SimulatedGateway::is_drained).await {
-            let queues = gateway.services.log().queues();
+            let queues = gateway.services.wal().queues();
             assert!(
                 Instant::now() < deadline,
                 "the queues do not drain; {queues:?}"

@@ -126,7 +126,7 @@ impl GrpcSettings {
         let begun = Instant::now();
         let asked = async {
             let stream = connect(address, "").await.map_err(unavailable)?;
-            report.begin(ProbeStep::Answer);
+            report.begin(ProbeStep::HttpResponse);
             if !self.tls {
                 return self.check_health(stream, target).await;
             }

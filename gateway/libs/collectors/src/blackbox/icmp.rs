@@ -113,7 +113,7 @@ impl IcmpSettings {
         let socket = IcmpSocket::open(address, self).map_err(IcmpError::Open)?;
         let request = self.request(&socket);
         report.add(&DURATION, "setup", begun.elapsed().as_secs_f64());
-        report.begin(ProbeStep::Answer);
+        report.begin(ProbeStep::HttpResponse);
         let (took, hops) = socket
             .exchange(&request)
             .await

@@ -104,7 +104,7 @@ pub(super) async fn run_steps(
     if is_secure {
         stream = secure(stream, tls, host, report).await?;
     }
-    report.begin(report::ProbeStep::Answer);
+    report.begin(report::ProbeStep::HttpResponse);
     for step in steps {
         let mut answer = step.send.clone().into_bytes();
         if let Some(expected) = &step.expect {

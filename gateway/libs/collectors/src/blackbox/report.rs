@@ -31,7 +31,7 @@ pub(super) enum ProbeStep {
     Connect,
     Tls,
     #[default]
-    Answer,
+    HttpResponse,
 }
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl fmt::Display for ProbeStep {
             Self::Lookup => "while resolving the host",
             Self::Connect => "while connecting",
             Self::Tls => "during the TLS handshake",
-            Self::Answer => "while waiting for the response",
+            Self::HttpResponse => "while waiting for the response",
         })
     }
 }

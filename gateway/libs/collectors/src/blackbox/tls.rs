@@ -230,7 +230,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     };
     match stream {
         Ok(stream) => {
-            report.begin(ProbeStep::Answer);
+            report.begin(ProbeStep::HttpResponse);
             let connection = stream.get_ref().1;
             handshake.version = connection.protocol_version();
             handshake.is_http2 = connection.alpn_protocol() == Some(b"h2");

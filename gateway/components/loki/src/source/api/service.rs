@@ -17,7 +17,7 @@ use engine::{
     net::{
         body::{self, PacedBodyReader},
         reservation::RequestReservation,
-        response::{self, Answer, plain},
+        response::{self, HttpResponse, plain},
     },
     relabel::{RelabelRules, RelabelScratch},
     tenancy::TenantGuard,
@@ -77,7 +77,7 @@ enum PushFormat {
 }
 
 impl HttpRequestHandler for PushService {
-    async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
+    async fn respond(&self, head: &Parts, body: Incoming) -> HttpResponse {
         let form = match head.uri.path() {
             "/ready" => return plain(StatusCode::OK, "ready"),
             "/loki/api/v1/push" | "/api/v1/push" | "/api/prom/push" => PushFormat::Push,
@@ -347,7 +347,7 @@ fn content_encoding(form: PushFormat, headers: &HeaderMap) -> Result<Codec, Refu
 }
 
 /// Builds the error response for a request format.
-fn refuse(form: PushFormat, refusal: &Refusal) -> Answer {
+fn refuse(form: PushFormat, refusal: &Refusal) -> HttpResponse {
     let mut answer = response::refuse(refusal);
     if form == PushFormat::Otlp {
         // The HTTP status carries the code.

@@ -13,7 +13,7 @@ use common::{
 use engine::{
     batch::{Batch, BatchContext, LokiPayload, Payload, Refusal, Signal},
     graph::{ComponentContext, ComponentError},
-    net::response::{Answer, only_post, plain, refuse},
+    net::response::{HttpResponse, only_post, plain, refuse},
     relabel::RelabelRules,
 };
 use http::{Method, StatusCode, request::Parts};
@@ -94,7 +94,7 @@ pub(super) async fn run(
 }
 
 impl HttpRequestHandler for PushService {
-    async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
+    async fn respond(&self, head: &Parts, body: Incoming) -> HttpResponse {
         match (head.uri.path(), &head.method) {
             ("/gcp/api/v1/push", &Method::POST) => {}
             ("/gcp/api/v1/push", _) => return only_post(),

@@ -109,7 +109,7 @@ impl TailerState {
         let pods = PodLogSource {
             client: options.server.access()?.connect(Arc::new(())).await?,
             outlet: SourceOutput::new(ctx, options.forward_to),
-            wal: ctx.services().log().clone(),
+            wal: ctx.services().wal().clone(),
             from_end: options.from_end,
             left: positions_file::cursors_of_alloy(ctx).await?,
             opening: Semaphore::new(OPENING_MAX),

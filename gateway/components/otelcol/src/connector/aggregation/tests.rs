@@ -141,7 +141,7 @@ impl AggregationFixture {
     async fn crash(&mut self, instance: TestInstance) {
         instance.running.abort();
         assert!(instance.running.await.unwrap_err().is_cancelled());
-        self.ctx.services().log().clone().close();
+        self.ctx.services().wal().clone().close();
         self.ctx = ctx(&self.folder);
     }
 

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use bytes::Bytes;
 use engine::{
     batch::{MemoryBudget, MemoryReservation},
-    net::response::Answer,
+    net::response::HttpResponse,
     telemetry::{CLASSIC, OPEN_METRICS},
 };
 use flate2::{Compression, write::GzEncoder};
@@ -92,7 +92,7 @@ impl ScrapeOptions {
         self,
         families: &[FamilySnapshot],
         memory: &MemoryBudget,
-    ) -> io::Result<Answer> {
+    ) -> io::Result<HttpResponse> {
         let content_type = match self.format {
             Format::Text => CLASSIC,
             Format::OpenMetrics => OPEN_METRICS,

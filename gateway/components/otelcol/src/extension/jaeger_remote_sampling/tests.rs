@@ -20,7 +20,7 @@ async fn send(
     request: http::request::Builder,
 ) -> (StatusCode, Bytes) {
     let (head, ()) = request.body(()).unwrap().into_parts();
-    let answer = http.handler().unwrap().answer(&head, provider).await;
+    let answer = http.handler().unwrap().respond(&head, provider).await;
     let (head, body) = answer.into_parts();
     (head.status, body.collect().await.unwrap().to_bytes())
 }

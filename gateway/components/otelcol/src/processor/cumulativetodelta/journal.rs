@@ -88,7 +88,7 @@ impl TenantJournals {
             for journal in all.iter().filter_map(|place| place.get()) {
                 let age = u64::try_from(age.unwrap_or(RETENTION).as_nanos()).unwrap_or(u64::MAX);
                 let before = clock::nanoseconds().saturating_sub(age);
-                if let Err(error) = journal.merge(ctx.services().log(), before).await {
+                if let Err(error) = journal.merge(ctx.services().wal(), before).await {
                     let component = ctx.id();
                     tracing::warn!(%component, "failed to compact the cumulative values in the WAL: {error}");
                 }
@@ -103,7 +103,7 @@ impl CumulativeJournal {
             signal: Signal::Metrics,
             tenant: tenant.clone(),
         };
-        let (log, name) = (ctx.services().log().clone(), key.journal_name(ctx.id()));
+        let (log, name) = (ctx.services().wal().clone(), key.journal_name(ctx.id()));
         // Creating a queue does an fsync.
         let opened = tokio::task::spawn_blocking(move || {
             let queue = log.queue(&name, wal::QueueLimits::default())?;
@@ -209,7 +209,7 @@ mod tests {
         services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx =
             ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
-        let (log, tenant) = (services.log(), Tenant::default());
+        let (log, tenant) = (services.wal(), Tenant::default());
         let journal = CumulativeJournal::open(&ctx, &tenant).await.unwrap();
         for (names, value) in [(&["a", "b"][..], 1), (&["a"], 2), (&["a"], 3)] {
             let staged = journal.stage(&tenant, totals(names, value, value as u64));

@@ -43,7 +43,7 @@ impl Fixture {
 
     /// Simulates a restart.
     fn again(self, arguments: &str) -> Self {
-        self.ctx.services().log().clone().close();
+        self.ctx.services().wal().clone().close();
         Self::over(self.folder, arguments)
     }
 

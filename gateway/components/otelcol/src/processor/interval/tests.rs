@@ -187,7 +187,7 @@ async fn batch_that_is_too_large_for_the_output_is_split() {
     let fixture = Fixture::run_through(&services, limit, &output, "100ms");
     let gauges = ["a", "b", "c"].map(|name| gauge(name, vec![point(&[], 1, 1)]));
     fixture.send(metrics(gauges.into())).await;
-    while services.log().queues().iter().any(|queue| queue.items > 0) {
+    while services.wal().queues().iter().any(|queue| queue.items > 0) {
         sleep(Duration::from_millis(20)).await;
     }
     fixture.end().await;

@@ -163,7 +163,7 @@ impl SamplingWorker {
     ) -> Result<Self, ComponentError> {
         let rules = common.rules.clone();
         let (log, name) = (
-            common.ctx.services().log(),
+            common.ctx.services().wal(),
             key.journal_name(common.ctx.id()),
         );
         let keep = rules.sampled_max + rules.not_sampled_max;

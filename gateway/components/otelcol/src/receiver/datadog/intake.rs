@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{ArgumentError, blocks::http_client::HttpClientArguments};
 use engine::net::{
     client::PooledClient,
-    response::{Answer, plain, refuse},
+    response::{HttpResponse, plain, refuse},
 };
 use http::{HeaderValue, Request, StatusCode, Uri, header, request::Parts};
 use http_body_util::Full;
@@ -124,7 +124,7 @@ impl IntakeForwarder {
         ingest: &HttpIngest,
         head: &Parts,
         body: Incoming,
-    ) -> Answer {
+    ) -> HttpResponse {
         let codec = match ingest.codec(&head.headers) {
             Ok(codec) => codec,
             Err(answer) => return *answer,

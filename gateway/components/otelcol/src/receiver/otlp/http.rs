@@ -7,7 +7,7 @@ use engine::{
     batch::{Refusal, RefusalKind},
     net::{
         grpc::shorten,
-        response::{Answer, only_post, plain},
+        response::{HttpResponse, only_post, plain},
     },
 };
 use http::{
@@ -62,21 +62,21 @@ impl HttpService {
 
     pub(super) fn into_service(
         self,
-    ) -> impl Service<Request<Incoming>, Response = Answer, Error = Infallible, Future: Send> + Clone
+    ) -> impl Service<Request<Incoming>, Response = HttpResponse, Error = Infallible, Future: Send> + Clone
     {
         let this = Arc::new(self);
         tower::service_fn(move |request| {
             let this = this.clone();
-            async move { Ok(this.answer(request).await) }
+            async move { Ok(this.respond(request).await) }
         })
     }
 
-    async fn answer<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> Answer {
+    async fn respond<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> HttpResponse {
         let route = async |head: &Parts, body| self.route(head, body).await;
-        self.ingest.answer(request, route).await
+        self.ingest.respond(request, route).await
     }
 
-    async fn route<B: Body<Data = Bytes> + Unpin>(&self, head: &Parts, body: B) -> Answer {
+    async fn route<B: Body<Data = Bytes> + Unpin>(&self, head: &Parts, body: B) -> HttpResponse {
         let path = self.paths.iter().find(|(path, _)| path == head.uri.path());
         let Some(&(_, signal)) = path else {
             return plain(StatusCode::NOT_FOUND, "no such path\n");
@@ -110,7 +110,7 @@ impl HttpService {
                     HttpEncoding::Protobuf => partial.encode(),
                     HttpEncoding::Json => partial.encode_json(signal).into(),
                 };
-                form.answer(StatusCode::OK, body)
+                form.respond(StatusCode::OK, body)
             }
             Err(refusal) => self.refuse(form, &refusal),
         }
@@ -118,7 +118,7 @@ impl HttpService {
 
     /// Converts a refusal to an OTLP/HTTP error response, whose body is a `Status` in the encoding
     /// of the request.
-    fn refuse(&self, form: HttpEncoding, refusal: &Refusal) -> Answer {
+    fn refuse(&self, form: HttpEncoding, refusal: &Refusal) -> HttpResponse {
         let (http, code, delay) = match refusal.kind {
             RefusalKind::Unavailable { retry_after } => (
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -139,7 +139,7 @@ impl HttpService {
         if let Some(delay) = delay {
             status = status.retry_after(delay);
         }
-        let mut answer = form.answer(
+        let mut answer = form.respond(
             http,
             match form {
                 HttpEncoding::Protobuf => status.encode(),
@@ -165,7 +165,7 @@ impl HttpEncoding {
         }
     }
 
-    fn answer(self, status: StatusCode, body: Bytes) -> Answer {
+    fn respond(self, status: StatusCode, body: Bytes) -> HttpResponse {
         let content_type = match self {
             Self::Protobuf => PROTOBUF,
             Self::Json => JSON,

@@ -106,7 +106,7 @@ async fn imports_once_across_restarts_without_modifying_the_file() {
     let before = ctx(&log);
     let first = RecordingOutput::new(150);
     import(&before, &left, &first, 150).await;
-    before.services().log().clone().close();
+    before.services().wal().clone().close();
 
     let after = ctx(&log);
     let second = RecordingOutput::new(usize::MAX);

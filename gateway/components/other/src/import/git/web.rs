@@ -62,7 +62,7 @@ struct BlockingSender {
 }
 
 /// A fully buffered response.
-type Answer = (Parts, Bytes);
+type HttpResponse = (Parts, Bytes);
 
 impl GitHttpTransport {
     /// Creates a client for one pull. It stops sending when the pull is cancelled.
@@ -105,7 +105,7 @@ impl GitHttpTransport {
         base: &str,
         rest: &str,
         headers: &HeaderMap,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         let mut base = base.to_owned();
         for _ in 0..=REDIRECTS_MAX {
             let address = format!("{base}{rest}");
@@ -181,7 +181,7 @@ fn succeeded(head: &Parts) -> Result<(), String> {
 // === impl Sender ===
 
 impl BlockingSender {
-    fn send(&self, mut request: Request<Full<Bytes>>) -> Result<Answer, String> {
+    fn send(&self, mut request: Request<Full<Bytes>>) -> Result<HttpResponse, String> {
         if let Some(value) = &self.authorization {
             let headers = request.headers_mut();
             headers.insert(header::AUTHORIZATION, value.clone());
@@ -198,7 +198,7 @@ impl BlockingSender {
 async fn send_request(
     client: &PooledClient,
     request: Request<Full<Bytes>>,
-) -> Result<Answer, String> {
+) -> Result<HttpResponse, String> {
     let response = client.open(request).await;
     let (head, mut body) = response.map_err(|error| error.to_string())?.into_parts();
     let mut bytes = BytesMut::new();
@@ -306,7 +306,7 @@ impl HttpExchange {
     }
 
     /// Returns the response headers and body. The first call sends the request.
-    fn answer(&self) -> io::Result<(Bytes, Bytes)> {
+    fn respond(&self) -> io::Result<(Bytes, Bytes)> {
         let shared = &mut *self.lock();
         let answer = shared.answer.get_or_insert_with(|| {
             let body = Bytes::from(std::mem::take(&mut shared.body));
@@ -348,7 +348,7 @@ pub(super) enum ResponseReader {
 impl ResponseReader {
     fn cursor(&mut self) -> io::Result<&mut Cursor<Bytes>> {
         if let Self::ToCome(exchange, which) = self {
-            let (head, body) = exchange.answer()?;
+            let (head, body) = exchange.respond()?;
             *self = Self::Here(Cursor::new(match which {
                 ResponseSection::Head => head,
                 ResponseSection::Body => body,

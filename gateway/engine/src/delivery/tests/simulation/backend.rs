@@ -237,7 +237,7 @@ impl ModelBackend {
                 );
             }
             Some(FailureMode::ConnectionReset) => {
-                return DeliveryVerdict::unanswered("connection reset");
+                return DeliveryVerdict::no_response("connection reset");
             }
             Some(FailureMode::Status(status)) => return self.respond(status, "no", items.len()),
             None => {}
@@ -282,7 +282,7 @@ impl ModelBackend {
             }
         }
         if clock::random((self.seed, "loss", ids)) < self.behaviour.lost_responses {
-            return DeliveryVerdict::unanswered("connection reset");
+            return DeliveryVerdict::no_response("connection reset");
         }
         let (status, message) = error.unwrap_or((200, ""));
         self.respond(status, message, items.len())
@@ -302,7 +302,7 @@ impl ModelBackend {
             body: body.into(),
             retries_429: true,
         };
-        match response.judge() {
+        match response.classify() {
             ResponseClass::Known(verdict) => verdict,
             other => panic!("{other:?} for remote write 1.0"),
         }

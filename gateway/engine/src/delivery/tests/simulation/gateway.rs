@@ -202,13 +202,13 @@ impl SimulatedGateway {
         self.running = None;
         // Aborted tasks end when the runtime next polls them.
         sleep(Duration::from_millis(1)).await;
-        self.services.log().clone().abort();
+        self.services.wal().clone().abort();
     }
 
     /// Starts a new process, after the old one was stopped or killed. A full disk stays full until
     /// the next restart.
     pub(super) fn restart(&mut self, is_disk_full: bool) {
-        self.services.log().clone().close();
+        self.services.wal().clone().close();
         self.options.disk_reserve_bytes = if is_disk_full { u64::MAX } else { 0 };
         self.services = open(&self.options);
         self.start_components();
@@ -220,7 +220,7 @@ impl SimulatedGateway {
 
     /// Uses up the rest of the WAL's budget.
     pub(super) async fn fill_wal(&self) {
-        let wal = self.services.log();
+        let wal = self.services.wal();
         let (Some(budget), false) = (self.pipeline.wal_budget, self.is_disk_full()) else {
             return;
         };
@@ -244,7 +244,7 @@ impl SimulatedGateway {
 
     /// Undoes [`SimulatedGateway::fill_wal`].
     pub(super) fn free_wal(&self) {
-        let wal = self.services.log();
+        let wal = self.services.wal();
         if wal.find_queue(BALLAST).is_some() && !self.is_disk_full() {
             wal.remove_queue(BALLAST).unwrap();
         }
@@ -252,7 +252,7 @@ impl SimulatedGateway {
 
     pub(super) async fn stop(mut self) {
         self.stop_components().await;
-        self.services.log().clone().abort();
+        self.services.wal().clone().abort();
     }
 
     /// Submits one item for each of these series, all with the next timestamp. Returns the IDs if
@@ -314,7 +314,7 @@ impl SimulatedGateway {
 
     pub(super) fn totals(&self, destination: usize) -> QueueTotals {
         let mut totals = QueueTotals::default();
-        for queue in self.services.log().queues() {
+        for queue in self.services.wal().queues() {
             assert!(queue.balances(), "{queue:?}");
             if QueueKey::parse(&queue.name).is_some_and(|(owner, _)| owner == name(destination)) {
                 totals.accepted += queue.accepted;
@@ -330,7 +330,7 @@ impl SimulatedGateway {
 
     /// Whether the stateful stage and all destinations have empty queues.
     pub(super) fn is_drained(&self) -> bool {
-        let mut queues = self.services.log().queues().into_iter();
+        let mut queues = self.services.wal().queues().into_iter();
         queues.all(|queue| queue.items == 0 || QueueKey::parse(&queue.name).is_none())
     }
 
@@ -340,7 +340,7 @@ impl SimulatedGateway {
             component: Some(name(destination)),
             ..DeadLetterSelection::default()
         };
-        let kept = DeadLetters::new(self.services.log().clone())
+        let kept = DeadLetters::new(self.services.wal().clone())
             .list(&selection)
             .await;
         let letters = kept.unwrap().into_iter().flat_map(|kept| kept.letters);

@@ -255,11 +255,11 @@ impl DnsSettings {
             .to_vec()
             .map_err(|error| DnsError::Encode(error.into()))?;
         if self.transport_protocol != "tcp" {
-            report.begin(ProbeStep::Answer);
+            report.begin(ProbeStep::HttpResponse);
             return exchange_udp(address, &self.source_ip_address, &question, id).await;
         }
         let stream = connect(address, &self.source_ip_address).await?;
-        report.begin(ProbeStep::Answer);
+        report.begin(ProbeStep::HttpResponse);
         if !self.dns_over_tls {
             return exchange_tcp(stream, &question, id).await;
         }

@@ -302,7 +302,7 @@ impl HttpSettings {
             };
             let opened = dialer.open(&next.url, &next.addresses, &next.name, report);
             let mut connection = opened.await?;
-            report.begin(ProbeStep::Answer);
+            report.begin(ProbeStep::HttpResponse);
             report.add(&DURATION, "connect", connection.connect.as_secs_f64());
             report.add(&DURATION, "tls", connection.tls.as_secs_f64());
             let mut request = Request::new(Full::new(next.body.clone()));

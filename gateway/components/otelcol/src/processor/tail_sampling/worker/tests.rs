@@ -139,7 +139,7 @@ impl Fixture {
     }
 
     fn queue(&self) -> Option<wal::QueueStats> {
-        let queues = self.services.log().queues().into_iter();
+        let queues = self.services.wal().queues().into_iter();
         let mut spans = queues.filter(|stats| QueueKey::parse(&stats.name).is_some());
         spans.next()
     }
@@ -166,7 +166,7 @@ impl Fixture {
             self.running.abort()
         }
         drop(self.component);
-        let log = self.services.log().clone();
+        let log = self.services.wal().clone();
         spawn_blocking(move || log.close()).await.unwrap();
     }
 }
