@@ -153,6 +153,23 @@ impl Sigv4Signer {
             .map_err(|error| format!("sigv4: {error}"))
     }
 
+    /// Returns the headers that sign a `PUT` of `body` to `url` with the headers `covered`.
+    ///
+    /// # Errors
+    /// Fails if credentials cannot be obtained.
+    pub async fn sign_put(
+        &self,
+        url: &Uri,
+        covered: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<HeaderMap, String> {
+        let now = SystemTime::now();
+        let credentials = Box::pin(self.credentials(now)).await?;
+        self.scope
+            .sign_with_headers(&credentials, ("PUT", url, body), covered, now)
+            .map_err(|error| format!("sigv4: {error}"))
+    }
+
     /// The signing region.
     pub fn region(&self) -> &str {
         &self.scope.region

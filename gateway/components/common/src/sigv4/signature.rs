@@ -1,9 +1,6 @@
 //! Signs requests and URLs with `aws-sigv4`.
 
-use std::{
-    iter,
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use aws_credential_types::Credentials;
 use aws_sigv4::{
@@ -39,6 +36,17 @@ impl CredentialScope {
         request: (&str, &Uri, &[u8]),
         now: SystemTime,
     ) -> Result<HeaderMap, AwsError> {
+        self.sign_with_headers(credentials, request, &[], now)
+    }
+
+    /// Like [`Self::sign`], and the signature also covers these headers.
+    pub(super) fn sign_with_headers(
+        &self,
+        credentials: &Credentials,
+        request: (&str, &Uri, &[u8]),
+        covered: &[(&str, &str)],
+        now: SystemTime,
+    ) -> Result<HeaderMap, AwsError> {
         let mut settings = SigningSettings::default();
         if self.service == "s3" {
             // Object keys are signed as they are, and can contain `//` and `..`.
@@ -47,7 +55,7 @@ impl CredentialScope {
             settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
         }
         let (signed, _) = self
-            .instructions(credentials, request, settings, now)?
+            .instructions(credentials, request, covered, settings, now)?
             .into_parts();
         let mut headers = HeaderMap::new();
         for header in signed {
@@ -71,7 +79,7 @@ impl CredentialScope {
         settings.expires_in = Some(PRESIGNED_LIFETIME);
         let mut request = Request::new(());
         *request.uri_mut() = url.clone();
-        self.instructions(credentials, ("GET", url, b""), settings, now)?
+        self.instructions(credentials, ("GET", url, b""), &[], settings, now)?
             .apply_to_request_http1x(&mut request);
         Ok(request.uri().to_string())
     }
@@ -80,6 +88,7 @@ impl CredentialScope {
         &self,
         credentials: &Credentials,
         (method, url, body): (&str, &Uri, &[u8]),
+        covered: &[(&str, &str)],
         settings: SigningSettings,
         now: SystemTime,
     ) -> Result<SigningInstructions, AwsError> {
@@ -94,8 +103,13 @@ impl CredentialScope {
             .map_err(AwsError::sdk)?;
         // Sign the host as it is sent, without the default port.
         let url = without_usual_port(url).to_string();
-        let request = SignableRequest::new(method, url, iter::empty(), SignableBody::Bytes(body))
-            .map_err(AwsError::sdk)?;
+        let request = SignableRequest::new(
+            method,
+            url,
+            covered.iter().copied(),
+            SignableBody::Bytes(body),
+        )
+        .map_err(AwsError::sdk)?;
         let output = http_request::sign(request, &parameters.into()).map_err(AwsError::sdk)?;
         Ok(output.into_parts().0)
     }
