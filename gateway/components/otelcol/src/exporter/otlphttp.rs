@@ -415,7 +415,11 @@ impl BodyFormat {
 }
 
 impl HttpClientBlock {
-    fn settings(
+    /// The settings of a client for these URLs, of which there is at least one.
+    ///
+    /// # Errors
+    /// Returns a message that names the invalid argument.
+    pub fn settings(
         &self,
         urls: &[&Uri],
         headers: &HeaderMap,

@@ -3,7 +3,7 @@
 mod bolt;
 pub mod file;
 pub(crate) mod known_files;
-pub(crate) mod queue_import;
+pub mod queue_import;
 
 use std::{
     fs, io,

@@ -34,14 +34,14 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const WITH_CONTEXT: u8 = 0x0D;
 
 /// Imports the queues left for one exporter.
-pub(crate) struct QueueImporter<'a> {
-    pub(crate) ctx: &'a ComponentContext,
+pub struct QueueImporter<'a> {
+    pub ctx: &'a ComponentContext,
     /// The exporter to submit requests to.
-    pub(crate) to: &'a dyn Consumer,
+    pub to: &'a dyn Consumer,
     /// The storage directory, if one is configured.
-    pub(crate) folder: Option<&'a Path>,
+    pub folder: Option<&'a Path>,
     /// The Collector's type names for this exporter.
-    pub(crate) kinds: &'a [&'a str],
+    pub kinds: &'a [&'a str],
 }
 
 /// A Collector's persistent queue.
@@ -71,7 +71,7 @@ struct StoredQueueRequest {
 
 impl QueueImporter<'_> {
     /// Runs the import alongside `delivery`, until that finishes.
-    pub(crate) async fn run_alongside<T>(&self, delivery: impl Future<Output = T>) -> T {
+    pub async fn run_alongside<T>(&self, delivery: impl Future<Output = T>) -> T {
         tokio::select! {
             ended = delivery => ended,
             never = self.import() => match never {},
