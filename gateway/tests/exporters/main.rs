@@ -75,13 +75,14 @@ fn word(verdict: &DeliveryVerdict) -> &'static str {
         DeliveryVerdict::Refused(refused) => refused.reason,
         DeliveryVerdict::Pause { .. } => "pause",
         DeliveryVerdict::Unready { .. } => "unready",
+        DeliveryVerdict::Itemized(_) => "itemized",
     }
 }
 
 /// The error message of a verdict.
 fn message(verdict: &DeliveryVerdict) -> &str {
     match verdict {
-        DeliveryVerdict::Delivered => "",
+        DeliveryVerdict::Delivered | DeliveryVerdict::Itemized(_) => "",
         DeliveryVerdict::Partial { message, .. }
         | DeliveryVerdict::Dropped { message, .. }
         | DeliveryVerdict::Unanswered { message, .. }

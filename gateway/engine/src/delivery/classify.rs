@@ -326,6 +326,7 @@ mod tests {
             DeliveryVerdict::Refused(Rejection { reason, .. }) => reason,
             DeliveryVerdict::Pause { .. } => "pause",
             DeliveryVerdict::Unready { .. } => "unready",
+            DeliveryVerdict::Itemized(_) => "itemized",
         }
     }
 

@@ -11,6 +11,7 @@ pub(super) mod concurrency;
 mod decision;
 mod dispatcher;
 pub(super) mod health;
+mod itemized;
 pub(super) mod link;
 mod log_times;
 pub(super) mod merged_request;

@@ -115,6 +115,8 @@ pub enum DeliveryVerdict {
         /// A message to log; empty if none is needed.
         message: String,
     },
+    /// The items have different outcomes, and the exporter knows each one's.
+    Itemized(Box<ItemOutcomes>),
     /// A retryable failure. Nothing was stored.
     Retry {
         /// What kind of failure it is.
@@ -164,6 +166,42 @@ pub enum DeliveryVerdict {
         /// What is missing.
         message: String,
     },
+}
+
+/// The outcomes of a request's items, by their index in it. Unlisted items are delivered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ItemOutcomes {
+    /// Items that will never be delivered. Each group costs one pass over the request.
+    pub rejected: Vec<RejectedItems>,
+    /// The items to which `verdict` applies.
+    pub remaining: Vec<u64>,
+    /// The verdict for the remaining items; `Delivered` if there are none.
+    pub verdict: DeliveryVerdict,
+}
+
+impl ItemOutcomes {
+    /// The verdict for a caller that can only retry the whole request.
+    pub fn into_summary(self) -> DeliveryVerdict {
+        if !self.remaining.is_empty() {
+            return self.verdict;
+        }
+        let counts = self.rejected.iter().map(|items| items.indexes.len() as u64);
+        let rejected = counts.sum();
+        let message = self.rejected.into_iter().find_map(|items| items.message);
+        let message = message.unwrap_or_default();
+        DeliveryVerdict::Partial { rejected, message }
+    }
+}
+
+/// Items that were rejected for the same cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RejectedItems {
+    /// Their indexes in the request.
+    pub indexes: Vec<u64>,
+    /// The reason in the ledger.
+    pub reason: &'static str,
+    /// The error message of the dead letter. Without one, the items are only counted as dropped.
+    pub message: Option<String>,
 }
 
 /// The kind of a retryable failure.
@@ -290,6 +328,7 @@ impl DeliveryVerdict {
     pub(super) fn message(&self) -> &str {
         match self {
             Self::Delivered => "",
+            Self::Itemized(outcomes) => outcomes.verdict.message(),
             Self::Partial { message, .. }
             | Self::Dropped { message, .. }
             | Self::Retry { message, .. }

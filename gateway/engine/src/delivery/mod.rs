@@ -35,7 +35,8 @@ pub use dead_letter::{
     store::{DeadLetterError, DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
 pub use destination::{
-    DeliveryVerdict, Destination, ExportRequest, Rejection, RetryCause, SendFuture, admit,
+    DeliveryVerdict, Destination, ExportRequest, ItemOutcomes, RejectedItems, Rejection,
+    RetryCause, SendFuture, admit,
 };
 pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, QueueName};
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};

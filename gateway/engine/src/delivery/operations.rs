@@ -240,7 +240,7 @@ impl QueueAdmin {
             tracing::warn!(
                 component = source.destination, signal = %source.key.signal,
                 tenant = %source.key.tenant, items = source.stats.items, reason = operation.reason(),
-                "an operator removed data from a queue"
+                "removed data from a queue"
             );
         }
         Ok(sources)

@@ -406,6 +406,10 @@ impl QueueSender {
                     ..StagedWrites::default()
                 })
             }
+            DeliveryVerdict::Itemized(outcomes) => {
+                let verdict = outcomes.into_summary();
+                self.respond(verdict, signal, items, tenant)
+            }
             DeliveryVerdict::Dropped {
                 items: dropped,
                 reason,

@@ -222,6 +222,7 @@ impl RemoteWriteEndpoint {
                         ResponseClass::Known(verdict) => match verdict {
                             DeliveryVerdict::Delivered
                             | DeliveryVerdict::Partial { .. }
+                            | DeliveryVerdict::Itemized(_)
                             | DeliveryVerdict::Dropped { .. } => return Ok(SendOutcome::Taken),
                             DeliveryVerdict::TooLarge { message } => {
                                 return Ok(SendOutcome::TooLarge(message));

@@ -162,6 +162,7 @@ mod tests {
                 | DeliveryVerdict::Dropped { reason, .. } => reason,
                 DeliveryVerdict::Pause { .. } => "pause",
                 DeliveryVerdict::Unready { .. } => "unready",
+                DeliveryVerdict::Itemized(_) => "itemized",
                 DeliveryVerdict::Partial { .. } => "partial",
             }
         };

@@ -273,6 +273,7 @@ mod tests {
             DeliveryVerdict::Pause { .. } => "pause",
             DeliveryVerdict::Partial { .. } => "partial",
             DeliveryVerdict::Unready { .. } => "unready",
+            DeliveryVerdict::Itemized(_) => "itemized",
         }
     }
 

@@ -228,6 +228,7 @@ mod tests {
             ResponseClass::Known(DeliveryVerdict::Refused(Rejection { reason, .. })) => reason,
             ResponseClass::Known(DeliveryVerdict::Pause { .. }) => "pause",
             ResponseClass::Known(DeliveryVerdict::Unready { .. }) => "unready",
+            ResponseClass::Known(DeliveryVerdict::Itemized(_)) => "itemized",
         }
     }
 

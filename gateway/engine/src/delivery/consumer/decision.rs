@@ -125,6 +125,7 @@ pub(super) fn decide(
             (SubRequestAction::DeadLetter("too_large"), state)
         }
         DeliveryVerdict::TooLarge { .. } => (SubRequestAction::Shrink, state),
+        DeliveryVerdict::Itemized(outcomes) => decide(&outcomes.verdict, situation),
         DeliveryVerdict::Refused(rejection) => decide_rejection(rejection, situation),
         DeliveryVerdict::Throttled { .. } => (SubRequestAction::Throttle, state.maybe_stored()),
         DeliveryVerdict::Unready { .. } => (SubRequestAction::Pause, state),

@@ -4,7 +4,7 @@ use std::{collections::HashSet, num::NonZeroU64, sync::Arc, time::Duration};
 
 use super::{
     decision::{DecisionInput, POISON, SubRequestAction, decide},
-    link,
+    itemized, link,
     merged_request::MergedRequest,
     request_sender::RequestSender,
     retry::RetryableFailure,
@@ -51,11 +51,20 @@ pub(super) enum NextStep {
 impl RequestSender {
     pub(super) fn handle_response(
         &self,
-        response: AttemptResponse,
+        mut response: AttemptResponse,
         request: &MergedRequest,
         progress: &mut RequestProgress,
         mut sub: SubRequest,
     ) -> NextStep {
+        if let DeliveryVerdict::Itemized(outcomes) = response.verdict {
+            if itemized::apply(&outcomes, request, progress, &mut sub) > 0 {
+                self.health.record_accepted(false);
+            }
+            if sub.items() == 0 {
+                return NextStep::Advanced;
+            }
+            response.verdict = outcomes.verdict;
+        }
         let (component, verdict) = (&self.component, &response.verdict);
         let is_oversized =
             response.timed_out && response.plain_bytes > link::BYTES_MIN && sub.items() > 1;
