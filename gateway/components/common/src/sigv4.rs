@@ -17,6 +17,7 @@ use syntax::Secret;
 
 use crate::ArgumentError;
 use cache::CredentialCache;
+pub use error::{AwsError, Sigv4Error};
 pub use signature::CredentialScope;
 use source::CredentialSource;
 
@@ -121,15 +122,19 @@ impl Sigv4Signer {
     ///
     /// # Errors
     /// Fails if the region is missing or the credential settings are invalid.
-    pub fn new(block: &Sigv4) -> Result<Self, String> {
-        Self::with(block, |name| std::env::var(name).ok()).map_err(|why| format!("sigv4: {why}"))
+    pub fn new(block: &Sigv4) -> Result<Self, Sigv4Error> {
+        Self::with(block, |name| std::env::var(name).ok())
     }
 
     /// Creates a signer for a service with a static key, or with the default credentials.
     ///
     /// # Errors
     /// Fails if the region is missing or the credential settings are invalid.
-    pub fn of(region: &str, service: &str, key: Option<(&str, &Secret)>) -> Result<Self, String> {
+    pub fn of(
+        region: &str,
+        service: &str,
+        key: Option<(&str, &Secret)>,
+    ) -> Result<Self, Sigv4Error> {
         let block = Sigv4 {
             access_key: key.map_or_else(String::new, |(name, _)| name.to_owned()),
             region: region.to_owned(),
@@ -145,12 +150,12 @@ impl Sigv4Signer {
     /// # Errors
     /// Fails if credentials cannot be obtained.
     #[boxed]
-    pub async fn sign_get(&self, url: &Uri) -> Result<HeaderMap, String> {
+    pub async fn sign_get(&self, url: &Uri) -> Result<HeaderMap, Sigv4Error> {
         let now = SystemTime::now();
         let credentials = self.credentials(now).await?;
         self.scope
             .sign(&credentials, ("GET", url, b""), now)
-            .map_err(|error| format!("sigv4: {error}"))
+            .map_err(|error| Sigv4Error::Signature(Box::new(error)))
     }
 
     /// Returns the headers that sign a `PUT` of `body` to `url` with the headers `covered`.
@@ -162,12 +167,12 @@ impl Sigv4Signer {
         url: &Uri,
         covered: &[(&str, &str)],
         body: &[u8],
-    ) -> Result<HeaderMap, String> {
+    ) -> Result<HeaderMap, Sigv4Error> {
         let now = SystemTime::now();
         let credentials = Box::pin(self.credentials(now)).await?;
         self.scope
             .sign_with_headers(&credentials, ("PUT", url, body), covered, now)
-            .map_err(|error| format!("sigv4: {error}"))
+            .map_err(|error| Sigv4Error::Signature(Box::new(error)))
     }
 
     /// The signing region.
@@ -180,14 +185,13 @@ impl Sigv4Signer {
     /// # Errors
     /// Fails if no region is found.
     #[boxed]
-    pub async fn find_region(&self) -> Result<String, String> {
+    pub async fn find_region(&self) -> Result<String, Sigv4Error> {
         match self.region() {
-            "" => self.source.instance_region().await.map_err(|why| {
-                format!(
-                    "AWS region is unknown: set region, or AWS_REGION in the environment; failed \
-                     to get the region from instance metadata: {why}"
-                )
-            }),
+            "" => self
+                .source
+                .instance_region()
+                .await
+                .map_err(|error| Sigv4Error::RegionLookup(Box::new(error))),
             region => Ok(region.to_owned()),
         }
     }
@@ -197,20 +201,20 @@ impl Sigv4Signer {
     /// # Errors
     /// Fails if credentials cannot be obtained.
     #[boxed]
-    pub async fn token(&self, url: &Uri) -> Result<String, String> {
+    pub async fn token(&self, url: &Uri) -> Result<String, Sigv4Error> {
         let now = SystemTime::now();
         let credentials = self.credentials(now).await?;
         let signed = self
             .scope
             .presign(&credentials, url, now)
-            .map_err(|error| format!("sigv4: {error}"))?;
+            .map_err(|error| Sigv4Error::Signature(Box::new(error)))?;
         Ok(URL_SAFE_NO_PAD.encode(format!("{signed}&User-Agent=corten")))
     }
 
-    fn with(block: &Sigv4, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+    fn with(block: &Sigv4, variable: impl Fn(&str) -> Option<String>) -> Result<Self, Sigv4Error> {
         let signer = Self::anywhere(block, variable)?;
         if signer.scope.region.is_empty() {
-            Err("AWS region is unknown: set region, or AWS_REGION in the environment".to_owned())
+            Err(Sigv4Error::MissingRegion)
         } else {
             Ok(signer)
         }
@@ -224,9 +228,10 @@ impl Sigv4Signer {
     pub fn anywhere(
         block: &Sigv4,
         variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Sigv4Error> {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let source = CredentialSource::new(block, &variable).map_err(|error| error.to_string())?;
+        let source = CredentialSource::new(block, &variable)
+            .map_err(|error| Sigv4Error::Settings(Box::new(error)))?;
         Ok(Self {
             scope: CredentialScope {
                 region: source.region.clone(),
@@ -242,7 +247,12 @@ impl Sigv4Signer {
     /// # Errors
     /// Fails if credentials cannot be obtained.
     #[boxed]
-    pub async fn sign(&self, url: &Uri, body: &[u8], now: SystemTime) -> Result<HeaderMap, String> {
+    pub async fn sign(
+        &self,
+        url: &Uri,
+        body: &[u8],
+        now: SystemTime,
+    ) -> Result<HeaderMap, Sigv4Error> {
         self.sign_for(&self.scope, url, body, now).await
     }
 
@@ -257,16 +267,16 @@ impl Sigv4Signer {
         url: &Uri,
         body: &[u8],
         now: SystemTime,
-    ) -> Result<HeaderMap, String> {
+    ) -> Result<HeaderMap, Sigv4Error> {
         let credentials = self.credentials(now).await?;
         scope
             .sign(&credentials, ("POST", url, body), now)
-            .map_err(|error| format!("sigv4: {error}"))
+            .map_err(|error| Sigv4Error::Signature(Box::new(error)))
     }
 
-    async fn credentials(&self, now: SystemTime) -> Result<Credentials, String> {
+    async fn credentials(&self, now: SystemTime) -> Result<Credentials, Sigv4Error> {
         let credentials = self.cache.get(now, self.source.fetch()).await;
-        credentials.map_err(|error| format!("failed to get AWS credentials: {error}"))
+        credentials.map_err(|error| Sigv4Error::Credentials(Box::new(error)))
     }
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use ottl::{RegexError, TimeFormatError, TimeParseError};
 
-use crate::EntryField;
+use crate::{CompileError, EntryField};
 
 /// An operator's configuration is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -113,8 +113,8 @@ pub enum ExpressionError {
     Invalid {
         /// The expression's source.
         expression: String,
-        /// The parser's message.
-        reason: String,
+        /// The parser's error.
+        reason: Box<CompileError>,
     },
     /// Evaluation failed.
     #[error("failed to evaluate the expression {expression:?}: {reason}")]

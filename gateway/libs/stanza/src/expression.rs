@@ -3,6 +3,7 @@
 //! The language is expr-lang, which the Collector uses.
 
 mod collections;
+mod error;
 mod functions;
 mod lexer;
 mod parser;
@@ -16,6 +17,7 @@ use regex::Regex;
 
 use crate::{ExpressionError, LogEntry, Value, field::FieldRoot};
 use collections::PredicateFunction;
+pub use error::CompileError;
 use functions::BuiltinFunction;
 
 /// A compiled expression.
@@ -107,7 +109,7 @@ impl Expression {
     pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, ExpressionError> {
         let root = parser::parse(source, compile).map_err(|reason| ExpressionError::Invalid {
             expression: source.to_owned(),
-            reason,
+            reason: Box::new(reason),
         })?;
         Ok(Self {
             source: source.to_owned(),

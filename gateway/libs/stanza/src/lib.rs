@@ -30,6 +30,7 @@ pub use entry::{LogEntry, Severity};
 pub use error::{
     ConfigError, EntryError, ExpressionError, FieldError, LabelError, OperatorError, SettingError,
 };
+pub use expression::CompileError;
 pub use field::EntryField;
 pub use pipeline::{OperatorPipeline, PipelineState};
 pub use splitter::{EntryBoundary, EntrySplitter, Piece, SplitConfig};

@@ -6,8 +6,32 @@ use aws_config::profile::ProfileFileLoadError;
 
 use crate::blocks::http_client::HttpClientError;
 
+/// A signer cannot be created, or a request cannot be signed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AwsError {
+pub enum Sigv4Error {
+    /// No region is configured.
+    #[error("AWS region is unknown: set region, or AWS_REGION in the environment")]
+    MissingRegion,
+    /// No region is configured, and the instance metadata service returned none.
+    #[error(
+        "AWS region is unknown: set region, or AWS_REGION in the environment; failed to get the \
+         region from instance metadata: {0}"
+    )]
+    RegionLookup(Box<AwsError>),
+    /// The credential settings are invalid.
+    #[error("invalid AWS credential settings: {0}")]
+    Settings(Box<AwsError>),
+    /// The credential source failed.
+    #[error("failed to get AWS credentials: {0}")]
+    Credentials(Box<AwsError>),
+    /// The signature cannot be computed.
+    #[error("sigv4: {0}")]
+    Signature(Box<AwsError>),
+}
+
+/// The cause of a [`Sigv4Error`].
+#[derive(Debug, thiserror::Error)]
+pub enum AwsError {
     #[error("there is no profile {0:?} in the shared AWS files")]
     MissingProfile(String),
     #[error("invalid shared AWS files: {}", with_causes(.0))]

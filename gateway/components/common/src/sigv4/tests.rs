@@ -233,7 +233,7 @@ async fn check_sources(server: String) {
     }
     let circle = signer(&[], profile("circle")).unwrap();
     let error = circle.sign(&url, b"", now).await.unwrap_err();
-    assert!(error.contains("loop"), "{error}");
+    assert!(error.to_string().contains("loop"), "{error}");
 
     for (variables, block, why) in [
         (&[][..], profile("none"), "there is no profile \"none\""),
@@ -244,7 +244,7 @@ async fn check_sources(server: String) {
         ),
     ] {
         let error = signer(variables, block).unwrap_err();
-        assert!(error.contains(why), "{error}\nnot: {why}");
+        assert!(error.to_string().contains(why), "{error}\nnot: {why}");
     }
     let somewhere = |name: &str, value: &str| {
         let own = (name.to_owned(), value.to_owned());
@@ -259,9 +259,9 @@ async fn check_sources(server: String) {
         ("", "", "eu-north-1"),
     ] {
         let signer = somewhere(name, value).unwrap();
-        assert_eq!(signer.find_region().await.as_deref(), Ok(region));
+        assert_eq!(signer.find_region().await.unwrap(), region);
     }
 
     let nowhere = Sigv4Signer::with(&block(|_| {}), |_| None).unwrap_err();
-    assert!(nowhere.contains("set region"), "{nowhere}");
+    assert!(matches!(nowhere, Sigv4Error::MissingRegion), "{nowhere}");
 }

@@ -6,6 +6,19 @@ use serde_json::{Map, Value};
 /// Maximum nesting depth, far above that of real responses.
 const DEPTH_MAX: usize = 64;
 
+/// A response is not valid XML.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum XmlError {
+    #[error(transparent)]
+    Syntax(#[from] quick_xml::Error),
+    #[error("elements are nested more than {DEPTH_MAX} levels deep")]
+    TooDeep,
+    #[error("unexpected end of document")]
+    Truncated,
+    #[error("invalid character reference {0}")]
+    Reference(String),
+}
+
 /// An element whose end tag has not been read.
 #[derive(Default)]
 struct OpenElement {
@@ -38,16 +51,14 @@ impl OpenElement {
 ///
 /// # Errors
 /// Fails on invalid XML.
-pub(super) fn read(text: &str) -> Result<Value, String> {
+pub(super) fn read(text: &str) -> Result<Value, XmlError> {
     let mut open: Vec<OpenElement> = Vec::new();
     let mut reader = Reader::from_str(text);
     loop {
-        let event = reader.read_event().map_err(|error| error.to_string())?;
+        let event = reader.read_event()?;
         let (name, value) = match &event {
             Event::Start(_) if open.len() == DEPTH_MAX => {
-                return Err(format!(
-                    "elements are nested more than {DEPTH_MAX} levels deep"
-                ));
+                return Err(XmlError::TooDeep);
             }
             Event::Start(_) => {
                 open.push(OpenElement::default());
@@ -56,7 +67,7 @@ pub(super) fn read(text: &str) -> Result<Value, String> {
             // The reader has checked that the end tag matches an open element.
             Event::End(tag) => (tag.name(), open.pop().unwrap_or_default().into_value()),
             Event::Empty(tag) => (tag.name(), Value::Null),
-            Event::Eof => return Err("unexpected end of document".to_owned()),
+            Event::Eof => return Err(XmlError::Truncated),
             content => {
                 if let Some(element) = open.last_mut() {
                     append_text(&mut element.text, content)?;
@@ -71,13 +82,13 @@ pub(super) fn read(text: &str) -> Result<Value, String> {
     }
 }
 
-fn append_text(text: &mut String, event: &Event<'_>) -> Result<(), String> {
+fn append_text(text: &mut String, event: &Event<'_>) -> Result<(), XmlError> {
     match event {
         Event::Text(_) | Event::CData(_) => text.push_str(&String::from_utf8_lossy(event)),
         Event::GeneralRef(name) => {
             let reference = format!("&{};", String::from_utf8_lossy(name));
-            let character = unescape(&reference)
-                .map_err(|_| format!("invalid character reference {reference}"))?;
+            let character =
+                unescape(&reference).map_err(|_| XmlError::Reference(reference.clone()))?;
             text.push_str(&character);
         }
         _ => {}
@@ -98,9 +109,9 @@ mod tests {
         let expected = json!({
             "set": [{ "a": "1", "b": null }, { "a": " x <&A " }], "none": null, "empty": "",
         });
-        assert_eq!(read(text), Ok(expected));
+        assert_eq!(read(text).unwrap(), expected);
         let text = "<a b='>'>x<!-- <c> --><![CDATA[<&]]></a>";
-        assert_eq!(read(text), Ok(json!("x<&")));
+        assert_eq!(read(text).unwrap(), json!("x<&"));
     }
 
     #[test]

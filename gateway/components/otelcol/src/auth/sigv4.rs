@@ -16,7 +16,7 @@
 
 use std::{sync::Arc, time::SystemTime};
 
-use common::sigv4::{CredentialScope, Sigv4, Sigv4Signer};
+use common::sigv4::{CredentialScope, Sigv4, Sigv4Error, Sigv4Signer};
 use engine::{
     batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
@@ -98,7 +98,7 @@ impl Sigv4RequestSigner {
     fn new(
         arguments: &Arguments,
         variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Sigv4Error> {
         let role = arguments.assume_role.clone().unwrap_or_default();
         let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
         let sts_region = given(&role.sts_region).unwrap_or_else(|| arguments.region.clone());
@@ -191,6 +191,7 @@ impl RequestSigner for Sigv4RequestSigner {
             self.signer
                 .sign_for(&scope, url, body, SystemTime::now())
                 .await
+                .map_err(|error| error.to_string())
         })
     }
 }

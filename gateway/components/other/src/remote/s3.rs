@@ -29,7 +29,7 @@ use common::{
         http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
         polled_url::polls,
     },
-    sigv4::{self, Sigv4Signer},
+    sigv4::{self, Sigv4Error, Sigv4Signer},
 };
 use engine::graph::{self, ComponentContext, ComponentError};
 use http::{StatusCode, Uri};
@@ -145,7 +145,7 @@ impl Arguments {
         place.ok_or_else(|| format!("{:?} is not of the form s3://bucket/file", self.path))
     }
 
-    fn signer(&self) -> Result<Sigv4Signer, String> {
+    fn signer(&self) -> Result<Sigv4Signer, Sigv4Error> {
         let Some(client) = &self.client else {
             return Sigv4Signer::of("", "s3", None);
         };

@@ -6,6 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ottl::EvalError;
 
 use super::{
+    CompileError,
     collections::{self, PREDICATES, list},
     run::{compare, int, number, text},
     time,
@@ -211,7 +212,7 @@ const REPEATED_BYTES_MAX: usize = 1 << 20;
 ///
 /// # Errors
 /// Fails if there is no such function.
-pub(super) fn find(name: &str) -> Result<&'static BuiltinFunction, String> {
+pub(super) fn find(name: &str) -> Result<&'static BuiltinFunction, CompileError> {
     let all = || {
         FUNCTIONS
             .iter()
@@ -222,10 +223,10 @@ pub(super) fn find(name: &str) -> Result<&'static BuiltinFunction, String> {
     found.ok_or_else(|| {
         let names = all().map(|function| function.name);
         let names: Vec<&str> = names.chain(PREDICATES.map(|(name, _)| name)).collect();
-        format!(
-            "unknown function {name}: expected one of {}",
-            names.join(", ")
-        )
+        CompileError::UnknownFunction {
+            name: name.to_owned(),
+            known: names.join(", "),
+        }
     })
 }
 

@@ -1,5 +1,7 @@
 //! The lexer for expressions.
 
+use super::CompileError;
+
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
     Name(String),
@@ -20,7 +22,7 @@ const SIGNS: [&str; 35] = [
 ///
 /// # Errors
 /// Fails on an invalid character or literal.
-pub(super) fn tokens(source: &str) -> Result<Vec<Token>, String> {
+pub(super) fn tokens(source: &str) -> Result<Vec<Token>, CompileError> {
     let mut tokens = Vec::new();
     let mut rest = source;
     loop {
@@ -30,7 +32,9 @@ pub(super) fn tokens(source: &str) -> Result<Vec<Token>, String> {
             continue;
         }
         if let Some(comment) = rest.strip_prefix("/*") {
-            (_, rest) = comment.split_once("*/").ok_or("unclosed comment")?;
+            (_, rest) = comment
+                .split_once("*/")
+                .ok_or(CompileError::UnclosedComment)?;
             continue;
         }
         let Some(first) = rest.chars().next() else {
@@ -43,7 +47,7 @@ pub(super) fn tokens(source: &str) -> Result<Vec<Token>, String> {
             first if first.is_alphabetic() => name(rest),
             _ => {
                 let sign = SIGNS.iter().find(|sign| rest.starts_with(**sign));
-                let sign = sign.ok_or_else(|| format!("unexpected character {first:?}"))?;
+                let sign = sign.ok_or(CompileError::Character(first))?;
                 (Token::Sign(sign), sign.len())
             }
         };
@@ -58,8 +62,8 @@ fn name(text: &str) -> (Token, usize) {
     (Token::Name(text[..length].to_owned()), length)
 }
 
-fn number(text: &str) -> Result<(Token, usize), String> {
-    let wrong = |text: &str| format!("{text:?} is not a number");
+fn number(text: &str) -> Result<(Token, usize), CompileError> {
+    let wrong = |text: &str| CompileError::Number(text.to_owned());
     for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
         let Some(digits) = text.strip_prefix(prefix) else {
             continue;
@@ -97,7 +101,7 @@ fn number(text: &str) -> Result<(Token, usize), String> {
         .ok_or_else(|| wrong(&digits))
 }
 
-fn text(source: &str, quote: char) -> Result<(Token, usize), String> {
+fn text(source: &str, quote: char) -> Result<(Token, usize), CompileError> {
     let mut text = String::new();
     let mut letters = source.char_indices().skip(1);
     while let Some((at, letter)) = letters.next() {
@@ -109,7 +113,7 @@ fn text(source: &str, quote: char) -> Result<(Token, usize), String> {
                     let digits: String = letters.by_ref().take(digits).map(|(_, l)| l).collect();
                     let code = u32::from_str_radix(&digits, 16).ok();
                     code.and_then(char::from_u32)
-                        .ok_or_else(|| format!("invalid character code \"\\{digits}\""))
+                        .ok_or(CompileError::CharacterCode(digits))
                 };
                 text.push(match escaped {
                     Some('n') => '\n',
@@ -125,12 +129,12 @@ fn text(source: &str, quote: char) -> Result<(Token, usize), String> {
                     Some(letter @ ('\\' | '"' | '\'' | '`')) => letter,
                     other => {
                         let other = other.map(String::from).unwrap_or_default();
-                        return Err(format!("unknown escape sequence \"\\{other}\""));
+                        return Err(CompileError::Escape(other));
                     }
                 });
             }
             letter => text.push(letter),
         }
     }
-    Err(format!("missing closing quote: {source}"))
+    Err(CompileError::UnclosedString(source.to_owned()))
 }

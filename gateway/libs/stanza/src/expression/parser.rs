@@ -3,7 +3,7 @@
 use ottl::Compile;
 
 use super::{
-    BinaryOperator, ExpressionNode,
+    BinaryOperator, CompileError, ExpressionNode,
     collections::PREDICATES,
     functions,
     lexer::{Token, tokens},
@@ -63,9 +63,9 @@ struct ExpressionParser {
     compile: Compile,
 }
 
-pub(super) fn parse(source: &str, compile: Compile) -> Result<ExpressionNode, String> {
+pub(super) fn parse(source: &str, compile: Compile) -> Result<ExpressionNode, CompileError> {
     if source.len() > BYTES_MAX {
-        return Err(format!("longer than {BYTES_MAX} bytes"));
+        return Err(CompileError::TooLong(BYTES_MAX));
     }
     let mut parser = ExpressionParser {
         tokens: tokens(source)?,
@@ -78,7 +78,7 @@ pub(super) fn parse(source: &str, compile: Compile) -> Result<ExpressionNode, St
     let node = parser.expression()?;
     match parser.tokens.get(parser.at) {
         None => Ok(node),
-        Some(token) => Err(format!("unexpected token {}", describe(token))),
+        Some(token) => Err(CompileError::UnexpectedToken(describe(token))),
     }
 }
 
@@ -107,17 +107,17 @@ impl ExpressionParser {
         found
     }
 
-    fn expect(&mut self, wanted: &str) -> Result<(), String> {
+    fn expect(&mut self, wanted: &str) -> Result<(), CompileError> {
         if self.accept(wanted) {
             Ok(())
         } else {
-            Err(format!("{wanted:?} is missing"))
+            Err(CompileError::MissingToken(wanted.to_owned()))
         }
     }
 
-    fn expression(&mut self) -> Result<ExpressionNode, String> {
+    fn expression(&mut self) -> Result<ExpressionNode, CompileError> {
         if self.depth >= NESTING_MAX {
-            return Err(format!("nested more than {NESTING_MAX} levels deep"));
+            return Err(CompileError::TooDeep(NESTING_MAX));
         }
         self.depth += 1;
         let node = if self.accept("let") {
@@ -132,9 +132,9 @@ impl ExpressionParser {
     }
 
     /// Parses `name = value; body`, after `let`.
-    fn declaration(&mut self) -> Result<ExpressionNode, String> {
+    fn declaration(&mut self) -> Result<ExpressionNode, CompileError> {
         let Some(Token::Name(name)) = self.peek().cloned() else {
-            return Err("expected a variable name after \"let\"".to_owned());
+            return Err(CompileError::MissingName("let"));
         };
         self.at += 1;
         self.expect("=")?;
@@ -147,7 +147,7 @@ impl ExpressionParser {
     }
 
     /// Parses `condition { a } else { b }`, after `if`.
-    fn conditional(&mut self) -> Result<ExpressionNode, String> {
+    fn conditional(&mut self) -> Result<ExpressionNode, CompileError> {
         let condition = self.expression()?;
         let then = self.block()?;
         self.expect("else")?;
@@ -162,7 +162,7 @@ impl ExpressionParser {
         ))
     }
 
-    fn block(&mut self) -> Result<ExpressionNode, String> {
+    fn block(&mut self) -> Result<ExpressionNode, CompileError> {
         self.expect("{")?;
         let node = self.expression()?;
         self.expect("}")?;
@@ -179,7 +179,7 @@ impl ExpressionParser {
             .map(|(_, operator, _)| *operator)
     }
 
-    fn variable(&self, name: &str) -> Result<ExpressionNode, String> {
+    fn variable(&self, name: &str) -> Result<ExpressionNode, CompileError> {
         if let Some(index) = self.variables.iter().rev().position(|known| known == name) {
             return Ok(ExpressionNode::Variable(index));
         }
@@ -190,13 +190,14 @@ impl ExpressionParser {
             "timestamp" => ExpressionNode::Timestamp,
             "severity" => ExpressionNode::Severity,
             "severity_text" => ExpressionNode::SeverityText,
-            _ => ExpressionNode::Root(FieldRoot::named(name).ok_or_else(|| {
-                format!("unknown variable {name:?}: expected body, attributes, resource, timestamp, severity or severity_text")
-            })?),
+            _ => ExpressionNode::Root(
+                FieldRoot::named(name)
+                    .ok_or_else(|| CompileError::UnknownVariable(name.to_owned()))?,
+            ),
         })
     }
 
-    fn choice(&mut self) -> Result<ExpressionNode, String> {
+    fn choice(&mut self) -> Result<ExpressionNode, CompileError> {
         let condition = self.binary(0)?;
         if !self.accept("?") {
             return Ok(condition);
@@ -219,7 +220,7 @@ impl ExpressionParser {
         ))
     }
 
-    fn binary(&mut self, least: u8) -> Result<ExpressionNode, String> {
+    fn binary(&mut self, least: u8) -> Result<ExpressionNode, CompileError> {
         let mut left = self.unary()?;
         loop {
             let start = self.at;
@@ -260,7 +261,7 @@ impl ExpressionParser {
                     let right = self.binary(strength + 1)?;
                     ExpressionNode::Binary(*operator, Box::new(left), Box::new(right))
                 }
-                _ => return Err(format!("unexpected token {word:?}")),
+                _ => return Err(CompileError::UnexpectedToken(format!("{word:?}"))),
             };
             left = if is_not {
                 ExpressionNode::Not(Box::new(node))
@@ -274,10 +275,11 @@ impl ExpressionParser {
         &self,
         text: ExpressionNode,
         pattern: ExpressionNode,
-    ) -> Result<ExpressionNode, String> {
+    ) -> Result<ExpressionNode, CompileError> {
         match pattern {
             ExpressionNode::Literal(Value::String(pattern)) => {
-                let pattern = (self.compile)(&pattern).map_err(|error| error.to_string())?;
+                let pattern = (self.compile)(&pattern)
+                    .map_err(|error| CompileError::Regex(error.to_string()))?;
                 Ok(ExpressionNode::Matches(Box::new(text), pattern))
             }
             pattern => Ok(ExpressionNode::MatchesSome(
@@ -289,9 +291,9 @@ impl ExpressionParser {
     }
 
     /// Parses the call after `|`, with `first` as its first argument.
-    fn piped(&mut self, first: ExpressionNode) -> Result<ExpressionNode, String> {
+    fn piped(&mut self, first: ExpressionNode) -> Result<ExpressionNode, CompileError> {
         let Some(Token::Name(name)) = self.peek().cloned() else {
-            return Err("expected a function name after \"|\"".to_owned());
+            return Err(CompileError::MissingName("|"));
         };
         self.at += 1;
         self.expect("(")?;
@@ -299,9 +301,9 @@ impl ExpressionParser {
         self.members(call)
     }
 
-    fn unary(&mut self) -> Result<ExpressionNode, String> {
+    fn unary(&mut self) -> Result<ExpressionNode, CompileError> {
         if self.depth >= NESTING_MAX {
-            return Err(format!("nested more than {NESTING_MAX} levels deep"));
+            return Err(CompileError::TooDeep(NESTING_MAX));
         }
         self.depth += 1;
         let node = if self.accept("not") || self.accept("!") {
@@ -319,7 +321,7 @@ impl ExpressionParser {
         node
     }
 
-    fn members(&mut self, mut node: ExpressionNode) -> Result<ExpressionNode, String> {
+    fn members(&mut self, mut node: ExpressionNode) -> Result<ExpressionNode, CompileError> {
         // After `?.`, a nil value short-circuits the rest of the chain.
         let mut is_optional = false;
         loop {
@@ -327,7 +329,7 @@ impl ExpressionParser {
             is_optional |= has_dot;
             if (has_dot && !matches!(self.peek(), Some(Token::Sign("[")))) || self.accept(".") {
                 let Some(Token::Name(name)) = self.peek().cloned() else {
-                    return Err("expected a name after the dot".to_owned());
+                    return Err(CompileError::MissingName("."));
                 };
                 self.at += 1;
                 if self.accept("(") {
@@ -352,7 +354,11 @@ impl ExpressionParser {
         }
     }
 
-    fn bracket(&mut self, of: ExpressionNode, is_optional: bool) -> Result<ExpressionNode, String> {
+    fn bracket(
+        &mut self,
+        of: ExpressionNode,
+        is_optional: bool,
+    ) -> Result<ExpressionNode, CompileError> {
         let of = Box::new(of);
         let from = match self.peek() {
             Some(Token::Sign(":")) => None,
@@ -360,7 +366,7 @@ impl ExpressionParser {
         };
         if !self.accept(":") {
             self.expect("]")?;
-            let name = from.ok_or("an index is missing between the brackets")?;
+            let name = from.ok_or(CompileError::MissingIndex)?;
             return Ok(ExpressionNode::Member {
                 of,
                 name,
@@ -375,11 +381,8 @@ impl ExpressionParser {
         Ok(ExpressionNode::Slice { of, from, to })
     }
 
-    fn primary(&mut self) -> Result<ExpressionNode, String> {
-        let token = self
-            .peek()
-            .cloned()
-            .ok_or("a value is missing at the end of the expression")?;
+    fn primary(&mut self) -> Result<ExpressionNode, CompileError> {
+        let token = self.peek().cloned().ok_or(CompileError::Truncated)?;
         self.at += 1;
         Ok(match token {
             Token::Text(text) => ExpressionNode::Literal(text.into()),
@@ -402,11 +405,11 @@ impl ExpressionParser {
                 self.at -= 1;
                 ExpressionNode::Element
             }
-            token => return Err(format!("a value is missing before {}", describe(&token))),
+            token => return Err(CompileError::MissingValue(describe(&token))),
         })
     }
 
-    fn pair(&mut self) -> Result<(ExpressionNode, ExpressionNode), String> {
+    fn pair(&mut self) -> Result<(ExpressionNode, ExpressionNode), CompileError> {
         let name = match self.peek().cloned() {
             Some(Token::Name(name) | Token::Text(name)) => {
                 self.at += 1;
@@ -427,8 +430,8 @@ impl ExpressionParser {
     fn list<T>(
         &mut self,
         end: &str,
-        element: impl Fn(&mut Self) -> Result<T, String>,
-    ) -> Result<Vec<T>, String> {
+        element: impl Fn(&mut Self) -> Result<T, CompileError>,
+    ) -> Result<Vec<T>, CompileError> {
         let mut elements = Vec::new();
         while !self.accept(end) {
             if !elements.is_empty() {
@@ -447,7 +450,7 @@ impl ExpressionParser {
         &mut self,
         name: &str,
         first: Option<ExpressionNode>,
-    ) -> Result<ExpressionNode, String> {
+    ) -> Result<ExpressionNode, CompileError> {
         if let Some((_, predicate)) = PREDICATES.iter().find(|(known, _)| *known == name) {
             let (list, is_piped) = match first {
                 Some(first) => (first, true),
@@ -474,16 +477,18 @@ impl ExpressionParser {
         arguments.extend(self.list(")", Self::expression)?);
         let (least, most) = function.arguments;
         if !(least..=most).contains(&arguments.len()) {
-            return Err(format!(
-                "{name} takes {least} to {most} arguments, got {}",
-                arguments.len()
-            ));
+            return Err(CompileError::ArgumentCount {
+                name: function.name,
+                least,
+                most,
+                actual: arguments.len(),
+            });
         }
         Ok(ExpressionNode::Call(function, arguments))
     }
 
     /// Parses a predicate, which may be enclosed in braces.
-    fn question(&mut self) -> Result<ExpressionNode, String> {
+    fn question(&mut self) -> Result<ExpressionNode, CompileError> {
         match self.peek() {
             Some(Token::Sign("{")) => self.block(),
             _ => self.expression(),

@@ -14,7 +14,7 @@ use ottl::{EvalError, TimeFormat};
 use serde_json::json;
 
 use super::{
-    BinaryOperator,
+    BinaryOperator, CompileError,
     functions::{BuiltinFunction, function},
     run::text,
 };
@@ -48,7 +48,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
 pub(super) type Method = fn(&[Cow<'_, Value>]) -> Result<Value, EvalError>;
 
 /// Looks up a method of Go's `time.Time` or `time.Duration`.
-pub(super) fn method(name: &str, arguments: usize) -> Result<Method, String> {
+pub(super) fn method(name: &str, arguments: usize) -> Result<Method, CompileError> {
     let method: Method = match (name, arguments) {
         ("Year", 0) => |values| Ok(time(&values[0])?.year().into()),
         ("Month", 0) => |values| Ok(time(&values[0])?.month().into()),
@@ -83,7 +83,7 @@ pub(super) fn method(name: &str, arguments: usize) -> Result<Method, String> {
                 .map(Value::from)
                 .ok_or_else(|| format!("expected a time or duration, got {}", values[0]).into())
         },
-        _ => return Err(format!("unknown method {name} with {arguments} arguments")),
+        _ => return Err(CompileError::UnknownMethod(name.to_owned(), arguments)),
     };
     Ok(method)
 }

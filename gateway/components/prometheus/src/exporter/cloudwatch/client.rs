@@ -51,7 +51,7 @@ impl AwsEndpoints {
         let signers = roles.iter().map(|role| {
             let names = (&*role.arn, &*role.external_id);
             let signer = Sigv4Signer::new(&Sigv4::of_role(&self.sts_region, names, self.is_fips))?;
-            Ok::<_, String>((role.clone(), signer))
+            Ok::<_, common::sigv4::Sigv4Error>((role.clone(), signer))
         });
         let client = HttpClientArguments {
             proxy_from_environment: true,
@@ -106,7 +106,7 @@ impl SignedAwsTransport {
             service: service.to_owned(),
         };
         let signed = signer.sign_for(&scope, &url, &question.body, now).await;
-        let mut headers = signed?;
+        let mut headers = signed.map_err(|error| error.to_string())?;
         headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
         let kind = match question.api {
             AwsApi::CloudWatch => "application/x-amz-json-1.0",
