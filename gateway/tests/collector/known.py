@@ -49,11 +49,6 @@ KNOWN: list[tuple[str, str, str]] = [
         "the Collector's processor never sets `event_index`",
     ),
     (
-        "cumulativetodelta.*",
-        r"(startTimeUnixNano <- .*: Corten 1700000000000000000|(min|max) <- .*), the Collector None$",
-        "a first point that is kept is the whole total, so its start, minimum and maximum still hold",
-    ),
-    (
         "cumulativetodelta",
         r"^(exponentialH|h)istogram.2 only from Corten",
         "after a restart the Collector drops a histogram until it has outgrown the old one",
@@ -64,7 +59,7 @@ KNOWN: list[tuple[str, str, str]] = [
         "Corten compares with the last point, the Collector with the last before a restart",
     ),
     (
-        "cumulativetodelta|metricstarttime/subtract",
+        "metricstarttime/subtract",
         r"positive[.](bucketCounts|offset) <- .*: Corten None, the Collector (\['0', '0'\]|-?[0-9]+)$",
         "empty buckets at the ends are left out",
     ),

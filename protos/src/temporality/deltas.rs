@@ -8,7 +8,7 @@ use super::{
 };
 use crate::field::write_fixed64;
 use crate::latest::Identity;
-use crate::metric::{DataPoint, Metric};
+use crate::metric::{DataPoint, Metric, MetricKind};
 
 /// How to handle the first point of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl DeltaState {
         write_fixed64(&mut series, 3, start);
         series.push(u8::from(matches!(total, PointValue::Int(_))));
         let series: Identity = series.into();
-        let (before, amount) = match self.series.get(&series) {
+        let (before, changed, amount) = match self.series.get(&series) {
             None => {
                 let counts = match first {
                     FirstPointPolicy::Since(begin) => start >= begin && time != start,
@@ -124,11 +124,17 @@ impl DeltaState {
                     self.series.insert(series, SentTotal { time, total });
                     return PointOutcome::Dropped("initial");
                 }
-                (start, total.clone())
+                // The Collector reports a start time only if the policy has checked it.
+                let start = if first == FirstPointPolicy::Kept {
+                    0
+                } else {
+                    start
+                };
+                (start, first_delta(point, start), total.clone())
             }
             Some(sent) if time < sent.time => return PointOutcome::Dropped("older"),
             Some(sent) => match total.since(&sent.total) {
-                Ok(amount) => (sent.time, amount),
+                Ok(amount) => (sent.time, amount.write(point, sent.time), amount),
                 Err(why) => {
                     self.series.insert(series, SentTotal { time, total });
                     return PointOutcome::Dropped(match why {
@@ -138,7 +144,7 @@ impl DeltaState {
                 }
             },
         };
-        let changed = amount.write(point, before);
+
         self.series
             .insert(series.clone(), SentTotal { time, total });
         parts.0.push(SentDelta {
@@ -148,4 +154,20 @@ impl DeltaState {
         });
         PointOutcome::Changed(changed)
     }
+}
+
+/// Encodes the first point of a series as a delta. Like later deltas, it has no minimum or maximum.
+fn first_delta(point: DataPoint<'_>, start: u64) -> Vec<u8> {
+    const START: u32 = 2;
+    let removed: &[u32] = match point.kind() {
+        MetricKind::Histogram => &[START, 11, 12],
+        MetricKind::ExponentialHistogram => &[START, 12, 13],
+        _ => &[START],
+    };
+    let rest = point
+        .fields()
+        .filter(|field| !removed.contains(&field.number));
+    let mut out: Vec<u8> = rest.flat_map(|field| field.raw).copied().collect();
+    write_fixed64(&mut out, START, start);
+    out
 }

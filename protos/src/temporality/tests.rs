@@ -81,7 +81,7 @@ fn first_point_follows_configured_policy() {
         (FirstPointPolicy::Since(5), 5, 9, Ok((7, 5))),
         (FirstPointPolicy::Since(5), 4, 9, Err("initial")),
         (FirstPointPolicy::Since(5), 9, 9, Err("initial")),
-        (FirstPointPolicy::Kept, 4, 9, Ok((7, 4))),
+        (FirstPointPolicy::Kept, 4, 9, Ok((7, 0))),
         (FirstPointPolicy::Dropped, 5, 9, Err("initial")),
     ] {
         let mut deltas = DeltaState::default();
@@ -124,7 +124,7 @@ fn refused_delta_is_added_to_next_point() {
         (added(&converted), parts)
     };
     let (first, parts) = convert(&mut deltas, 10, 2);
-    assert_eq!(first, Ok((10, 1)));
+    assert_eq!(first, Ok((10, 0)));
     deltas.take_back(parts);
     // The retry is refused again while a later point is in flight.
     let (again, parts) = convert(&mut deltas, 10, 2);
@@ -293,6 +293,54 @@ fn duplicate_deltas_are_counted_once() {
     assert!(!totals.is_empty());
     totals.forget(101);
     assert!(totals.is_empty());
+}
+
+#[test]
+fn required_order_drops_late_points_but_not_retries() {
+    let mut totals = RunningTotals::default();
+    totals.require_order(true);
+    for (value, start, time, is_refused, expected) in [
+        (1, 10, 20, false, Ok((1, 10))),
+        (2, 10, 20, false, Err("out_of_order")),
+        (2, 10, 15, false, Err("out_of_order")),
+        (2, 5, 30, false, Err("out_of_order")),
+        (4, 20, 30, true, Ok((5, 10))),
+        (8, 30, 40, false, Ok((9, 10))),
+        (4, 20, 30, false, Ok((13, 10))),
+        (2, 20, 25, false, Err("out_of_order")),
+    ] {
+        let (converted, applied) = totals.convert(&sum_of(DELTA, value, start, time), 1, u64::MAX);
+        assert_eq!(found(&converted, CUMULATIVE), expected, "{value}@{time}");
+        if is_refused {
+            totals.take_back(applied);
+        }
+    }
+}
+
+#[test]
+fn first_exponential_histogram_keeps_empty_buckets() {
+    let histogram = |aggregation_temporality, min| {
+        Data::ExponentialHistogram(ExponentialHistogram {
+            data_points: vec![ExponentialHistogramDataPoint {
+                time_unix_nano: 1,
+                count: 1,
+                min,
+                positive: Some(Buckets {
+                    offset: 2,
+                    bucket_counts: vec![0, 1, 0],
+                }),
+                ..ExponentialHistogramDataPoint::default()
+            }],
+            aggregation_temporality,
+        })
+    };
+    let total = histogram(CUMULATIVE, Some(9.0));
+    let (converted, _) =
+        RunningTotals::default().convert(&request(histogram(DELTA, Some(9.0))), 1, 0);
+    assert_eq!(left(&converted).as_ref(), Some(&total));
+    let (converted, _) =
+        DeltaState::default().convert(&request(total), FirstPointPolicy::Kept, |_| true);
+    assert_eq!(left(&converted), Some(histogram(DELTA, None)));
 }
 
 /// Value and time of each point.

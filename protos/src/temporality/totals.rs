@@ -23,6 +23,7 @@ const STEP: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub struct RunningTotals {
     series: HashMap<Identity, SeriesTotal>,
+    requires_order: bool,
 }
 
 #[derive(Debug)]
@@ -32,6 +33,8 @@ struct SeriesTotal {
     total: PointValue,
     /// The part of the total that came from refused requests. It is not added again on retry.
     refused: Option<PointValue>,
+    /// The number of refused points that have not been retried. A retry is out of order, but valid.
+    retries: usize,
     /// The time of the latest point.
     latest: u64,
     /// The time of the last total that was sent.
@@ -79,6 +82,12 @@ impl UndoableState for RunningTotals {
 }
 
 impl RunningTotals {
+    /// Selects whether a point is dropped, as in the Collector, if it starts before its series or is
+    /// not newer than the last point. By default, it is added.
+    pub fn require_order(&mut self, requires_order: bool) {
+        self.requires_order = requires_order;
+    }
+
     /// Replaces each delta with the running total. At most `series_max` series are tracked. Times
     /// are in Unix nanoseconds. The body must have passed [`check`](crate::check()).
     pub fn convert(
@@ -123,6 +132,9 @@ impl RunningTotals {
                 PointOutcome::Dropped("repeated")
             };
         }
+        if !is_new && self.requires_order && !series.admit(point) {
+            return PointOutcome::Dropped("out_of_order");
+        }
         if !is_new && !series.add(point, &amount) {
             return PointOutcome::Dropped("bucket_mismatch");
         }
@@ -134,7 +146,8 @@ impl RunningTotals {
             hash,
             sent: (before, series.sent),
         });
-        outcome
+        // The first point is its own total, and keeps its empty buckets as in the Collector.
+        if is_new { PointOutcome::Kept } else { outcome }
     }
 }
 
@@ -156,11 +169,22 @@ impl SeriesTotal {
             start: point.start_time_unix_nano(),
             total: amount.clone(),
             refused: None,
+            retries: 0,
             latest: 0,
             sent: 0,
             known: Vec::new(),
             seen: 0,
         }
+    }
+
+    /// Whether a point is in order, or can be the retry of a refused one.
+    fn admit(&mut self, point: DataPoint<'_>) -> bool {
+        if point.start_time_unix_nano() >= self.start && point.time_unix_nano() > self.latest {
+            return true;
+        }
+        let is_retry = self.retries > 0;
+        self.retries -= usize::from(is_retry);
+        is_retry
     }
 
     /// Adds a point. Returns false if its buckets do not match the total.
@@ -220,6 +244,7 @@ impl SeriesTotal {
     }
 
     fn refuse(&mut self, part: AppliedDelta) {
+        self.retries += 1;
         self.refused = match &self.refused {
             None => Some(part.amount),
             Some(refused) => refused.with(&part.amount).or(Some(part.amount)),

@@ -38,6 +38,10 @@ use super::{
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
+    /// Whether to add a data point that starts before its series, or is not newer than the previous
+    /// one, instead of dropping it. Alloy does not have this argument.
+    #[attr(default = false)]
+    accept_out_of_order: bool,
     /// How long a series is tracked after its last data point.
     #[attr(default = "5m")]
     max_stale: Duration,
@@ -76,6 +80,7 @@ pub struct Component {
     ctx: ComponentContext,
     max_stale: Duration,
     series_max: usize,
+    requires_order: bool,
     tenants: Arc<TenantStates<RunningTotals>>,
     output: Arc<dyn Consumer>,
 }
@@ -119,6 +124,7 @@ impl Component {
         };
         Self {
             max_stale: arguments.max_stale,
+            requires_order: !arguments.accept_out_of_order,
             series_max,
             tenants: ctx.reload_state(),
             output,
@@ -128,7 +134,9 @@ impl Component {
 
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
+        let requires_order = self.requires_order;
         let converted = convert(&self.ctx, &batch, move |body| {
+            lock(&totals).require_order(requires_order);
             let (converted, brought) =
                 lock(&totals).convert(&body, series_max, clock::nanoseconds());
             // The guard is created here so that the change is rolled back if the caller is

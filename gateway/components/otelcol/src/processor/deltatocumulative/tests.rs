@@ -43,6 +43,12 @@ async fn deltas_are_accumulated() {
     second.tenants.forget(u64::MAX);
     assert!(second.tenants.is_empty());
     assert_eq!(send(&second, &[("a", 1, 5)]).await.unwrap(), "a{}=1@5");
+    assert_eq!(send(&second, &[("a", 2, 5)]).await.unwrap(), "");
+    let lenient = component("accept_out_of_order = true");
+    assert_eq!(
+        send(&lenient, &[("a", 2, 5)]).await.unwrap(),
+        "a{}=3@1000005"
+    );
     // Other metrics pass through unchanged.
     let others = metrics(vec![
         sum("total", CUMULATIVE, true, vec![point(&[], 3, 1)]),
