@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use ottl::{RegexError, TimeFormatError, TimeParseError};
 
-use crate::{CompileError, EntryField};
+use crate::{CompileError, EntryField, syslog::SyslogFormat};
 
 /// An operator's configuration is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -182,6 +182,9 @@ pub enum EntryError {
     /// A Docker log line is not JSON.
     #[error(transparent)]
     DockerLine(serde_json::Error),
+    /// A syslog message is not in the configured format.
+    #[error("the message is not valid {0}; set protocol to \"auto\" to accept other formats")]
+    SyslogFormat(SyslogFormat),
     /// A value has the wrong type or format.
     #[error("{0}")]
     Invalid(Cow<'static, str>),

@@ -413,7 +413,7 @@ fn partial_container_lines_are_joined() {
 }
 
 #[test]
-fn container_streams_are_joined_separately() {
+fn cri_lines_are_joined_per_stream_and_docker_lines_are_not() {
     let cri = |stream: &str, tag: &str, text: &str| {
         format!("2026-01-07T10:00:00.5Z {stream} {tag} {text}")
     };
@@ -442,8 +442,9 @@ fn container_streams_are_joined_separately() {
     let expected = [
         "other",
         "one line",
+        long.as_str(),
         "short, and without an end",
-        &(long + "end\n"),
+        "end\n",
     ];
     assert_eq!(found.collect::<Vec<_>>(), expected);
 }
@@ -619,6 +620,35 @@ fn syslog_messages_are_parsed() {
     );
     let operator = json!({"type": "syslog_parser", "protocol": "rfc3164"});
     assert!(run(operator, entry(json!("no priority"), json!({}))).1);
+}
+
+#[test]
+fn syslog_parser_requires_the_configured_protocol() {
+    for (text, format) in [
+        ("<34>Nov  4 10:13:20 host app: text", "rfc3164"),
+        (
+            "<34>1 2026-01-07T10:00:00.5+01:00 host app - - - text",
+            "rfc5424",
+        ),
+        ("<34>1 - - - - - -", "rfc5424"),
+        ("<34>1 - host app - - [unclosed text", "vendor"),
+        ("<34>2026-01-07T10:00:00Z host app: text", "vendor"),
+        ("<34>643: *Jan  7 10:00:00.123: %SYS-5: text", "vendor"),
+        ("<34>date=2026-01-07 text", "vendor"),
+    ] {
+        for protocol in ["rfc3164", "rfc5424", "auto"] {
+            let operator = json!({"type": "syslog_parser", "protocol": protocol});
+            let (found, failed) = run(operator, entry(json!(text), json!({})));
+            assert_eq!(
+                failed,
+                protocol != format && protocol != "auto",
+                "{protocol}: {text}"
+            );
+            let found = found.unwrap();
+            assert_eq!(found.body, text);
+            assert_eq!(found.attributes.get("priority").is_none(), failed);
+        }
+    }
 }
 
 #[test]

@@ -69,7 +69,8 @@ pub struct Arguments {
     /// `"drop_quiet"`.
     #[attr(default = OnError::Send)]
     on_error: OnError,
-    /// The syslog format. Messages in the other format are detected and parsed too.
+    /// The syslog format. `on_error` applies to messages in another format. `"auto"`, which Alloy
+    /// does not have, accepts both formats and the variants of network devices.
     #[attr(default = SyslogProtocol::Rfc5424)]
     protocol: SyslogProtocol,
     /// The Collector's retry settings for entries that downstream components refuse.
@@ -92,6 +93,9 @@ pub struct Arguments {
 /// The syslog format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyslogProtocol {
+    /// Either RFC, or a vendor variant.
+    #[keyword("auto")]
+    Auto,
     /// RFC 3164 (BSD syslog).
     #[keyword("rfc3164")]
     Rfc3164,
@@ -231,6 +235,7 @@ impl Arguments {
         let text = |text: &str| Value::from(text);
         let mut operator = Object::default();
         let protocol = match self.protocol {
+            SyslogProtocol::Auto => "auto",
             SyslogProtocol::Rfc3164 => "rfc3164",
             SyslogProtocol::Rfc5424 => "rfc5424",
         };

@@ -6,10 +6,6 @@ use crate::{EntryError, EntryField, FILE_PATH, LogEntry, Value};
 /// The attribute that holds the output stream, `stdout` or `stderr`.
 pub(crate) const STREAM: &str = "log.iostream";
 
-/// Docker splits lines into parts of this size. A shorter part without a newline is a complete
-/// line.
-const DOCKER_PART: usize = 16 << 10;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ContainerFormat {
     Docker,
@@ -23,8 +19,8 @@ struct ContainerLine {
     stream: String,
     tag: Option<String>,
     text: String,
-    /// Whether the runtime split the line after this part.
-    goes_on: bool,
+    /// Whether the runtime split the line after this part. Docker does not mark partial lines.
+    goes_on: Option<bool>,
     /// Any other fields in Docker's JSON.
     others: Vec<(String, Value)>,
 }
@@ -55,7 +51,7 @@ impl ContainerParser {
             })?
         };
         entry.timestamp = Some(time(&line.time)?);
-        entry.goes_on = Some(line.goes_on);
+        entry.goes_on = line.goes_on;
         let attributes = [(STREAM, Some(line.stream)), ("logtag", line.tag)];
         for (name, value) in attributes {
             if let Some(value) = value {
@@ -89,7 +85,7 @@ fn cri(text: &str) -> Option<ContainerLine> {
     let (tag, text) = rest.split_once(' ').unwrap_or((rest, ""));
     matches!(stream, "stdout" | "stderr").then(|| ContainerLine {
         // More tags may follow, separated by colons.
-        goes_on: tag.split(':').next() == Some("P"),
+        goes_on: Some(tag.split(':').next() == Some("P")),
         time: time.to_owned(),
         stream: stream.to_owned(),
         tag: Some(tag.to_owned()),
@@ -113,10 +109,9 @@ fn docker(text: &str) -> Result<ContainerLine, EntryError> {
         ))),
     };
     let (text, stream, time) = (field("log")?, field("stream")?, field("time")?);
-    let goes_on = text.len() >= DOCKER_PART && !text.ends_with('\n');
     // The trailing newline stays, as in the Collector: recombine operators use it to find the end of a record.
     Ok(ContainerLine {
-        goes_on,
+        goes_on: None,
         time,
         stream,
         tag: None,

@@ -13,7 +13,7 @@ use crate::{
     EntryError, EntryField, LogEntry, Map, SettingError, Severity, Value,
     pipeline::Change,
     settings::OperatorSettings,
-    syslog::{SyslogMessage, SyslogPriority},
+    syslog::{SyslogFormat, SyslogMessage, SyslogPriority},
 };
 
 /// Parses a string into fields.
@@ -446,7 +446,8 @@ const SYSLOG_SEVERITIES: [(u8, &str); 8] = [
 /// Settings of `syslog_parser`.
 #[derive(Clone, Debug)]
 struct SyslogParser {
-    is_rfc5424: bool,
+    /// The required format, or `None` to accept both RFCs and vendor variants.
+    format: Option<SyslogFormat>,
     zone: jiff::tz::TimeZone,
     may_skip_priority: bool,
 }
@@ -459,15 +460,16 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
     let is_counted = settings.flag("enable_octet_counting", false)?;
     let trailer = settings.text("non_transparent_framing_trailer")?;
     settings.value("max_octets");
-    let is_rfc5424 = match protocol.as_str() {
+    let format = match protocol.as_str() {
         "" => return Err(SettingError::invalid("missing field 'protocol'")),
-        "rfc5424" => true,
+        "auto" => None,
+        "rfc5424" => Some(SyslogFormat::Rfc5424),
         "rfc3164" if is_counted || trailer.is_some() => {
             return Err(SettingError::invalid(
                 "octet_counting and non_transparent_framing are only compatible with protocol rfc5424",
             ));
         }
-        "rfc3164" => false,
+        "rfc3164" => Some(SyslogFormat::Rfc3164),
         other => {
             return Err(SettingError::invalid(format!(
                 "unsupported protocol version: {other}"
@@ -490,7 +492,7 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
     let location = settings.text("location")?.filter(|name| !name.is_empty());
     let location = location.unwrap_or("UTC");
     let syslog = SyslogParser {
-        is_rfc5424,
+        format,
         zone: jiff::tz::TimeZone::get(location)
             .map_err(|_| SettingError::invalid(format!("failed to load location {location}")))?,
         may_skip_priority: settings.flag("allow_skip_pri_header", false)?,
@@ -516,8 +518,8 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
         };
         let text = text.trim_end_matches(['\r', '\n', '\0']).to_owned();
         let message = SyslogMessage::read(&text, None);
-        syslog.check(&message)?;
-        let fields = fields(&message, syslog.is_rfc5424);
+        syslog.check(&text, &message)?;
+        let fields = fields(&message);
         to.set(entry, fields);
         let now = jiff::Timestamp::from_nanosecond(entry.observed.into()).ok();
         entry.timestamp = message
@@ -533,8 +535,7 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
 }
 
 impl SyslogParser {
-    /// A message that follows the other RFC is accepted too.
-    fn check(&self, message: &SyslogMessage<'_>) -> Result<(), EntryError> {
+    fn check(&self, text: &str, message: &SyslogMessage<'_>) -> Result<(), EntryError> {
         match message.priority {
             None if !self.may_skip_priority => Err(EntryError::invalid(
                 "expecting a priority value within angle brackets",
@@ -542,12 +543,17 @@ impl SyslogParser {
             _ if message.text.is_empty() && message.time.is_none() && !message.is_known => Err(
                 EntryError::invalid("the message matches neither RFC 5424 nor RFC 3164"),
             ),
-            _ => Ok(()),
+            _ => match self.format {
+                Some(format) if !format.matches(text, message) => {
+                    Err(EntryError::SyslogFormat(format))
+                }
+                _ => Ok(()),
+            },
         }
     }
 }
 
-fn fields(message: &SyslogMessage<'_>, is_rfc5424: bool) -> Value {
+fn fields(message: &SyslogMessage<'_>) -> Value {
     let mut fields = Map::new();
     for (name, value) in [
         ("hostname", message.hostname),
@@ -568,7 +574,7 @@ fn fields(message: &SyslogMessage<'_>, is_rfc5424: bool) -> Value {
         fields.insert("facility".to_owned(), priority.facility_number().into());
         fields.insert("facility_text".to_owned(), priority.facility().into());
     }
-    if is_rfc5424 && let Some(version) = message.version {
+    if let Some(version) = message.version {
         fields.insert("version".to_owned(), version.into());
     }
     let mut data = Map::new();

@@ -103,7 +103,7 @@ impl RecombineOperator {
             BoundaryRule::Last(condition) => (Ok(false), condition.is_true(&entry)),
             BoundaryRule::Marked => match entry.goes_on {
                 Some(goes_on) => (Ok(false), Ok(!goes_on)),
-                // Not a container log line.
+                // Not a CRI log line.
                 None => {
                     pipeline.forward(place, entry, state);
                     return Ok(());
