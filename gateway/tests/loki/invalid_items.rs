@@ -110,8 +110,18 @@ async fn faro() {
 #[tokio::test]
 async fn fluent_forward() {
     let source = format!("otelcol.receiver.fluentforward \"in\" {{\n{ENDPOINT}\n{OUTPUT}\n}}");
-    check(&source, 2, async |gateway| {
-        let events: [&[u8]; 3] = [
+    check(&source, 7, async |gateway| {
+        // Not an array, not MessagePack, and truncated. Each ends its connection.
+        for event in [b"\x80", b"\xc1", b"\x93"] {
+            let mut stream = TcpStream::connect(&gateway.api).await.unwrap();
+            stream.write_all(event).await.unwrap();
+            stream.shutdown().await.unwrap();
+            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+        }
+        let events: [&[u8]; 5] = [
+            // The compression is corrupt or unknown.
+            b"\x93\xa1t\xc4\x01x\x81\xaacompressed\xa4gzip",
+            b"\x93\xa1t\xc4\x01x\x81\xaacompressed\xa3rar",
             // The tag is not a string.
             b"\x93\xc0\x01\x80",
             // The second packed entry is truncated.

@@ -29,7 +29,7 @@ use common::{
     source_output::{Drops, SourceOutput},
 };
 use engine::{
-    batch::{Codec, MemoryBudget, OtlpPayload, Payload},
+    batch::{Codec, CodecError, MemoryBudget, OtlpPayload, Payload, Refusal},
     graph::{self, ComponentContext, ComponentError},
     net::{
         ListenAddress, listener::has_port, reservation::RequestReservation, tls::ServerTlsHandle,
@@ -54,6 +54,9 @@ const FREE_BYTES: usize = 1 << 20;
 /// senders do not wait for an acknowledgement, so closing their connection when memory is short
 /// would lose data.
 const FREE_GROWTH: usize = 16;
+
+/// The ledger reason for data that cannot be decoded.
+const INVALID: &str = "invalid";
 
 /// How long a connection may be idle.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -193,7 +196,7 @@ impl LineProtocol for ForwardListener {
             buffer: Vec::new(),
             buffered: RequestReservation::new(self.way.memory.clone()),
             translated: RequestReservation::new(self.way.memory.clone()),
-            dropped: 0,
+            dropped: Drops::new(),
             scan: Scan::default(),
             body: Vec::new(),
             records: 0,
@@ -216,8 +219,8 @@ struct ForwardConnection {
     /// The memory of `body`, as far as it exceeds `FREE_GROWTH`. It is released once the records
     /// are durable.
     translated: RequestReservation,
-    /// The number of invalid records that were skipped and have not been counted yet.
-    dropped: u64,
+    /// The drops that are not in the ledger yet. An event that cannot be decoded counts as one record.
+    dropped: Drops,
     scan: Scan,
     /// An OTLP request with the records that are not forwarded yet.
     body: Vec<u8>,
@@ -228,14 +231,14 @@ struct ForwardConnection {
 
 impl ForwardConnection {
     /// Translates all complete events in the buffer.
-    fn events(&mut self) -> Result<(), String> {
+    fn events(&mut self, is_over: bool) -> Result<(), Refusal> {
         let mut start = 0;
         loop {
             let rest = &self.buffer[start..];
-            let end = self.scan.end(rest).map_err(|error| {
-                self.dropped += 1;
-                error.to_string()
-            })?;
+            let end = self
+                .scan
+                .end(rest)
+                .map_err(|error| Refusal::invalid(INVALID, error.to_string()))?;
             let Some(end) = end else {
                 break;
             };
@@ -254,7 +257,9 @@ impl ForwardConnection {
                     "skipping invalid Fluent Forward data: {reason}"
                 );
             }
-            self.dropped += event.dropped;
+            if event.dropped > 0 {
+                *self.dropped.entry(INVALID).or_default() += event.dropped;
+            }
             self.body.extend(event.body);
             self.records += event.records;
             self.answer.extend(event.answer.into_iter().flatten());
@@ -270,11 +275,13 @@ impl ForwardConnection {
                 "an event is larger than {EVENT_BYTES_MAX} bytes: reduce the sender's \
                      chunk size"
             );
-            return Err(why);
+            return Err(Refusal::invalid("too_large", why));
+        }
+        if is_over && bytes > 0 {
+            return Err(Refusal::invalid(INVALID, "the last event is incomplete"));
         }
         if bytes > FREE_BYTES {
-            let reserved = self.buffered.reserve(bytes as u64);
-            reserved.map_err(|refusal| refusal.to_string())?;
+            self.buffered.reserve(bytes as u64)?;
         }
         Ok(())
     }
@@ -286,14 +293,20 @@ fn translate(
     event: &[u8],
     memory: &MemoryBudget,
     share: &mut RequestReservation,
-) -> Result<Event, String> {
+) -> Result<Event, Refusal> {
     let run = |budget: &Budget| {
         let mut inflated = RequestReservation::new(memory.clone());
         // Anything but a short array is another protocol. Decompression can fail for lack of memory, and
         // closing the connection then makes the client retry.
         let mut can_skip = matches!(event, [0x90..=0x9f, ..]);
         let inflate = |name: &str, bytes: &[u8]| {
-            inflate(name, bytes, &mut inflated).inspect_err(|_| can_skip = false)
+            let codec = Codec::from_content_encoding(name);
+            let codec =
+                codec.ok_or_else(|| format!("the compression {name:?} is not supported"))?;
+            inflate(codec, bytes, &mut inflated).map_err(|error| {
+                can_skip &= matches!(error, CodecError::Corrupt { .. });
+                error.to_string()
+            })
         };
         match fluent::event(event, clock::nanoseconds(), budget, inflate) {
             Err(error) if can_skip && !error.is_limit() => Ok(Event {
@@ -311,22 +324,23 @@ fn translate(
         };
         match run(&budget) {
             Err(error) if error.is_memory_limit() => {}
-            result => return result.map_err(|error| error.to_string()),
+            result => return result.map_err(|error| Refusal::invalid(INVALID, error.to_string())),
         }
     }
     let held = share.bytes();
     let translated = share.translate(event.len(), run);
     let bytes = translated.as_ref().map_or(0, |event| event.body.len());
     share.shrink_to(held + bytes as u64);
-    translated.map_err(|refusal| refusal.to_string())
+    translated
 }
 
-fn inflate(name: &str, bytes: &[u8], share: &mut RequestReservation) -> Result<Vec<u8>, String> {
-    let codec = Codec::from_content_encoding(name);
-    let codec = codec.ok_or_else(|| format!("the compression {name:?} is not supported"))?;
+fn inflate(
+    codec: Codec,
+    bytes: &[u8],
+    share: &mut RequestReservation,
+) -> Result<Vec<u8>, CodecError> {
     let bytes = Bytes::copy_from_slice(bytes);
-    let inflated = codec.inflate(&bytes, EVENT_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
-    let inflated = inflated.map_err(|error| error.to_string())?;
+    let inflated = codec.inflate(&bytes, EVENT_BYTES_MAX, &mut |bytes| share.try_grow(bytes))?;
     Ok(inflated.bytes.into())
 }
 
@@ -335,8 +349,9 @@ impl StreamParser for ForwardConnection {
         &mut self.buffer
     }
 
-    fn read(&mut self, _has_more: bool, _is_over: bool) {
-        if let Err(why) = self.events() {
+    fn read(&mut self, _has_more: bool, is_over: bool) {
+        if let Err(why) = self.events(is_over) {
+            *self.dropped.entry(why.reason).or_default() += 1;
             let ForwardListener {
                 component,
                 failures,
@@ -360,11 +375,7 @@ impl StreamParser for ForwardConnection {
             std::mem::take(&mut self.records),
         );
         let otlp = OtlpPayload::plain(Signal::Logs, records, body.into());
-        let mut drops = Drops::new();
-        if self.dropped > 0 {
-            drops.insert("invalid", std::mem::take(&mut self.dropped));
-        }
-        (Payload::Otlp(otlp), drops)
+        (Payload::Otlp(otlp), std::mem::take(&mut self.dropped))
     }
 
     fn respond(&mut self) -> Vec<u8> {
