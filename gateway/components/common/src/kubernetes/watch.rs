@@ -140,12 +140,12 @@ impl WatchSelector {
             page_size: Some(PAGE),
             ..Config::default()
         };
-        if !self.selects_one_node() {
+        if self.label.is_empty() && !self.selects_one_node() {
             return config;
         }
-        // A consistent list can make the API server read every pod from etcd, once per node of a
-        // DaemonSet. `resourceVersion=0` is served from the watch cache instead. The cache does
-        // not paginate, so larger lists keep the consistent read to bound our memory.
+        // A consistent list can make the API server read every pod from etcd, only to discard most
+        // of them. `resourceVersion=0` is served from the watch cache instead. The cache does not
+        // paginate, so unfiltered lists keep the consistent read to bound our memory.
         Config {
             page_size: None,
             ..config.any_semantic()
@@ -463,6 +463,15 @@ mod tests {
     use kube::runtime::watcher::ListSemantic;
 
     use super::*;
+
+    #[test]
+    fn lists_by_label_from_the_watch_cache() {
+        let selector = WatchSelector {
+            label: "app=shop".to_owned(),
+            field: String::new(),
+        };
+        assert_eq!(selector.config().list_semantic, ListSemantic::Any);
+    }
 
     #[test]
     fn lists_one_node_from_the_watch_cache() {
