@@ -80,8 +80,18 @@ fn convert_output_is_valid() {
     );
     let converted = corten(&["convert", "-f", "promtail", "-b"], source);
     assert!(converted.status.success(), "{}", text(&converted.stderr));
+    assert!(text(&converted.stdout).contains("// (Error) line 2: unknown key `wall`"));
     let found = corten(&["validate", "-"], &text(&converted.stdout));
     assert!(found.status.success(), "{}", text(&found.stdout));
+}
+
+#[test]
+fn validate_prints_inexact_conversions() {
+    let source = "[INPUT]\nName tail\nPath /a.log\n[OUTPUT]\nName loki\nMatch *\n";
+    let found = corten(&["validate", "--config.format=fluentbit", "-"], source);
+    let warnings = text(&found.stderr);
+    assert!(found.status.success(), "{warnings}");
+    assert!(warnings.contains("(Inexact) line "), "{warnings}");
 }
 
 #[test]

@@ -48,11 +48,29 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
     for diagnostic in &conversion.diagnostics {
         let _ = writeln!(io::stderr(), "{diagnostic}");
     }
+    let text = bypassed_comment(&conversion.diagnostics) + text;
     match &options.output {
-        Some(path) => write(path, text)?,
-        None => write_out(text)?,
+        Some(path) => write(path, &text)?,
+        None => write_out(&text)?,
     }
     Ok(())
+}
+
+/// Lists the bypassed diagnostics as a comment, so that a reviewer of the file sees them too.
+fn bypassed_comment(diagnostics: &[Diagnostic]) -> String {
+    let bypassed = diagnostics
+        .iter()
+        .filter(|it| it.level >= DiagnosticLevel::Inexact);
+    let lines: Vec<_> = bypassed
+        .map(|it| it.to_string().replace(char::is_control, " "))
+        .collect();
+    if lines.is_empty() {
+        return String::new();
+    }
+    format!(
+        "// This configuration does not behave like its source:\n// {}\n\n",
+        lines.join("\n// ")
+    )
 }
 
 /// Whether Corten implements this component.

@@ -10,6 +10,7 @@ use std::{
     },
 };
 
+use ::convert::{Diagnostic, DiagnosticLevel};
 use syntax::SourceFile;
 
 use super::CommandError;
@@ -94,8 +95,23 @@ impl ConfigSources {
         })
     }
 
-    /// Reads all files, converting them to Alloy syntax if necessary.
+    /// Reads all files, converting them to Alloy syntax if necessary, and logs the diagnostics.
     pub(super) fn read(&self) -> Result<Vec<SourceFile>, CommandError> {
+        self.read_reporting(|file, diagnostic| {
+            // No log level may hide that the data differs from the source program's.
+            if diagnostic.level >= DiagnosticLevel::Inexact {
+                tracing::error!("{file}: {diagnostic}");
+            } else {
+                tracing::warn!("{file}: {diagnostic}");
+            }
+        })
+    }
+
+    /// Like [`read`](Self::read), but passes the diagnostics of a usable conversion to `report`.
+    pub(super) fn read_reporting(
+        &self,
+        report: fn(&str, &Diagnostic),
+    ) -> Result<Vec<SourceFile>, CommandError> {
         let format = self.options.as_ref().and_then(|it| it.format.converted());
         let (Some(options), Some(format), Some(path)) = (&self.options, format, &self.path) else {
             return self.read_unconverted();
@@ -111,14 +127,16 @@ impl ConfigSources {
             let flags: Vec<_> = options.extra_args.split_whitespace().collect();
             let conversion =
                 ::convert::convert(format, file.text(), &flags, super::convert::exists);
-            for diagnostic in &conversion.diagnostics {
-                tracing::warn!("{}: {diagnostic}", file.name());
-            }
             match conversion.runnable(options.bypass_conversion_errors) {
-                Some(text) => Ok(SourceFile::new(
-                    format!("{} as converted", file.name()),
-                    text,
-                )),
+                Some(text) => {
+                    for diagnostic in &conversion.diagnostics {
+                        report(file.name(), diagnostic);
+                    }
+                    Ok(SourceFile::new(
+                        format!("{} as converted", file.name()),
+                        text,
+                    ))
+                }
                 None => {
                     let said = conversion.diagnostics.iter().map(ToString::to_string);
                     let said = said.collect::<Vec<_>>().join("\n");

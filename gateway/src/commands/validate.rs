@@ -26,7 +26,10 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
     let sources = ConfigSources::new(Some(options.path.clone())).with_format(&options.config);
-    let files = match sources.read() {
+    let files = sources.read_reporting(|file, diagnostic| {
+        let _ = writeln!(std::io::stderr(), "{file}: {diagnostic}");
+    });
+    let files = match files {
         Ok(files) => files,
         Err(reason) => return fail(reason),
     };

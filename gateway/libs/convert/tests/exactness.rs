@@ -2,7 +2,7 @@
 
 use convert::{DiagnosticLevel, Format, convert};
 
-/// Asserts that the conversion reports an error containing `cause`, or none if `cause` is empty.
+/// Asserts that the conversion fails with `cause`, or succeeds if `cause` is empty.
 #[track_caller]
 fn check(format: Format, source: &str, cause: &str) {
     let conversion = convert(format, source, &[], |_| true);
@@ -11,8 +11,8 @@ fn check(format: Format, source: &str, cause: &str) {
         assert!(conversion.accepted(false).is_some(), "{source}\n{report}");
     } else {
         let mut diagnostics = conversion.diagnostics.iter();
-        let is_reported =
-            diagnostics.any(|it| it.level == DiagnosticLevel::Error && it.message.contains(cause));
+        let is_reported = diagnostics
+            .any(|it| it.level >= DiagnosticLevel::Inexact && it.message.contains(cause));
         assert!(is_reported, "expected {cause:?} for\n{source}\n{report}");
     }
 }
@@ -253,6 +253,19 @@ fn approximations_fail_a_conversion_but_still_run() {
             vector("type: filter, condition: '.code == 500'", TEXT_SINK),
             "as strings",
         ),
+        (
+            Format::Fluentbit,
+            fluent_bit(TAIL, "", "Match *"),
+            "line format",
+        ),
+        (
+            Format::Vector,
+            vector(
+                "type: remap, source: '. = parse_json!(.message)'",
+                "encoding: {codec: json}",
+            ),
+            "`codec`",
+        ),
         (Format::Otelcol, pushed.to_owned(), "reader"),
     ] {
         let conversion = convert(format, &source, &[], |_| true);
@@ -269,4 +282,34 @@ fn approximations_fail_a_conversion_but_still_run() {
         &fluent_bit(&format!("{TAIL};Skip_Long_Lines Off"), "", RAW),
         "",
     );
+}
+
+#[test]
+fn unconverted_redactions_do_not_run() {
+    let remap = |program: &str, encoding: &str| {
+        vector(
+            &format!("type: remap, source: '{program}'"),
+            &format!("encoding: {{codec: json, {encoding}}}"),
+        )
+    };
+    let parse = ". |= parse_json!(.message)";
+    let parsed = format!("{TAIL};Parser json");
+    for (format, source) in [
+        (Format::Vector, remap(r#".password = "masked""#, "")),
+        (Format::Vector, remap("del(.password)", "")),
+        (Format::Vector, remap(parse, "except_fields: [password]")),
+        (Format::Vector, remap(parse, "only_fields: [user]")),
+        (
+            Format::Fluentbit,
+            fluent_bit(&parsed, "", "Match *;Remove_Keys password"),
+        ),
+        (
+            Format::Fluentbit,
+            fluent_bit(&parsed, "Name modify;Remove password", "Match *"),
+        ),
+    ] {
+        let conversion = convert(format, &source, &[], |_| true);
+        assert!(conversion.runnable(false).is_none(), "{source}");
+        assert!(conversion.runnable(true).is_some(), "{source}");
+    }
 }

@@ -468,7 +468,12 @@ fn write(
         let message = "the line format is not converted: the generated configuration sends each \
             line as it was read, not the encoded record; the two agree only with `drop_single_key \
             raw` and records that have just the `log` key";
-        converter.report.error(output.settings.line, message);
+        // Removed keys may be secrets, which must not be sent without the operator's consent.
+        if has_only_lines || keys.is_empty() {
+            converter.report.inexact(output.settings.line, message);
+        } else {
+            converter.report.error(output.settings.line, message);
+        }
     }
     let receiver = format!("[loki.write.{}.receiver]", output.key);
     stages.set("forward_to", receiver);

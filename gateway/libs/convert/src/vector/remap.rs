@@ -93,33 +93,50 @@ pub(super) fn stages(
             let message = format!(
                 "this statement is not converted: {reason}; rewrite it in `loki.process.{label}`"
             );
-            converter.report.error(line, message);
+            if reason != UNSUPPORTED && only_parses(&statement) {
+                converter.report.inexact(line, message);
+            } else {
+                converter.report.error(line, message);
+            }
         }
     }
 }
 
+/// Whether a statement only turns the line into fields, so that it cannot hide any part of it.
+fn only_parses(statement: &VrlStatement) -> bool {
+    let (VrlStatement::Set(VrlExpr::Field(root), value)
+    | VrlStatement::Merge(VrlExpr::Field(root), value)) = statement
+    else {
+        return false;
+    };
+    root.is_empty()
+        && matches!(value.bare(), VrlExpr::Call(call, _) if call.starts_with("parse_") && call != "parse_regex")
+}
+
 /// Reports reads of deleted fields. Stages keep an extracted value after its label is dropped.
 fn check_deleted_fields(converter: &mut Converter, statements: &[(usize, VrlStatement)]) {
+    const MESSAGE: &str = "this statement reads a deleted field, which still has its value in the \
+        generated configuration; remove the statement";
     let mut deleted: Vec<String> = Vec::new();
     for (line, statement) in statements {
         match statement {
-VrlStatement::Do(VrlExpr::Call(call, fields)) if call == "del" => {
-for field in fields {
-field.paths(&mut |path| deleted.push(path.to_owned()));
-}
-}
-VrlStatement::Set(_, value) => value.paths(&mut |path| {
-if deleted.iter().any(|gone| gone == path || is_below(path, gone)) {
-let message = "this statement reads a deleted field, which still has its value in the generated configuration; remove the statement";
-converter.report.inexact(*line, message);
-}
-}),
-_ => {}
-}
+            VrlStatement::Do(VrlExpr::Call(call, fields)) if call == "del" => {
+                for field in fields {
+                    field.paths(&mut |path| deleted.push(path.to_owned()));
+                }
+            }
+            VrlStatement::Set(_, value) => value.paths(&mut |path| {
+                if deleted
+                    .iter()
+                    .any(|gone| gone == path || is_below(path, gone))
+                {
+                    converter.report.inexact(*line, MESSAGE);
+                }
+            }),
+            _ => {}
+        }
     }
 }
-
-// === impl Remap ===
 
 impl RemapConverter<'_> {
     fn statement(&mut self, statement: &VrlStatement) -> Result<(), Inexact> {

@@ -347,7 +347,15 @@ fn encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut BlockBody) 
     if encodes_fields(sink) {
         let message = "this `codec` is not converted: the generated configuration sends each line \
             as it was read, not the encoded event; only `text` and `raw_message` are exact";
-        converter.report.error(encoding.line, message);
+        // Omitted fields may be secrets, which must not be sent without the operator's consent.
+        if ["except_fields", "only_fields"]
+            .into_iter()
+            .any(|key| encoding.get(key).is_some())
+        {
+            converter.report.error(encoding.line, message);
+        } else {
+            converter.report.inexact(encoding.line, message);
+        }
     }
     let fields = encoding.get("except_fields").map(YamlNode::elements);
     for field in fields.unwrap_or_default() {
