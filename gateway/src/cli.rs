@@ -36,7 +36,7 @@ pub use wal::{
     AdoptOptions, DeadLetterFilter, DeadLettersCommand, DeadLettersOptions, ExportOptions,
     WalCommand, WalLocation, WalOptions,
 };
-pub use watch::{StatusOptions, TapOptions, TopOptions};
+pub use watch::{GatewayStatusOptions, StatusOptions, TapOptions, TopOptions};
 
 use crate::{graph::Stability, net::ListenAddress};
 
@@ -129,7 +129,7 @@ pub enum Command {
     Ottl(OttlOptions),
     /// Show the health, rates, queues and delivery totals of a running gateway. Exits 1 if a
     /// component or the node is unhealthy; retrying and paused destinations exit 0
-    Status(StatusOptions),
+    Status(GatewayStatusOptions),
     /// Show a continuously refreshing view of `corten status`. Press q to quit
     Top(TopOptions),
     /// Stream the data passing through a component of a running gateway

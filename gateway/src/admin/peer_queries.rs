@@ -31,6 +31,10 @@ pub(super) enum PeerQuery {
     Cost { seconds: u64, order: ui::CostOrder },
     /// Requests a member's [`ui::OverviewPage`].
     Overview,
+    /// Requests a member's [`ui::PipelineNode`]s for a module, or `null` if it has no such module.
+    Pipeline(String),
+    /// Requests a member's [`ui::QueueRow`]s, summed over tenants.
+    Queues,
     /// Requests a member's counts for a tenant, as a [`TenantCounts`].
     Tenant(String),
     /// Requests a member's [`findings::TraceFinding`]s for a hexadecimal trace ID.
@@ -162,6 +166,10 @@ async fn answer(app: &App, question: &PeerQuery) -> String {
             serde_json::to_string(&super::pages::node_cost(app, *seconds, *order))
         }
         PeerQuery::Overview => serde_json::to_string(&super::pages::overview(app).await),
+        PeerQuery::Pipeline(module) => {
+            serde_json::to_string(&super::pages::node_pipeline(app, module).await)
+        }
+        PeerQuery::Queues => serde_json::to_string(&super::pages::node_queues(app)),
         PeerQuery::Tenant(name) => serde_json::to_string(&holding(app, name)),
         PeerQuery::Usage(first) => serde_json::to_string(&UsagePage::of(app, first)),
         PeerQuery::Trace(id) => match trace_id(id) {

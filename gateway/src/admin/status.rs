@@ -1,4 +1,4 @@
-//! The node's status as JSON, with the same data as the overview page.
+//! The status of the node or its cluster as JSON, with the same data as the overview page.
 
 use std::{
     collections::BTreeMap,
@@ -6,74 +6,65 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use axum::{Json, extract::State};
+use axum::{
+    Json,
+    extract::{Query, State},
+};
+use serde::Deserialize;
 use serde_json::{Value, json};
-use ui::{DestinationAccount, HealthProblem, OverviewPage, SignalFlow};
+use ui::{DestinationAccount, HealthProblem, OverviewPage, PageSelection, QueueRow, SignalFlow};
 
-use super::{pages, redact};
-use crate::{app::App, batch::Signal, ledger};
+use super::pages;
+use crate::app::App;
+
+#[derive(Deserialize)]
+pub(super) struct StatusQuery {
+    /// Whether to add up all members of the cluster.
+    #[serde(default)]
+    cluster: bool,
+}
 
 /// `GET /api/v0/status`
-pub(super) async fn status(State(app): State<Arc<App>>) -> Json<Value> {
-    let mut status = describe(&pages::overview(&app).await);
-    let accounts = app.services().ledger().accounts();
-    status["queues"] = queues(&accounts, SystemTime::now());
+pub(super) async fn status(
+    State(app): State<Arc<App>>,
+    Query(query): Query<StatusQuery>,
+) -> Json<Value> {
+    let mut selection = PageSelection::default();
+    let (overview, queues) = if query.cluster {
+        let overview = Box::pin(pages::cluster_overview(&app, PageSelection::default()));
+        let queues = Box::pin(pages::cluster_queues(&app, &mut selection));
+        futures::join!(overview, queues)
+    } else {
+        (pages::overview(&app).await, pages::node_queues(&app))
+    };
+    let (mut status, now) = (describe(&overview), SystemTime::now());
+    status["cluster"] = query.cluster.into();
+    status["unreachable"] = selection.unreachable.into();
+    status["queues"] = queues.iter().map(|row| queue(row, now)).collect();
     Json(status)
 }
 
-/// The queued data of a destination, summed over all tenants.
-#[derive(Default)]
-struct DestinationBacklog {
-    items: u64,
-    bytes: u64,
-    speed: ledger::DeliveryRate,
-    oldest: Option<SystemTime>,
-    is_paused: bool,
-    /// The failure with the latest retry time.
-    setback: Option<ledger::RetryableFailure>,
-}
-
-fn queues(accounts: &[ledger::LedgerAccount], now: SystemTime) -> Value {
-    let mut all: BTreeMap<(&str, Signal), DestinationBacklog> = BTreeMap::new();
-    for account in accounts {
-        let Some(owed) = &account.owed else { continue };
-        let sum = all
-            .entry((account.component.as_str(), account.signal))
-            .or_default();
-        sum.items += owed.items;
-        sum.bytes += owed.bytes;
-        sum.speed.items += owed.speed.items;
-        sum.speed.bytes += owed.speed.bytes;
-        if owed.items > 0 {
-            sum.oldest = [sum.oldest, owed.oldest].into_iter().flatten().min();
-        }
-        sum.is_paused |= owed.halt.is_some();
-        let setbacks = [sum.setback.take(), owed.setback.clone()];
-        sum.setback = setbacks.into_iter().flatten().max_by_key(|it| it.again);
-    }
+fn queue(queue: &QueueRow, now: SystemTime) -> Value {
     let seconds_between =
         |from: SystemTime, to: SystemTime| to.duration_since(from).unwrap_or_default().as_secs();
-    let shown = all.into_iter().map(|((destination, signal), sum)| {
-        let setback = sum.setback.map(|setback| {
-            json!({
-                "message": redact::text(&setback.message),
-                "since": setback.since.map(seconds),
-                "retryInSeconds": seconds_between(now, setback.again),
-            })
-        });
+    let setback = queue.setback.as_ref().map(|setback| {
         json!({
-            "destination": destination,
-            "signal": signal.as_str(),
-            "items": sum.items,
-            "bytes": sum.bytes,
-            "itemsPerSecond": sum.speed.items,
-            "bytesPerSecond": sum.speed.bytes,
-            "oldestSeconds": sum.oldest.map(|oldest| seconds_between(oldest, now)),
-            "paused": sum.is_paused,
-            "setback": setback,
+            "message": setback.message,
+            "since": setback.since.map(seconds),
+            "retryInSeconds": seconds_between(now, setback.again),
         })
     });
-    shown.collect()
+    json!({
+        "destination": queue.destination,
+        "signal": queue.signal,
+        "items": queue.items,
+        "bytes": queue.bytes,
+        "itemsPerSecond": queue.items_rate,
+        "bytesPerSecond": queue.bytes_rate,
+        "oldestSeconds": queue.oldest.map(|oldest| seconds_between(oldest, now)),
+        "paused": queue.paused.is_some(),
+        "setback": setback,
+    })
 }
 
 fn describe(overview: &OverviewPage) -> Value {
@@ -150,54 +141,4 @@ fn destination(account: &DestinationAccount) -> Value {
 fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_secs())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn queues_are_summed_over_tenants() {
-        let now = SystemTime::now();
-        let account =
-            |tenant: &str, items: u64, age: u64, again: Option<u64>| ledger::LedgerAccount {
-                component: "a.b.c".to_owned(),
-                signal: Signal::Logs,
-                tenant: tenant.to_owned(),
-                accepted: items,
-                delivered: 0,
-                refused: BTreeMap::new(),
-                dropped: BTreeMap::new(),
-                dead_lettered: BTreeMap::new(),
-                owed: Some(ledger::QueueBacklog {
-                    items,
-                    bytes: 100 * items,
-                    speed: ledger::DeliveryRate {
-                        items: 2.0,
-                        bytes: 200.0,
-                    },
-                    oldest: Some(now - Duration::from_secs(age)),
-                    setback: again.map(|again| ledger::RetryableFailure {
-                        message: "503".to_owned(),
-                        since: None,
-                        again: now + Duration::from_secs(again),
-                    }),
-                    ..ledger::QueueBacklog::default()
-                }),
-            };
-        let accounts = [
-            account("a", 3, 10, Some(4)),
-            account("b", 4, 40, None),
-            account("c", 0, 900, None),
-        ];
-        let queues = queues(&accounts, now);
-        let queue = &queues[0];
-        assert_eq!(queues.as_array().unwrap().len(), 1);
-        assert_eq!((&queue["items"], &queue["bytes"]), (&json!(7), &json!(700)));
-        assert_eq!(queue["itemsPerSecond"], 6.0);
-        assert_eq!(queue["oldestSeconds"], 40, "empty queues have no age");
-        assert_eq!(queue["setback"]["retryInSeconds"], 4);
-    }
 }

@@ -27,6 +27,17 @@ pub struct StatusOptions {
     pub json: bool,
 }
 
+/// `corten status`
+#[derive(Debug, Args)]
+pub struct GatewayStatusOptions {
+    #[command(flatten)]
+    pub status: StatusOptions,
+
+    /// Add up all members of the cluster instead of showing one node
+    #[arg(long)]
+    pub cluster: bool,
+}
+
 /// `corten top`
 #[derive(Debug, Args)]
 pub struct TopOptions {
@@ -36,6 +47,10 @@ pub struct TopOptions {
     /// How often to refresh the display
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = interval)]
     pub interval: Duration,
+
+    /// Add up all members of the cluster instead of showing one node
+    #[arg(long)]
+    pub cluster: bool,
 }
 
 /// `corten tap`

@@ -9,9 +9,7 @@ use super::{
     admin::{AdminClient, plain, wait},
     fail, write_out,
 };
-use crate::cli::StatusOptions;
-
-pub(super) const PATH: &str = "/api/v0/status";
+use crate::cli::GatewayStatusOptions;
 
 /// Names are not shortened below this width, even if the table then overflows.
 const NAME_WIDTH_MIN: usize = 12;
@@ -19,13 +17,23 @@ const NAME_WIDTH_MIN: usize = 12;
 /// The API's state for problems that need operator action.
 const UNHEALTHY: &str = "unhealthy";
 
+/// Returns the API path for the status of the cluster or of one node.
+pub(super) fn path(cluster: bool) -> &'static str {
+    if cluster {
+        "/api/v0/status?cluster=true"
+    } else {
+        "/api/v0/status"
+    }
+}
+
 /// Prints the status once. Exits 1 if the gateway is unhealthy.
-pub fn status(options: &StatusOptions) -> ExitCode {
-    let answer = match wait(AdminClient::at(&options.node.server).get(PATH)) {
+pub fn status(options: &GatewayStatusOptions) -> ExitCode {
+    let answer = match wait(AdminClient::at(&options.status.node.server).get(path(options.cluster)))
+    {
         Ok(answer) => answer,
         Err(reason) => return fail(reason),
     };
-    let text = if options.json {
+    let text = if options.status.json {
         format!("{answer:#}\n")
     } else {
         describe(&answer, usize::MAX)
@@ -40,8 +48,14 @@ pub fn status(options: &StatusOptions) -> ExitCode {
 /// Formats the status response, with problems first and tables fitted to `columns`.
 pub(super) fn describe(status: &Value, columns: usize) -> String {
     let mut text = format!("{}\n", word(&status["summary"]));
+    text.push_str(&scope(status));
+    let whole = if status["cluster"] == true {
+        "cluster"
+    } else {
+        "this node"
+    };
     for problem in list(&status["problems"]) {
-        let component = problem["component"].as_str().unwrap_or("this node");
+        let component = problem["component"].as_str().unwrap_or(whole);
         let (state, message) = (word(&problem["state"]), word(&problem["message"]));
         let state = if problem["targetDown"] == true {
             "target down"
@@ -72,6 +86,19 @@ pub(super) fn describe(status: &Value, columns: usize) -> String {
         );
     }
     text
+}
+
+/// Returns a line that names the members that the figures cover, or nothing without a cluster.
+fn scope(status: &Value) -> String {
+    let unreachable: Vec<_> = list(&status["unreachable"]).map(word).collect();
+    match number(&status["members"]["all"]) {
+        0 | 1 => String::new(),
+        all if status["cluster"] != true => {
+            format!("Showing 1 of {all} nodes; pass --cluster for the totals.\n")
+        }
+        all if unreachable.is_empty() => format!("Showing the totals of {all} nodes.\n"),
+        _ => format!("Showing totals without {}.\n", unreachable.join(", ")),
+    }
 }
 
 fn signals(status: &Value, columns: usize) -> String {

@@ -16,7 +16,7 @@ use tokio::{
 use super::{
     admin::{AdminClient, wait},
     fail,
-    status::{PATH, describe},
+    status::{describe, path},
     write_streaming,
 };
 use crate::cli::TopOptions;
@@ -43,7 +43,7 @@ async fn refresh(options: &TopOptions) -> Result<(), super::CommandError> {
     let is_terminal = io::stdout().is_terminal();
     let admin = AdminClient::at(&options.node.server);
     loop {
-        let status = admin.get(PATH).await;
+        let status = admin.get(path(options.cluster)).await;
         let text = if is_terminal {
             let (rows, columns) = screen_size();
             // Keep polling after an error, because the node may be restarting.

@@ -111,13 +111,28 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
             .await;
         }
     }
-    for path in ["/", "/?node=node-0", "/cost"] {
+    for path in [
+        "/",
+        "/?node=node-0",
+        "/cost",
+        "/graph",
+        "/queues?node=node-0",
+    ] {
         until("every member reports its totals", async || {
             let page = nodes[2].get(path).await;
             page.contains("Whole cluster") && !page.contains("did not respond")
         })
         .await;
     }
+    let components = async |path: &str| {
+        let status: serde_json::Value = serde_json::from_str(&nodes[2].get(path).await).unwrap();
+        status["components"].as_u64().unwrap() as usize
+    };
+    let expected = nodes.len() * components("/api/v0/status").await;
+    until("the status covers every member", async || {
+        components("/api/v0/status?cluster=true").await == expected
+    })
+    .await;
     let page = nodes[2].get("/clustering?q=team-a").await;
     assert!(page.contains("id=\"holders\""), "{page}");
 }

@@ -423,7 +423,7 @@ fn queues(frame: &PageContext) -> QueuesPage {
             ),
         ],
         kept: vec![("otelcol.exporter.otlphttp.tempo".into(), 12)],
-        done: None,
+        ..QueuesPage::default()
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::HashMap, fmt::Write, ops::Range};
 use maud::{Markup, html};
 
 use crate::{
-    DisplayState, PageContext,
+    DisplayState, PageContext, PageSelection,
     chart::tenths,
     frame::{NavigationTab, name, nothing},
     graph::{self, GraphLayout, HEIGHT, WIDTH},
@@ -29,10 +29,12 @@ pub struct PipelinePage {
     pub nodes: Vec<PipelineNode>,
     /// The search terms.
     pub search: String,
+    /// The cluster members whose figures are shown.
+    pub selection: PageSelection,
 }
 
 /// A component in the graph.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct PipelineNode {
     /// The component ID.
     pub id: String,
@@ -80,9 +82,11 @@ impl PipelinePage {
                 form.search role="search" {
                     input type="search" name="q" value=(self.search) placeholder="Name, label or state"
                         aria-label="Search components" data-filter="#components";
+                    @if let Some(node) = &self.selection.node { input type="hidden" name="node" value=(node); }
                     button { "Search" }
                 }
             }
+            (self.selection.node_links())
             @if self.nodes.is_empty() {
                 (nothing("No components are running."))
             } @else {

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
-    DisplayState, PageContext,
+    DisplayState, PageContext, PageSelection,
     chart::tenths,
     frame::{NavigationTab, name, nothing},
     manage_queue, units,
@@ -20,6 +20,10 @@ const FORECAST_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 pub struct QueuesPage {
     /// One queue per destination, signal and tenant, grouped by destination.
     pub queues: Vec<QueueRow>,
+    /// The queues of the selected cluster members, summed over members and tenants.
+    pub totals: Vec<QueueRow>,
+    /// The cluster members that `totals` covers.
+    pub selection: PageSelection,
     /// The newest dead letters. The list may be truncated.
     pub letters: Vec<DeadLetterRow>,
     /// The number of dead-lettered items per destination.
@@ -29,7 +33,7 @@ pub struct QueuesPage {
 }
 
 /// A queue.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct QueueRow {
     /// The component ID, followed by `#endpoint` if it has several endpoints.
     pub destination: String,
@@ -60,7 +64,7 @@ pub struct QueueRow {
 }
 
 /// A delivery failure that is being retried.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct RetryableFailure {
     /// The error of the last attempt.
     pub message: String,
@@ -109,17 +113,28 @@ pub enum CompletedAction {
 impl QueuesPage {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
+        let refresh = match &self.selection.node {
+            Some(node) => format!("/queues?only=queues&node={}", escaped(node)),
+            None => "/queues?only=queues".to_owned(),
+        };
         let content = html! {
             h1 { "Queues" }
             @if let Some(done) = &self.done { p.done role="status" { (DisplayState::Good.mark()) " " (done.sentence()) } }
             // Only the queues refresh automatically, because dead letters are read from disk.
-            section #queued data-fresh=(frame.link("/queues?only=queues")) {
+            section #queued data-fresh=(frame.link(&refresh)) {
+                (self.selection.node_links())
+                @if self.selection.members.len() > 1 {
+                    @if self.totals.is_empty() { (nothing("The selected nodes have no queues.")) }
+                    @else { (Self::table(frame, &self.totals)) }
+                    h2 { "This node" }
+                    p.note { "The queues, buttons and dead letters below belong to " (frame.node) " only." }
+                }
                 @if self.queues.is_empty() {
                     (nothing("There are no queues yet. A destination's queue is created with its \
                          first data."))
                 } @else {
                     p.note { "Accepted data stays on disk until it has been delivered." }
-                    (self.table(frame))
+                    (Self::table(frame, &self.queues))
                 }
             }
             h2 #dead-letters { "Dead letters" }
@@ -136,8 +151,8 @@ impl QueuesPage {
         frame.page(NavigationTab::Queues, "Queues", &content)
     }
 
-    fn table(&self, frame: &PageContext) -> Markup {
-        let has_tenants = self.queues.iter().any(|queue| !queue.tenant.is_empty());
+    fn table(frame: &PageContext, queues: &[QueueRow]) -> Markup {
+        let has_tenants = queues.iter().any(|queue| !queue.tenant.is_empty());
         html! {
             div.scroll {
                 table.cards {
@@ -154,7 +169,7 @@ impl QueuesPage {
                             th { "State" }
                         }
                     }
-                    @for queues in self.queues.chunk_by(|one, other| one.destination == other.destination) {
+                    @for queues in queues.chunk_by(|one, other| one.destination == other.destination) {
                         tbody {
                             @for (number, queue) in queues.iter().enumerate() {
                                 (queue.row(frame, has_tenants, (number == 0).then_some(queues.len())))
@@ -248,8 +263,11 @@ impl QueueRow {
                     @match (&self.paused, &self.setback) {
                         (Some((_, since)), _) => {
                             (DisplayState::Paused.mark()) " paused for " (frame.ago(*since))
-                            p.note { "New data is queued. Anyone with access to this page can \
-                                 resume delivery." }
+                            p.note {
+                                "New data is queued. "
+                                @if self.can_be_paused { "Anyone with access to this page can resume delivery." }
+                                @else { "A pause applies to one node; resume delivery there." }
+                            }
                         },
                         (None, None) => { (DisplayState::Good.mark()) " delivering" },
                         (None, Some(setback)) => {

@@ -1,10 +1,10 @@
-//! Adds up the overviews of cluster members.
+//! Adds up the overviews, pipelines and queues of cluster members.
 
 use std::collections::BTreeMap;
 
 use ui::{
-    DestinationAccount, DisplayState, HealthProblem, OverviewPage, PageSelection, SignalFlow,
-    TimeSeries,
+    DestinationAccount, DisplayState, HealthProblem, OverviewPage, PageSelection, PipelineNode,
+    QueueRow, SignalFlow, TimeSeries,
 };
 
 use super::overview::add;
@@ -111,9 +111,134 @@ fn add_account(sum: &mut DestinationAccount, account: DestinationAccount) {
     );
 }
 
+/// Adds up each component's figures, and keeps its worst state. Returns `None` if no member has
+/// the module.
+pub(super) fn sum_pipelines(
+    members: BTreeMap<String, Option<Vec<PipelineNode>>>,
+) -> Option<Vec<PipelineNode>> {
+    let (has_several, exists) = (members.len() > 1, members.values().any(Option::is_some));
+    let mut totals: Vec<PipelineNode> = Vec::new();
+    let mut indexes = BTreeMap::new();
+    for (name, components) in members {
+        for mut component in components.into_iter().flatten() {
+            if has_several {
+                component.message = format!("{name}: {}", component.message);
+            }
+            let index = *indexes.entry(component.id.clone()).or_insert(totals.len());
+            match totals.get_mut(index) {
+                Some(sum) => add_component(sum, component),
+                None => totals.push(component),
+            }
+        }
+    }
+    exists.then_some(totals)
+}
+
+fn add_component(sum: &mut PipelineNode, component: PipelineNode) {
+    sum.rate = sum
+        .rate
+        .into_iter()
+        .chain(component.rate)
+        .reduce(|a, b| a + b);
+    sum.dropped += component.dropped;
+    // Members discover the same targets, and shard them only when they scrape.
+    sum.targets = sum.targets.max(component.targets);
+    if component.state > sum.state {
+        (sum.state, sum.message) = (component.state, component.message);
+    }
+}
+
+/// Returns one row for each destination and signal, with the state and capacity of its worst queue.
+pub(super) fn sum_queues(queues: impl IntoIterator<Item = QueueRow>) -> Vec<QueueRow> {
+    let mut totals: BTreeMap<(String, String), QueueRow> = BTreeMap::new();
+    for queue in queues {
+        let sum = totals.entry((queue.destination, queue.signal)).or_default();
+        sum.items += queue.items;
+        sum.bytes += queue.bytes;
+        sum.items_rate += queue.items_rate;
+        sum.bytes_rate += queue.bytes_rate;
+        if queue.items > 0 {
+            sum.oldest = sum.oldest.into_iter().chain(queue.oldest).min();
+        }
+        sum.used = sum.used.into_iter().chain(queue.used).reduce(f64::max);
+        sum.lasts = sum.lasts.into_iter().chain(queue.lasts).min();
+        sum.paused = sum.paused.take().or(queue.paused);
+        let failures = sum.setback.take().into_iter().chain(queue.setback);
+        sum.setback = failures.max_by_key(|failure| failure.again);
+    }
+    let rows = totals
+        .into_iter()
+        .map(|((destination, signal), sum)| QueueRow {
+            destination,
+            signal,
+            ..sum
+        });
+    rows.collect()
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
     use super::*;
+
+    #[test]
+    fn components_are_summed_and_show_their_worst_member() {
+        let member = |state| {
+            Some(vec![PipelineNode {
+                state,
+                message: "failed".into(),
+                rate: Some(2.0),
+                targets: Some(5),
+                dropped: 1,
+                ..PipelineNode::default()
+            }])
+        };
+        let members = [
+            ("a".into(), member(DisplayState::Good)),
+            ("b".into(), member(DisplayState::Bad)),
+            ("c".into(), None),
+        ];
+        let totals = sum_pipelines(members.into()).unwrap();
+        let [sum] = totals.as_slice() else {
+            panic!("{totals:?}")
+        };
+        assert_eq!(
+            (sum.rate, sum.targets, sum.dropped),
+            (Some(4.0), Some(5), 2)
+        );
+        assert_eq!(sum.message, "b: failed");
+        assert!(sum_pipelines([("a".into(), None)].into()).is_none());
+    }
+
+    #[test]
+    fn queues_are_summed_over_tenants() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        let queue = |tenant: &str, items, oldest, again: Option<u64>| QueueRow {
+            tenant: tenant.into(),
+            items,
+            bytes: 100 * items,
+            items_rate: 2.0,
+            oldest: Some(at(oldest)),
+            setback: again.map(|again| ui::RetryableFailure {
+                message: "503".into(),
+                since: None,
+                again: at(again),
+            }),
+            ..QueueRow::default()
+        };
+        let totals = sum_queues([
+            queue("a", 3, 40, Some(50)),
+            queue("b", 4, 10, None),
+            queue("c", 0, 1, None),
+        ]);
+        let [sum] = totals.as_slice() else {
+            panic!("{totals:?}")
+        };
+        assert_eq!((sum.items, sum.bytes, sum.items_rate), (7, 700, 6.0));
+        assert_eq!(sum.oldest, Some(at(10)), "empty queues have no age");
+        assert_eq!(sum.setback.as_ref().unwrap().again, at(50));
+    }
 
     #[test]
     fn totals_are_added_and_unreachable_nodes_are_problems() {

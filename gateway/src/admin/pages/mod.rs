@@ -21,7 +21,9 @@ mod trial_files;
 mod value;
 
 pub(super) use cost::node_cost;
-pub(super) use overview::overview;
+pub(super) use overview::{cluster_overview, overview};
+pub(super) use pipeline::node_pipeline;
+pub(super) use queues::{cluster_queues, node_queues};
 
 use std::{convert::Infallible, io::Write, sync::Arc, time::SystemTime};
 

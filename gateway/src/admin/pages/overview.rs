@@ -36,13 +36,24 @@ const RATE_ROWS_MIN: usize = 24;
 /// soon after an incident.
 const FAILURE_RATE_ROWS: usize = 12;
 
-pub(super) async fn page(
-    visit: PageRequest,
-    Query(mut selection): Query<PageSelection>,
-) -> Response {
-    let nodes = query_selected(&visit.app, &PeerQuery::Overview, &mut selection).await;
-    let overview = cluster_totals::sum(nodes, &visit.frame.node, selection);
+pub(super) async fn page(visit: PageRequest, Query(selection): Query<PageSelection>) -> Response {
+    let overview = cluster_overview(&visit.app, selection).await;
     visit.respond(overview.render(&visit.frame))
+}
+
+/// Adds up the overviews of the selected members.
+pub(in crate::admin) async fn cluster_overview(
+    app: &App,
+    mut selection: PageSelection,
+) -> OverviewPage {
+    let nodes = query_selected(app, &PeerQuery::Overview, &mut selection).await;
+    let status = app.services().cluster().status();
+    let own = status.and_then(|it| it.peers.into_iter().find(|peer| peer.is_self));
+    cluster_totals::sum(
+        nodes,
+        &own.map(|peer| peer.name).unwrap_or_default(),
+        selection,
+    )
 }
 
 /// Collects this node's data for the overview page, which the status API also returns.

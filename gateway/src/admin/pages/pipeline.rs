@@ -8,11 +8,16 @@ use axum::{
 };
 use serde::Deserialize;
 use syntax::FromValue;
-use ui::{DisplayState, PipelineNode, PipelinePage};
+use ui::{DisplayState, PageSelection, PipelineNode, PipelinePage};
 
-use super::{PageRequest, StallReason, owner, related_components, state, with_remote};
+use super::{
+    PageRequest, StallReason, cluster_totals, owner, related_components, state, with_remote,
+};
 use crate::{
-    admin::redact,
+    admin::{
+        peer_queries::{PeerQuery, query_selected},
+        redact,
+    },
     app::{App, REMOTE},
     discovery::Target,
     graph::NodeView,
@@ -24,6 +29,8 @@ pub(super) struct SearchQuery {
     /// Search terms.
     #[serde(default)]
     q: String,
+    /// The member to show, or `None` for all.
+    node: Option<String>,
 }
 
 /// Shows the components that are not in a module.
@@ -46,16 +53,37 @@ pub(super) async fn remote(visit: PageRequest, search: Query<SearchQuery>) -> Re
 }
 
 async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQuery>) -> Response {
-    let mut views = visit.app.components().await;
+    let mut selection = PageSelection {
+        node: search.node,
+        ..PageSelection::default()
+    };
+    let query = PeerQuery::Pipeline(module.clone());
+    let members = query_selected(&visit.app, &query, &mut selection).await;
+    let nodes = cluster_totals::sum_pipelines(members);
+    if nodes.is_none() && selection.unreachable.is_empty() {
+        return visit.missing("No module has this ID.");
+    }
+    let pipeline = PipelinePage {
+        nodes: nodes.unwrap_or_default(),
+        module,
+        search: search.q,
+        selection,
+    };
+    visit.respond(pipeline.render(&visit.frame))
+}
+
+/// Returns this node's components in a module, or `None` if it has no such module.
+pub(in crate::admin) async fn node_pipeline(app: &App, module: &str) -> Option<Vec<PipelineNode>> {
+    let mut views = app.components().await;
     views.iter_mut().for_each(with_remote);
     let is_known = |view: &NodeView| view.modules.iter().any(|known| **known == *module);
     if !module.is_empty() && module != REMOTE && !views.iter().any(is_known) {
-        return visit.missing("No module has this ID.");
+        return None;
     }
-    let accounts = visit.app.services().ledger().accounts();
-    let rates = visit.app.rates(&views);
+    let accounts = app.services().ledger().accounts();
+    let rates = app.rates(&views);
     let waits = waits(&accounts);
-    let targets = target_counts(&visit.app).await;
+    let targets = target_counts(app).await;
     let mut dropped: HashMap<&str, u64> = HashMap::new();
     for account in &accounts {
         *dropped.entry(owner(&account.component)).or_default() += account.lost();
@@ -93,12 +121,7 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQue
                 .collect(),
         }
     };
-    let pipeline = PipelinePage {
-        nodes: related_components(&views, &module).map(node).collect(),
-        module,
-        search: search.q,
-    };
-    visit.respond(pipeline.render(&visit.frame))
+    Some(related_components(&views, module).map(node).collect())
 }
 
 /// Returns the number of targets that each component exports.

@@ -9,15 +9,17 @@ use axum::{
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use ui::{CompletedAction, DeadLetterRow, QueueRow, QueuesPage, RetryableFailure};
+use ui::{CompletedAction, DeadLetterRow, PageSelection, QueueRow, QueuesPage, RetryableFailure};
 
-use super::PageRequest;
+use super::{PageRequest, cluster_totals::sum_queues};
 use crate::{
     admin::{
         dead_letters::DeadLetterQuery,
         pause::{self, PauseAction, PauseError},
+        peer_queries::{PeerQuery, query_selected},
         redact,
     },
+    app::App,
     delivery::{DeadLetterSelection, DeadLetterStats, DeadLetters},
     ledger::{self, QueueBacklog},
 };
@@ -37,6 +39,8 @@ pub(super) struct QueuePageParameters {
     component: Option<String>,
     /// Set for a partial refresh, which omits the dead letters.
     only: Option<String>,
+    /// The member whose totals are shown, or `None` for all.
+    node: Option<String>,
 }
 
 impl QueuePageParameters {
@@ -78,13 +82,42 @@ pub(super) async fn page(
             (listed.unwrap_or_default(), letters.items())
         }
     };
+    let mut selection = PageSelection {
+        node: wanted.node.clone(),
+        ..PageSelection::default()
+    };
+    let totals = cluster_queues(&visit.app, &mut selection).await;
     let page = QueuesPage {
+        totals,
+        selection,
         queues,
         letters: listed.into_iter().flat_map(newest).collect(),
         kept,
         done: wanted.done(),
     };
     visit.respond(page.render(&visit.frame))
+}
+
+/// Returns this node's queues, summed over tenants.
+pub(in crate::admin) fn node_queues(app: &App) -> Vec<QueueRow> {
+    let accounts = app.services().ledger().accounts();
+    sum_queues(accounts.into_iter().filter_map(queue))
+}
+
+/// Adds up the queues of the selected members.
+pub(in crate::admin) async fn cluster_queues(
+    app: &App,
+    selection: &mut PageSelection,
+) -> Vec<QueueRow> {
+    let mut members = query_selected::<Vec<QueueRow>>(app, &PeerQuery::Queues, selection).await;
+    if members.len() > 1 {
+        for (name, queues) in &mut members {
+            for failure in queues.iter_mut().filter_map(|it| it.setback.as_mut()) {
+                failure.message = format!("{name}: {}", failure.message);
+            }
+        }
+    }
+    sum_queues(members.into_values().flatten())
 }
 
 /// Sorts by name only, so that the buttons do not move between refreshes.
