@@ -1,11 +1,12 @@
 //! Checks that no argument or keyword is accepted and then ignored without a warning.
 //!
 //! The compiler's dead code lint cannot find these, because the derived `PartialEq` reads every
-//! field. This test instead looks for a use of each name in the code that can access it. It does not
-//! resolve types, so a field of the same name in that code hides an unread one.
+//! field. This test instead looks for a use of each name in the code that can access it. Keywords,
+//! struct patterns, and fields of `self` or of a parameter are matched together with their type. In
+//! other expressions the type is unknown, so a field of the same name can hide an unread one.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
@@ -32,6 +33,7 @@ const EXEMPT: &[&str] = &[
     "storage/file.rs CompactionBlock",
     // Every value but the default is a warning.
     "debug_metrics.rs DetailLevel",
+    ".debug_metrics",
     // The value is read as a number.
     "processor/span.rs SpanStatusCode",
     "tail_sampling/arguments.rs SpanStatusCode",
@@ -60,7 +62,35 @@ struct Declaration {
 #[derive(Default)]
 struct SourceIndex {
     declared: Vec<Declaration>,
+    /// Uses as `TYPE.MEMBER`, or as `MEMBER` if the type is unknown.
     used: BTreeSet<String>,
+    /// The types of `self` and the parameters at the position being visited.
+    variables: BTreeMap<String, String>,
+}
+
+impl SourceIndex {
+    fn record(&mut self, owner: Option<String>, member: &syn::Ident) {
+        let owner = match owner.as_deref() {
+            Some("Self") => self.variables.get("self").cloned(),
+            _ => owner,
+        };
+        self.used.insert(match owner {
+            Some(owner) => format!("{owner}.{member}"),
+            None => member.to_string(),
+        });
+    }
+}
+
+/// Returns the name of a type, unless it is generic and so may dereference to another type.
+fn type_name(kind: &syn::Type) -> Option<String> {
+    match kind {
+        syn::Type::Reference(reference) => type_name(&reference.elem),
+        syn::Type::Path(kind) => {
+            let last = kind.path.segments.last()?;
+            last.arguments.is_none().then(|| last.ident.to_string())
+        }
+        _ => None,
+    }
 }
 
 /// Returns the identifiers in a token string, without the contents of string literals.
@@ -96,8 +126,11 @@ impl<'a> Visit<'a> for SourceIndex {
             return;
         }
         for field in &item.fields {
-            let is_attribute = field.attrs.iter().any(|it| it.path().is_ident("attr"));
-            if is_attribute && !has(&field.attrs, "attr", "unused") {
+            let must_be_read = |kind: &str| {
+                field.attrs.iter().any(|it| it.path().is_ident(kind))
+                    && !has(&field.attrs, kind, "unused")
+            };
+            if must_be_read("attr") || must_be_read("block") {
                 self.declared.push(Declaration {
                     owner: item.ident.to_string(),
                     name: field.ident.as_ref().unwrap().to_string(),
@@ -132,30 +165,95 @@ impl<'a> Visit<'a> for SourceIndex {
         self.visit_expr(&field.expr);
     }
 
-    fn visit_member(&mut self, member: &'a Member) {
-        if let Member::Named(name) = member {
-            self.used.insert(name.to_string());
+    fn visit_item_impl(&mut self, item: &'a syn::ItemImpl) {
+        let outer = std::mem::take(&mut self.variables);
+        self.variables
+            .extend(type_name(&item.self_ty).map(|name| ("self".to_owned(), name)));
+        visit::visit_item_impl(self, item);
+        self.variables = outer;
+    }
+
+    fn visit_pat_ident(&mut self, binding: &'a syn::PatIdent) {
+        self.variables.remove(&binding.ident.to_string());
+        visit::visit_pat_ident(self, binding);
+    }
+
+    fn visit_fn_arg(&mut self, parameter: &'a syn::FnArg) {
+        visit::visit_fn_arg(self, parameter);
+        if let syn::FnArg::Typed(typed) = parameter
+            && let syn::Pat::Ident(binding) = &*typed.pat
+            && let Some(name) = type_name(&typed.ty)
+        {
+            self.variables.insert(binding.ident.to_string(), name);
         }
+    }
+
+    fn visit_expr_field(&mut self, access: &'a syn::ExprField) {
+        let variable = match &*access.base {
+            Expr::Path(base) => base.path.get_ident(),
+            _ => None,
+        };
+        let owner = variable
+            .and_then(|it| self.variables.get(&it.to_string()))
+            .cloned();
+        if let Member::Named(name) = &access.member {
+            self.record(owner, name);
+        }
+        self.visit_expr(&access.base);
+    }
+
+    fn visit_pat_struct(&mut self, pattern: &'a syn::PatStruct) {
+        for field in &pattern.fields {
+            if let Member::Named(name) = &field.member
+                && !matches!(*field.pat, syn::Pat::Wild(_))
+            {
+                self.record(
+                    pattern.path.segments.last().map(|it| it.ident.to_string()),
+                    name,
+                );
+            }
+        }
+        visit::visit_pat_struct(self, pattern);
     }
 
     fn visit_path(&mut self, path: &'a syn::Path) {
-        let names = path
-            .segments
-            .iter()
-            .skip(1)
-            .map(|segment| segment.ident.to_string());
-        self.used
-            .extend(names.filter(|name| name.starts_with(char::is_uppercase)));
+        for (owner, member) in path.segments.iter().zip(path.segments.iter().skip(1)) {
+            if member.ident.to_string().starts_with(char::is_uppercase) {
+                self.record(Some(owner.ident.to_string()), &member.ident);
+            }
+        }
     }
 
     fn visit_macro(&mut self, call: &'a syn::Macro) {
-        match call.parse_body_with(Punctuated::<Expr, Token![,]>::parse_terminated) {
-            Ok(arguments) if !call.path.is_ident("matches") => {
-                arguments.iter().for_each(|it| self.visit_expr(it))
+        if call.path.is_ident("matches") {
+            let (value, pattern, guard) = call.parse_body_with(matches_arguments).unwrap();
+            self.visit_expr(&value);
+            self.visit_pat(&pattern);
+            if let Some(guard) = &guard {
+                self.visit_expr(guard);
             }
-            _ => self.used.extend(identifiers(&call.tokens.to_string())),
+            return;
+        }
+        match call.parse_body_with(Punctuated::<Expr, Token![,]>::parse_terminated) {
+            Ok(arguments) => arguments.iter().for_each(|it| self.visit_expr(it)),
+            Err(_) => self.used.extend(identifiers(&call.tokens.to_string())),
         }
     }
+}
+
+/// Parses the value, pattern and guard of `matches!`.
+fn matches_arguments(
+    input: syn::parse::ParseStream<'_>,
+) -> syn::Result<(Expr, syn::Pat, Option<Expr>)> {
+    let value = input.parse()?;
+    input.parse::<Token![,]>()?;
+    let pattern = syn::Pat::parse_multi_with_leading_vert(input)?;
+    let guard = input
+        .parse::<Option<Token![if]>>()?
+        .map(|_| input.parse())
+        .transpose()?;
+    input.parse::<Option<Token![,]>>()?;
+    Ok((value, pattern, guard))
 }
 
 fn index(source: &str) -> SourceIndex {
@@ -204,8 +302,10 @@ fn unread(files: &[(PathBuf, SourceIndex)]) -> Vec<String> {
         {
             let scope = scope(file, *is_private);
             let is_used = |name: &String| {
+                let typed = format!("{owner}.{name}");
                 files.iter().any(|(path, other)| {
-                    other.used.contains(name) && path.with_extension("").starts_with(&scope)
+                    (other.used.contains(name) || other.used.contains(&typed))
+                        && path.with_extension("").starts_with(&scope)
                 })
             };
             let owner = format!("{} {owner}", file.display());
@@ -256,6 +356,11 @@ fn unread_arguments_and_keywords_are_detected() {
         fn run(block: Block) -> Other {
             println!("forgotten {}", matches!(block.mode, Mode::Fast | Mode::Slow));
             Other { forgotten: 1 }
+        }
+        impl Other {
+            fn read(&self, other: &Other, Self { forgotten }: Self) -> bool {
+                self.forgotten == other.forgotten && matches!(level, Level::Ignored if true)
+            }
         }
         #[cfg(test)]
         mod tests { fn read(block: Block) -> u8 { block.forgotten } }
