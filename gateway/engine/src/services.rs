@@ -4,6 +4,7 @@
 mod queue_registry;
 mod readiness;
 mod remote_graph;
+mod shared_log;
 mod shutdown;
 
 use std::{
@@ -14,6 +15,7 @@ use std::{
 pub use queue_registry::{QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
+pub use shared_log::{SharedLog, SharedLogSlot};
 pub use shutdown::ShutdownState;
 
 use crate::{
@@ -47,6 +49,7 @@ struct ServicesInner {
     tenants: TenantRegistry,
     queues: QueueLockRegistry,
     readiness: ReadinessProbe,
+    shared_log: SharedLogSlot,
     shutdown: ShutdownState,
     live_debugging: LiveDebugging,
     metrics_endpoints: MetricsEndpoints,
@@ -76,6 +79,7 @@ impl Services {
             ledger: Ledger::new(&metrics),
             queues: QueueLockRegistry::default(),
             readiness: ReadinessProbe::default(),
+            shared_log: SharedLogSlot::default(),
             shutdown: ShutdownState::default(),
             live_debugging: LiveDebugging::default(),
             metrics_endpoints: MetricsEndpoints::default(),
@@ -200,6 +204,11 @@ impl Services {
     /// The readiness of the process.
     pub fn readiness(&self) -> &ReadinessProbe {
         &self.shared.readiness
+    }
+
+    /// The replicated log that replaces the WAL as the queue of destinations, if there is one.
+    pub fn shared_log(&self) -> &SharedLogSlot {
+        &self.shared.shared_log
     }
 
     /// The drain state of the process.

@@ -168,6 +168,16 @@ impl Queue {
         Position(self.shared.index().visible)
     }
 
+    /// A lower bound of the positions of pending records. It is [`Queue::end`] if there are none, or
+    /// if the queue was removed.
+    pub fn first_pending(&self) -> Position {
+        let index = self.shared.index();
+        match index.queues.get(&self.id) {
+            Some(queue) if index.pending(queue).records > 0 => Position(queue.cursor()),
+            _ => Position(index.visible),
+        }
+    }
+
     /// Like [`Queue::peek`], with the position of each record.
     pub fn peek_with_positions(
         &self,

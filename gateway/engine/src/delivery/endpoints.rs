@@ -15,7 +15,7 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::history::{EndpointHistory, RecordedEndpoint};
-use crate::telemetry::redact;
+use crate::{services::Services, telemetry::redact};
 
 /// An endpoint, as far as its queues are concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -264,6 +264,16 @@ impl EndpointSet {
 }
 
 impl QueueName {
+    /// Registers the name that an endpoint has on every node, for the shared log.
+    pub(super) fn register_shared_name(&self, services: &Services) {
+        if let Self::Endpoint(set, at) = self {
+            let key = EndpointIdentity::shown(&set.endpoints[*at].key);
+            let name = format!("{}#{key}", set.component);
+            let slot = services.shared_log();
+            slot.set_shared_name(self.get(services.wal()), name.into());
+        }
+    }
+
     /// The name in this WAL.
     pub(super) fn get(&self, log: &wal::Wal) -> Arc<str> {
         match self {

@@ -296,6 +296,9 @@ impl Intake {
             rejected: staged.rejected,
             message: staged.rejection.take(),
         };
+        if let Some(log) = self.services.shared_log().get() {
+            log.store(&mut staged).await?;
+        }
         if staged.appends.is_empty() {
             for (tally, items) in counts {
                 tally.add(items);

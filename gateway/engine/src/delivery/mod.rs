@@ -18,6 +18,7 @@ mod endpoints;
 mod intake;
 mod operations;
 mod pair;
+mod partitioning;
 mod pauses;
 mod payload_format;
 mod permits;
@@ -43,6 +44,7 @@ pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector, exporter_type,
 };
+pub use partitioning::partition_record;
 pub use pauses::BlockedQueues;
 pub use payload_format::PayloadFamily;
 pub use record::{RecordError, describe};

@@ -111,6 +111,7 @@ impl QueueSender {
     /// If a queue cannot be opened. The sender can then be run again.
     #[boxed]
     pub async fn run(&self, stop: CancellationToken) -> Result<(), wal::Error> {
+        self.name.register_shared_name(self.ctx.services());
         let rescan = self.ctx.services().queues().register(self.name());
         let reserve = |_| {
             self.ctx
@@ -225,6 +226,8 @@ impl QueueSender {
         if let Some(pair) = lock(&self.queues).get(&of) {
             return Ok(pair.clone());
         }
+        // A batch can arrive before `run` starts.
+        self.name.register_shared_name(self.ctx.services());
         let log = self.ctx.services().wal().clone();
         let payload_format = PayloadFormat::of(self.family, key.signal);
         let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());

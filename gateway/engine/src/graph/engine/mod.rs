@@ -224,6 +224,8 @@ impl Engine {
     /// that a reload removed.
     #[boxed]
     pub async fn stop(&self) {
+        // Sources still write to the shared log after its block has stopped.
+        let _shared_log = self.services.shared_log().get();
         let began = Instant::now();
         if !self.drain_timeout.is_zero() {
             self.services.shutdown().begin_drain();
