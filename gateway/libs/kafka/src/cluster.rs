@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::Buf;
@@ -96,7 +96,29 @@ impl ClusterClient {
         partitions: &[PartitionId],
         end: PartitionEnd,
     ) -> Result<BTreeMap<PartitionId, i64>, KafkaError> {
-        let list = to_list(partitions, |_| end.offset());
+        self.list_offsets(partitions, end.offset()).await
+    }
+
+    /// Fetches the offset of the first record since `time`, omitting partitions that have none.
+    ///
+    /// # Errors
+    /// As [`ClusterClient::ends`].
+    pub async fn offsets_since(
+        &self,
+        partitions: &[PartitionId],
+        time: SystemTime,
+    ) -> Result<BTreeMap<PartitionId, i64>, KafkaError> {
+        let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.list_offsets(partitions, Offset::Offset(time.as_millis() as i64))
+            .await
+    }
+
+    async fn list_offsets(
+        &self,
+        partitions: &[PartitionId],
+        time: Offset,
+    ) -> Result<BTreeMap<PartitionId, i64>, KafkaError> {
+        let list = to_list(partitions, |_| time);
         let list = self
             .shared()?
             .query(|client, timeout| client.offsets_for_times(list, timeout));

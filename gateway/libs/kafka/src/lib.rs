@@ -3,10 +3,12 @@
 //! - [`consumer`] reads as a group member and commits offsets once the records are processed.
 //! - [`producer`] writes records, and resumes a write that is retried.
 //! - [`cluster`] queries topics, offsets and consumer groups.
+//! - [`admin`] creates topics and reads their configuration.
 //!
 //! Nothing connects before its first use. Calls into librdkafka that can block run on detached
 //! threads, so an unresponsive broker never delays a reload or shutdown for long.
 
+pub mod admin;
 pub mod cluster;
 pub mod consumer;
 mod context;

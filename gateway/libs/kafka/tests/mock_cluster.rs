@@ -146,6 +146,7 @@ fn partitions() -> [PartitionId; 2] {
 fn records(topic: &str, keys: &[&str]) -> (String, Vec<ProducerMessage>) {
     let messages = keys.iter().map(|key| ProducerMessage {
         key: Some(Bytes::copy_from_slice(key.as_bytes())),
+        partition: None,
         value: vec![b'x'; 300].into(),
         headers: vec![("name".to_owned(), "value".into())],
     });

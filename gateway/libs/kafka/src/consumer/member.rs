@@ -17,7 +17,7 @@ use tokio::{sync::mpsc::UnboundedSender, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ConsumedRecord, ConsumerOptions, FetchedRecords,
+    ConsumedRecord, ConsumerOptions, DeliveryWindow, FetchedRecords,
     rebalance::{GroupConsumer, Rebalance, RebalanceSlot},
 };
 use crate::{
@@ -42,6 +42,19 @@ const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for counting partitions. It is short, because records and errors are not polled then.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long the window may be full before fetching pauses, which discards prefetched records.
+const PAUSE_DELAY: Duration = Duration::from_secs(1);
+
+/// How long a revocation waits for deliveries, which the next owner would repeat. It exceeds the
+/// default batch deadline of remote write.
+const REVOKE_WAIT: Duration = Duration::from_secs(6);
+
+/// The same wait for a member that leaves. It must fit in `STOP_TIMEOUT`.
+const LEAVE_WAIT: Duration = Duration::from_secs(3);
+
+/// How often a waiting member checks the window.
+const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A call of the `RecordHandler`.
 pub(super) enum MemberEvent {
     Assigned(String, Vec<PartitionId>),
@@ -61,6 +74,8 @@ pub(super) struct GroupMember {
     consumer: GroupConsumer,
     settings: ClusterSettings,
     options: ConsumerOptions,
+    window: Option<Arc<dyn DeliveryWindow>>,
+    is_paused: bool,
     tls: Option<Arc<TlsOptions>>,
     events: UnboundedSender<MemberEvent>,
     stop: CancellationToken,
@@ -79,6 +94,7 @@ impl GroupMember {
     pub(super) fn new(
         settings: ClusterSettings,
         options: ConsumerOptions,
+        window: Option<Arc<dyn DeliveryWindow>>,
         context: CallbackContext<RebalanceSlot>,
         events: UnboundedSender<MemberEvent>,
         stop: CancellationToken,
@@ -90,6 +106,8 @@ impl GroupMember {
             consumer: config.create_with_context(context)?,
             settings,
             options,
+            window,
+            is_paused: false,
             tls,
             events,
             stop,
@@ -105,6 +123,7 @@ impl GroupMember {
     /// Consumes until the member is stopped or must be replaced.
     pub(super) fn run(mut self) -> Result<(), KafkaError> {
         let result = self.consume();
+        wait_until(LEAVE_WAIT, || self.first_pending().is_empty());
         self.commit();
         result
     }
@@ -115,9 +134,14 @@ impl GroupMember {
             && !self.events.is_closed()
             && self.settings.current_tls()? == self.tls
         {
+            self.apply_backpressure()?;
             let batch = self.poll();
             if !batch.is_empty() && !self.process(batch) {
                 break;
+            }
+            // librdkafka keeps a partition paused across assignments.
+            if self.consumer.context().role.is_pending() {
+                self.set_paused(false)?;
             }
             match self.consumer.context().role.take() {
                 Some(Rebalance::Assign(list)) => {
@@ -156,6 +180,46 @@ impl GroupMember {
             }
         }
         Ok(())
+    }
+
+    fn first_pending(&self) -> BTreeMap<PartitionId, i64> {
+        let pending = self.window.as_ref().map(|window| window.first_pending());
+        pending.unwrap_or_default()
+    }
+
+    fn apply_backpressure(&mut self) -> Result<(), KafkaError> {
+        let Some(window) = &self.window else {
+            return Ok(());
+        };
+        if !self.is_paused {
+            wait_until(PAUSE_DELAY, || {
+                !window.is_full() || self.stop.is_cancelled()
+            });
+        }
+        let is_full = window.is_full();
+        self.set_paused(is_full)
+    }
+
+    fn set_paused(&mut self, is_paused: bool) -> Result<(), KafkaError> {
+        let was_paused = std::mem::replace(&mut self.is_paused, is_paused);
+        if was_paused == is_paused || self.assigned.is_empty() {
+            return Ok(());
+        }
+        let initial = self.options.initial.offset();
+        let list = to_list(self.assigned.keys(), |id| {
+            self.assigned[id].next.map_or(initial, Offset::Offset)
+        });
+        if is_paused {
+            return Ok(self.consumer.pause(&list)?);
+        }
+        // Pausing discards prefetched records, so the position is set explicitly.
+        let sought = self
+            .consumer
+            .seek_partitions(list.clone(), self.settings.timeout)?;
+        for element in sought.elements() {
+            element.error()?;
+        }
+        Ok(self.consumer.resume(&list)?)
     }
 
     fn send(&self, event: MemberEvent) {
@@ -293,13 +357,16 @@ impl GroupMember {
     /// Commits the offsets that have changed. It blocks, because `rdkafka` does not report the result
     /// of an asynchronous commit.
     fn commit(&mut self) {
-        let changed = self
-            .assigned
-            .iter()
-            .filter(|(_, progress)| progress.next != progress.committed);
-        let changed: BTreeMap<_, _> = changed
-            .filter_map(|(id, progress)| Some((id.clone(), progress.next?)))
-            .collect();
+        let pending = self.first_pending();
+        let changed = self.assigned.iter().filter_map(|(id, progress)| {
+            let mut next = progress.next?;
+            if let Some(first) = pending.get(id) {
+                // A record from an earlier assignment can precede the committed offset.
+                next = next.min(progress.committed.unwrap_or_default().max(*first));
+            }
+            (Some(next) != progress.committed).then(|| (id.clone(), next))
+        });
+        let changed: BTreeMap<_, _> = changed.collect();
         if changed.is_empty() || self.consumer.assignment_lost() {
             return;
         }
@@ -312,10 +379,10 @@ impl GroupMember {
             }
             return;
         }
-        for progress in self.assigned.values_mut() {
-            progress.committed = progress.next;
-        }
         for (partition, next) in changed {
+            if let Some(progress) = self.assigned.get_mut(&partition) {
+                progress.committed = Some(next);
+            }
             self.send(MemberEvent::Committed(partition, next));
         }
     }
@@ -383,8 +450,13 @@ impl GroupMember {
     }
 
     fn revoke(&mut self, list: TopicPartitionList) -> Result<(), KafkaError> {
+        let revoked: Vec<_> = list.elements().iter().map(PartitionId::of).collect();
+        wait_until(REVOKE_WAIT, || {
+            let pending = self.first_pending();
+            self.stop.is_cancelled() || !revoked.iter().any(|id| pending.contains_key(id))
+        });
         self.commit();
-        for partition in list.elements().iter().map(PartitionId::of) {
+        for partition in revoked {
             if let Some(progress) = self.assigned.remove(&partition)
                 && progress.next != progress.committed
             {
@@ -402,6 +474,14 @@ impl GroupMember {
             member,
             self.assigned.keys().cloned().collect(),
         ));
+    }
+}
+
+/// Blocks until the condition is true or the timeout has passed.
+fn wait_until(timeout: Duration, condition: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !condition() && started.elapsed() < timeout {
+        std::thread::sleep(WINDOW_INTERVAL);
     }
 }
 

@@ -2,14 +2,15 @@
 //!
 //! A thread polls librdkafka and passes one batch at a time to a [`RecordHandler`] on the runtime.
 //! Records count as consumed only once [`RecordHandler::handle_records`] has returned. A consumer
-//! that stops or is killed before then receives them again.
+//! that stops or is killed before then receives them again. A [`DeliveryWindow`] delays commits
+//! further.
 
 mod member;
 mod options;
 mod rebalance;
 mod records;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use member::{GroupMember, MemberEvent};
 pub use options::{AssignmentStrategy, ConsumerOptions, FetchLimits, Matches, TopicSubscription};
@@ -23,6 +24,15 @@ use crate::{ClusterSettings, KafkaError, PartitionId, context::CallbackContext, 
 /// How long a stopping member may take to finish its batch, commit and leave the group.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The records that a handler has accepted but not delivered. It is called on the polling thread.
+pub trait DeliveryWindow: Send + Sync {
+    /// Whether fetching must pause. The member stays in its group meanwhile.
+    fn is_full(&self) -> bool;
+
+    /// The lowest undelivered offset of each partition that has one. Commits do not pass it.
+    fn first_pending(&self) -> BTreeMap<PartitionId, i64>;
+}
+
 /// Processes consumed records.
 pub trait RecordHandler: Send + Sync {
     /// Called with the member ID and all its partitions after each assignment, and after recovery
@@ -35,6 +45,11 @@ pub trait RecordHandler: Send + Sync {
     /// Chooses a partition's start offset, given its committed offset.
     fn start(&self, _partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
         committed
+    }
+
+    /// The window of a handler that delivers records after `handle_records` has returned.
+    fn window(&self) -> Option<Arc<dyn DeliveryWindow>> {
+        None
     }
 
     /// Processes fetched records and returns once their offsets may be committed.
@@ -63,7 +78,8 @@ pub async fn run(
         let member = detached::run({
             let context = CallbackContext::new(settings, RebalanceSlot::default());
             let (settings, options, stop) = (settings.clone(), options.clone(), stop.clone());
-            move || GroupMember::new(settings, options, context, sender, stop)?.run()
+            let window = handler.window();
+            move || GroupMember::new(settings, options, window, context, sender, stop)?.run()
         });
         let overdue = async {
             stop.cancelled().await;

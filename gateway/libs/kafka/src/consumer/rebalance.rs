@@ -45,6 +45,10 @@ pub(super) struct RebalanceSlot {
 }
 
 impl RebalanceSlot {
+    pub(super) fn is_pending(&self) -> bool {
+        lock(&self.pending).is_some()
+    }
+
     pub(super) fn take(&self) -> Option<Rebalance> {
         lock(&self.pending).take()
     }

@@ -98,6 +98,7 @@ impl ProducerClient {
             let (sender, report) = oneshot::channel();
             let mut record = BaseRecord::<[u8], [u8], _>::with_opaque_to(topic, Box::new(sender));
             record.key = message.key.as_deref().filter(|key| !key.is_empty());
+            record.partition = message.partition;
             record.payload = Some(&message.value);
             for (key, value) in &message.headers {
                 let headers: OwnedHeaders = record.headers.take().unwrap_or_default();

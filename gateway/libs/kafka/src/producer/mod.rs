@@ -32,6 +32,8 @@ const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub struct ProducerMessage {
     /// The record key.
     pub key: Option<Bytes>,
+    /// The partition, or `None` to let the partitioner choose.
+    pub partition: Option<i32>,
     /// The record value.
     pub value: Bytes,
     /// The record headers.

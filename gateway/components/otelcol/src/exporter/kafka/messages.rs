@@ -132,6 +132,7 @@ impl RecordEncoder {
                     }
                     messages.push(ProducerMessage {
                         key: key.clone(),
+                        partition: None,
                         value,
                         headers: headers.clone(),
                     });
