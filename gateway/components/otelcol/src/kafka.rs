@@ -1,4 +1,4 @@
-//! Connection blocks shared by `otelcol.exporter.kafka` and `otelcol.receiver.kafka`.
+//! Connection blocks shared by `otelcol.exporter.kafka`, `otelcol.receiver.kafka` and `kafka_log`.
 
 use std::{
     sync::Arc,
@@ -216,7 +216,7 @@ impl SaslBlock {
 ///
 /// # Errors
 /// Fails with a message that names the invalid argument or file.
-pub(super) fn access(
+pub fn access(
     brokers: &[String],
     client_id: &str,
     authentication: &AuthenticationBlock,
@@ -236,7 +236,7 @@ pub(super) fn access(
 }
 
 /// Returns warnings for the TLS settings that the Kafka client cannot apply.
-pub(super) fn tls_warnings(
+pub fn tls_warnings(
     authentication: &AuthenticationBlock,
     tls: Option<&ClientTlsBlock>,
 ) -> Vec<ArgumentWarning> {

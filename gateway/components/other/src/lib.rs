@@ -5,6 +5,8 @@ pub mod database_observability;
 pub mod faro;
 pub mod http;
 pub mod import;
+#[cfg(feature = "kafka")]
+pub mod kafka_log;
 pub mod livedebugging;
 pub mod logging;
 pub mod mimir;

@@ -20,6 +20,8 @@ pub static TABLE: &[Definition] = &[
     import::<import::git::Component>("import.git"),
     import::<import::http::Component>("import.http"),
     import::<import::string::Component>("import.string").serves_in_tests(),
+    #[cfg(feature = "kafka")]
+    block::<crate::kafka_log::Component>("kafka_log"),
     block::<livedebugging::Component>("livedebugging"),
     block::<logging::Component>("logging"),
     Definition::component::<mimir::alerts::kubernetes::Component>(

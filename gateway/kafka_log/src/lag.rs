@@ -1,0 +1,85 @@
+//! Measures the backlog of every topic of the log, including topics that no destination reads.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use kafka::{KafkaError, PartitionEnd, PartitionId};
+use tokio::time::{Instant, sleep};
+
+use crate::{KafkaLog, lock, metrics};
+
+const INTERVAL: Duration = Duration::from_secs(15);
+
+/// Updates the lag metrics periodically. They keep their values while Kafka is unreachable.
+pub(crate) async fn watch(log: &KafkaLog) {
+    let gauges = metrics::lag_gauges(&log.ctx);
+    let mut exposed = BTreeSet::<Arc<str>>::new();
+    loop {
+        sleep(INTERVAL).await;
+        let Ok(mut metadata) = log.cluster.metadata().await else {
+            continue;
+        };
+        metadata.topics.retain(|name, _| log.settings.owns(name));
+        let current: BTreeSet<_> = metadata.topics.keys().cloned().collect();
+        for deleted in exposed.difference(&current) {
+            for gauge in &gauges {
+                gauge.remove(&metrics::labels(&log.ctx, deleted));
+            }
+        }
+        exposed = current;
+        for (topic, partitions) in metadata.topics {
+            match measure(log, &topic, partitions.len() as i32).await {
+                Ok(values) => {
+                    for (gauge, value) in gauges.iter().zip(values) {
+                        gauge
+                            .get_or_create(&metrics::labels(&log.ctx, &topic))
+                            .set(value);
+                    }
+                }
+                Err(error) => tracing::warn!(%topic, "failed to measure the Kafka lag: {error}"),
+            }
+        }
+    }
+}
+
+/// Returns the numbers of all, expiring and expired undelivered messages.
+async fn measure(log: &KafkaLog, name: &Arc<str>, count: i32) -> Result<[i64; 3], KafkaError> {
+    let partitions: Vec<_> = (0..count)
+        .map(|number| PartitionId {
+            topic: name.clone(),
+            number,
+        })
+        .collect();
+    let topic = lock(&log.topics).get(&**name).cloned();
+    let layout = topic.as_ref().and_then(|topic| lock(&topic.state).layout);
+    let retention = layout.map_or(log.settings.retention, |layout| layout.retention);
+    let threshold = SystemTime::now()
+        .checked_sub(retention / 2)
+        .unwrap_or(UNIX_EPOCH);
+
+    let (cluster, fetched) = (&log.cluster, Instant::now());
+    // The committed offsets come last, so that progress between the queries is not taken for a loss.
+    let starts = cluster.ends(&partitions, PartitionEnd::Earliest).await?;
+    let ends = cluster.ends(&partitions, PartitionEnd::Latest).await?;
+    let recent = cluster.offsets_since(&partitions, threshold).await?;
+    let committed = cluster.committed(name, &partitions).await?;
+
+    let mut totals = [0; 3];
+    for (partition, end) in ends {
+        let start = starts.get(&partition).copied().unwrap_or_default();
+        let committed = committed.get(&partition).copied().unwrap_or(start);
+        let recent = recent.get(&partition).copied().unwrap_or(end);
+        for (total, offset) in totals.iter_mut().zip([end, recent, start]) {
+            *total += (offset - committed).max(0);
+        }
+        if let Some(topic) = &topic
+            && let Some(chunks) = lock(&topic.window.chunks).get_mut(&partition)
+        {
+            chunks.expire(fetched, committed, end);
+        }
+    }
+    Ok(totals)
+}

@@ -1,0 +1,30 @@
+//! Keeps the queues of a tier's destinations in Kafka, with one topic and consumer group each.
+//!
+//! ```text
+//! source -> staged records -> writer -> topic -> reader -> local queue -> backend
+//!                                         ^--- commit offsets <-- window <--'
+//! ```
+//!
+//! A reader copies a bounded window of its partitions to the destination's ordinary queues, so
+//! retries, ordering and dead letters work as they do without Kafka. It commits an offset only when
+//! the queues have finished all earlier records, so losing the copy loses no data.
+
+mod assembly;
+mod envelope;
+mod lag;
+mod log;
+mod metrics;
+mod reader;
+mod settings;
+mod topic;
+mod window;
+mod writer;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use log::KafkaLog;
+pub use settings::{KafkaLogSettings, MESSAGE_BYTES_MIN, WRITE_TIMEOUT_MAX, is_topic_name};
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

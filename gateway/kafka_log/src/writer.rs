@@ -1,0 +1,185 @@
+//! Writes the staged records of a request to Kafka.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use engine::{
+    batch::{QueueKey, Refusal, RefusalKind, Signal, StagedWrites, offload},
+    delivery::{PayloadFamily, partition_record},
+    services::SharedLog,
+};
+use futures::future::{BoxFuture, join_all};
+use kafka::producer::{
+    CompressionMethod, Partitioner, Producer, ProducerMessage, ProducerOptions, RequiredAcks,
+};
+use xxhash_rust::xxh64::xxh64;
+
+use crate::{
+    KafkaLog, KafkaLogSettings,
+    envelope::Envelope,
+    lock,
+    log::family_of,
+    topic::{LogTopic, TopicError, TopicLayout},
+};
+
+/// The bytes at each end of an unsplit payload that select its partition.
+const SAMPLE_BYTES: usize = 512;
+
+/// Creates the producer that all requests share, so that their messages are batched.
+pub(crate) fn producer(settings: &KafkaLogSettings) -> Producer {
+    let options = ProducerOptions {
+        acks: RequiredAcks::All,
+        compression: CompressionMethod {
+            codec: settings.compression.clone(),
+            level: None,
+        },
+        // Every message specifies its partition.
+        partitioner: Partitioner::Murmur2,
+        timeout: settings.write_timeout,
+        creates_topics: false,
+        refresh_interval: Duration::from_secs(10),
+        records_max: usize::MAX,
+        bytes_max: settings.message_bytes_max,
+    };
+    Producer::new(settings.cluster.clone(), options)
+}
+
+/// The records of one request for one destination.
+struct DestinationRecords {
+    family: PayloadFamily,
+    records: Vec<(QueueKey, wal::Queue, wal::Record)>,
+}
+
+impl SharedLog for KafkaLog {
+    fn store<'a>(&'a self, staged: &'a mut StagedWrites) -> BoxFuture<'a, Result<(), Refusal>> {
+        Box::pin(async move {
+            let destinations = self.take_records(staged);
+            let mut writes = Vec::new();
+            for (destination, records) in &destinations {
+                writes.push(self.write(destination, records));
+            }
+            let results = join_all(writes).await;
+            for (result, failed) in results.into_iter().zip(destinations.into_values()) {
+                match result {
+                    Err(refusal) if self.settings.falls_back && refusal.is_retryable() => {
+                        let records = failed.records.into_iter();
+                        staged
+                            .appends
+                            .extend(records.map(|(_, queue, record)| (queue, record)));
+                    }
+                    result => result?,
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+impl KafkaLog {
+    /// Removes the records that belong in Kafka, and groups them by destination.
+    fn take_records(&self, staged: &mut StagedWrites) -> BTreeMap<String, DestinationRecords> {
+        let mut destinations = BTreeMap::<String, DestinationRecords>::new();
+        staged.appends.retain(|(queue, record)| {
+            let Some((owner, key)) = QueueKey::parse(queue.name()) else {
+                return true;
+            };
+            let Some(family) = family_of(owner) else {
+                if lock(&self.local_components).insert(owner.to_owned()) {
+                    tracing::warn!(
+                        component = owner,
+                        "this component holds data in the local WAL, which kafka_log does not replicate"
+                    );
+                }
+                return true;
+            };
+            let empty = DestinationRecords { family, records: Vec::new() };
+            let group = destinations.entry(owner.to_owned()).or_insert(empty);
+            group.records.push((key, queue.clone(), record.clone()));
+            false
+        });
+        destinations
+    }
+
+    async fn write(&self, destination: &str, group: &DestinationRecords) -> Result<(), Refusal> {
+        let topic = self.topic_of(destination);
+        let items: u64 = group.records.iter().map(|entry| entry.2.items).sum();
+        let unavailable = |error: TopicError| {
+            topic.counters.failed.inc_by(items);
+            tracing::debug!(topic = topic.name, "failed to write to Kafka: {error}");
+            // The cause names brokers and backends, which clients should not see.
+            let message = "failed to write to Kafka; see the health of the kafka_log block";
+            Refusal::unavailable("kafka_unavailable", message)
+        };
+        let layout = self.writable_layout(&topic).await.map_err(unavailable)?;
+        let (family, mut messages) = (group.family, Vec::new());
+        for (key, _, record) in &group.records {
+            let is_ordered = key.signal == Signal::Metrics || family == PayloadFamily::Loki;
+            let parts = if is_ordered || self.settings.splits_unordered {
+                split(family, key.signal, record.clone(), layout).await?
+            } else {
+                vec![(
+                    sample_hash(&record.payload) % layout.partitions,
+                    record.clone(),
+                )]
+            };
+            for (partition, part) in parts {
+                messages.extend(encode(family, key, &part, partition, layout)?);
+            }
+        }
+        let result = self.producer.write(&[(topic.name.clone(), messages)]).await;
+        lock(&topic.state).write_error = result.clone().err();
+        result.map_err(|error| unavailable(error.into()))?;
+        topic.counters.written.inc_by(items);
+        Ok(())
+    }
+
+    async fn writable_layout(&self, topic: &LogTopic) -> Result<TopicLayout, TopicError> {
+        // A timeout leaves the layout unset.
+        let _ = tokio::time::timeout(self.settings.write_timeout, topic.until_checked(self)).await;
+        let state = lock(&topic.state);
+        match (&state.write_error, state.layout) {
+            // Clients must not wait for the timeout on every request during an outage.
+            (Some(error), _) if self.settings.falls_back => Err(error.clone().into()),
+            (_, Some(layout)) => Ok(layout),
+            (_, None) => Err(state.check_error.clone().unwrap_or(TopicError::Unchecked)),
+        }
+    }
+}
+
+async fn split(
+    family: PayloadFamily,
+    signal: Signal,
+    record: wal::Record,
+    layout: TopicLayout,
+) -> Result<Vec<(u32, wal::Record)>, Refusal> {
+    let parts = offload(record.payload.len(), move || {
+        partition_record(family, signal, &record, layout.partitions)
+    });
+    parts
+        .await
+        .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?
+        .map_err(|error| Refusal::invalid("malformed", error.to_string()))
+}
+
+fn encode(
+    family: PayloadFamily,
+    key: &QueueKey,
+    record: &wal::Record,
+    partition: u32,
+    layout: TopicLayout,
+) -> Result<Vec<ProducerMessage>, Refusal> {
+    Envelope::new(family, key, record)
+        .into_messages(&record.payload, partition, layout.message_bytes_max)
+        .ok_or_else(|| Refusal {
+            kind: RefusalKind::TooLarge,
+            reason: "too_large",
+            message: "request headers exceed half of Kafka's message size limit".into(),
+        })
+}
+
+/// Spreads payloads over partitions. A retried request gets the same one, so the producer can
+/// recognise it.
+fn sample_hash(payload: &[u8]) -> u32 {
+    let sample = payload.len().min(SAMPLE_BYTES);
+    let head = xxh64(&payload[..sample], payload.len() as u64);
+    xxh64(&payload[payload.len() - sample..], head) as u32
+}
