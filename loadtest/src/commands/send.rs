@@ -57,6 +57,10 @@ pub(crate) struct Arguments {
     /// The seed for generated data.
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Send multi-span traces with random IDs, continuing series and Kubernetes attributes instead
+    /// of numbered items. Generating them takes more CPU.
+    #[arg(long)]
+    realistic: bool,
 }
 
 impl Arguments {
@@ -85,7 +89,11 @@ impl Arguments {
                 seed: self.seed,
                 ..RequestProfile::new(*signal, self.items)
             };
-            let generator = Arc::new(RequestGenerator::new(profile));
+            let generator = Arc::new(if self.realistic {
+                RequestGenerator::realistic(profile)
+            } else {
+                RequestGenerator::new(profile)
+            });
             for (protocol, address) in &addresses {
                 let target =
                     ClientTarget::new(*protocol, *address).as_tenant(self.tenant.as_deref());

@@ -2,10 +2,12 @@
 //!
 //! Each profile has 64 distinct bodies. To send one, the generator copies it and writes each
 //! record's number, timestamp and checksum at precomputed offsets. Nothing is encoded under load,
-//! so a request costs one copy and one hash.
+//! so a request costs one copy and one hash. [Realistic](RequestGenerator::realistic) requests are
+//! the exception.
 
 mod logs;
 mod points;
+mod realistic;
 mod spans;
 mod text;
 
@@ -79,7 +81,8 @@ impl RequestProfile {
 /// A profile's bodies, ready to be numbered and sent.
 pub struct RequestGenerator {
     profile: RequestProfile,
-    templates: Vec<BodyTemplate>,
+    /// `None` for realistic requests.
+    templates: Option<Vec<BodyTemplate>>,
 }
 
 impl RequestGenerator {
@@ -88,10 +91,23 @@ impl RequestGenerator {
         Self::with_bodies(profile, BODIES)
     }
 
+    /// Creates a generator of data like that of applications in Kubernetes: traces of several spans
+    /// with random IDs, continuing series and templated log messages. The oracle cannot track these
+    /// items, and they have their natural sizes instead of the profile's.
+    pub fn realistic(profile: RequestProfile) -> Self {
+        let items = profile.items.max(1);
+        Self {
+            profile: RequestProfile { items, ..profile },
+            templates: None,
+        }
+    }
+
     /// Returns a generator with resources and series that only this stream uses, or `None` if
     /// streams can share this one. Two senders could not keep a shared series in order.
     pub fn for_stream(&self, stream: u32) -> Option<Self> {
-        let is_needed = self.profile.continues_series && self.profile.signal == Signal::Metrics;
+        let is_needed = self.templates.is_some()
+            && self.profile.continues_series
+            && self.profile.signal == Signal::Metrics;
         let seed = self.profile.seed ^ ((u64::from(stream) + 1) << 32);
         let profile = RequestProfile {
             seed,
@@ -109,7 +125,10 @@ impl RequestGenerator {
                 BodyTemplate::new(&profile, &mut StdRng::seed_from_u64(seed))
             })
             .collect();
-        Self { profile, templates }
+        Self {
+            profile,
+            templates: Some(templates),
+        }
     }
 
     /// Returns the profile.
@@ -120,8 +139,11 @@ impl RequestGenerator {
     /// Returns an encoded request, preceded by [`HEADROOM`] zero bytes. Its items are numbered from
     /// `first` and stamped with `time` (Unix nanoseconds). The result is deterministic.
     pub fn request(&self, first: ItemNumber, time: u64) -> Vec<u8> {
+        let Some(templates) = &self.templates else {
+            return realistic::request(&self.profile, first, time);
+        };
         let turn = first.sequence / self.profile.items as u64 + u64::from(first.stream);
-        self.templates[(turn % self.templates.len() as u64) as usize].stamp(first, time)
+        templates[(turn % templates.len() as u64) as usize].stamp(first, time)
     }
 }
 

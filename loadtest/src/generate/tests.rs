@@ -83,7 +83,13 @@ fn bodies_are_deterministic_distinct_and_canonical() {
                 body,
                 "{signal}: differs from prost's encoding"
             );
-            assert!(seen.insert(one.templates[((turn + 9) % 64) as usize].bytes.clone()));
+            assert!(
+                seen.insert(
+                    one.templates.as_ref().unwrap()[((turn + 9) % 64) as usize]
+                        .bytes
+                        .clone()
+                )
+            );
         }
     }
 }
