@@ -22,6 +22,7 @@
 # make package-test  installs, upgrades and removes the packages on minimal systemd hosts
 # make bench         throughput, CPU and latency against a bare server; PEERS=DIR compares with the binaries there.
 #                    See docs/benchmarks.md
+# make bench-pipelines  CPU of common pipelines relative to forwarding; ARGS="--alloy PATH" compares with Alloy
 # make tenants       isolation between tenants, and the cost of 10,000 tenants; ARGS=--rows=flood selects rows
 # make tenant-faults one tenant misbehaves in every way at once, with kills
 # make scaling       reports components whose CPU time grows faster than their input
@@ -115,6 +116,10 @@ docs: tested
 
 bench: build
 	$(CARGO_TARGET_DIR)/release/loadtest $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
+
+.PHONY: bench-pipelines
+bench-pipelines: build
+	$(CARGO_TARGET_DIR)/release/loadtest pipelines --gateway $(CORTEN) $(ARGS)
 
 .PHONY: tenants tenant-faults
 tenants: build

@@ -34,6 +34,7 @@ pub mod load;
 mod number;
 pub mod oracle;
 pub mod peers;
+pub mod pipelines;
 pub mod ports;
 mod power;
 pub mod process;

@@ -5,6 +5,7 @@ mod bench;
 mod demo;
 mod faults;
 mod peers;
+mod pipelines;
 mod relay;
 mod run;
 mod scrape;
@@ -34,6 +35,8 @@ pub(crate) enum Command {
     Bench(bench::Arguments),
     /// Compare the gateway with the fastest alternative for each workload.
     Peers(peers::Arguments),
+    /// Measure common pipelines as multiples of the CPU cost of plain forwarding.
+    Pipelines(pipelines::Arguments),
     /// Measure the cost of scraping many targets and sending remote write.
     Scrape(scrape::Arguments),
     /// Measure the isolation between tenants, and the cost of many tenants.
@@ -57,6 +60,7 @@ impl Command {
             Self::Backend(arguments) => arguments.run().await,
             Self::Bench(arguments) => arguments.run().await,
             Self::Peers(arguments) => arguments.run().await,
+            Self::Pipelines(arguments) => arguments.run().await,
             Self::Scrape(arguments) => arguments.run().await,
             Self::Tenants(arguments) => arguments.run().await,
             Self::Throughput(arguments) => arguments.run().await,
