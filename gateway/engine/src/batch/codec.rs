@@ -485,4 +485,26 @@ mod tests {
         assert_eq!(Codec::Snappy.recognise(&block), Codec::Snappy);
         assert_eq!(Codec::Gzip.recognise(&framed), Codec::Gzip);
     }
+
+    #[test]
+    fn default_gzip_is_nearly_as_small_as_zlib_default() {
+        let plain = sample(200_000);
+        let mut zlib = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+        std::io::Write::write_all(&mut zlib, &plain).unwrap();
+        let (ours, zlib) = (
+            Codec::Gzip.compress(&plain).len(),
+            zlib.finish().unwrap().len(),
+        );
+        assert!(ours * 100 <= zlib * 115, "{ours} and {zlib} bytes");
+    }
+
+    #[test]
+    fn incompressible_body_round_trips() {
+        let hashes = (0..30_000).map(|seed| xxhash_rust::xxh64::xxh64(b"", seed));
+        let plain: Vec<u8> = hashes.flat_map(u64::to_le_bytes).collect();
+        for codec in compressing() {
+            let restored = codec.decompress(&codec.compress(&plain), 1 << 20);
+            assert!(restored.as_deref() == Ok(&plain[..]), "{codec}");
+        }
+    }
 }

@@ -4,24 +4,20 @@
 use std::{cell::RefCell, io::Write};
 
 use bytes::Bytes;
-use flate2::{Compress, Compression, FlushCompress, Status};
+use libdeflater::{CompressionLvl, Compressor};
 use zstd::zstd_safe::{self, CCtx, CParameter};
 
 use super::Codec;
 
-/// Levels 6 and above make log text a quarter smaller, at a fifth of the speed (0.05 GB/s per
-/// core).
+/// At this level, libdeflate's output is 8% larger than zlib's at its default level, in 40% of the
+/// time. The fastest level of zlib-ng is 30% larger.
 const DEFLATE_LEVEL: i32 = 1;
 
 /// Level 3 makes log text 4% smaller, at 90% of the speed.
 const ZSTD_LEVEL: i32 = 1;
 
-/// Base-2 logarithm of the deflate window. This is the format's maximum, which every decoder
-/// supports.
-const DEFLATE_WINDOW_LOG: u8 = 15;
-
-/// Extra bytes for the headers and trailers of an incompressible body.
-const OVERHEAD: usize = 64;
+/// Extra output space, because small bodies compress poorly.
+const DEFLATE_SPARE_BYTES: usize = 32 << 10;
 
 /// Maximum size of the per-thread Snappy buffer. The encoder needs a buffer larger than its output.
 const SCRATCH_BYTES_MAX: usize = 1 << 20;
@@ -33,11 +29,10 @@ thread_local! {
     static ZSTD: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
 }
 
-/// A deflate context for the most recently used format and level.
+/// A deflate context for the most recently used level.
 struct Deflater {
-    codec: Codec,
-    level: u32,
-    context: Compress,
+    level: i32,
+    context: Compressor,
 }
 
 pub(super) fn compress(codec: Codec, plain: &[u8], level: Option<i32>) -> Bytes {
@@ -116,47 +111,29 @@ pub(super) fn join_snappy<'b>(blocks: impl Iterator<Item = &'b Bytes> + Clone) -
 }
 
 fn deflate(codec: Codec, plain: &[u8], level: i32) -> Bytes {
-    let level = level.clamp(0, 9).unsigned_abs();
+    let level = level.clamp(0, 9);
     DEFLATE.with_borrow_mut(|slot| {
-        let deflater = match slot {
-            Some(deflater) if (deflater.codec, deflater.level) == (codec, level) => {
-                deflater.context.reset();
-                deflater
-            }
-            other => other.insert(Deflater::new(codec, level)),
-        };
-        deflater.run(plain)
-    })
-}
-
-impl Deflater {
-    fn new(codec: Codec, level: u32) -> Self {
-        let compression = Compression::new(level);
-        let context = match codec {
-            Codec::Gzip => Compress::new_gzip(compression, DEFLATE_WINDOW_LOG),
-            _ => Compress::new(compression, true),
-        };
-        Self {
-            codec,
+        slot.take_if(|deflater| deflater.level != level);
+        let Deflater { context, .. } = slot.get_or_insert_with(|| Deflater {
             level,
-            context,
-        }
-    }
-
-    fn run(&mut self, plain: &[u8]) -> Bytes {
-        let mut packed = Vec::with_capacity(plain.len() / 2 + OVERHEAD);
-        loop {
-            let read = usize::try_from(self.context.total_in()).expect("at most the body's length");
-            let rest = &plain[read..];
-            let status = self
-                .context
-                .compress_vec(rest, &mut packed, FlushCompress::Finish);
-            match status.expect("deflate fails only on misuse") {
-                Status::StreamEnd => return packed.into(),
-                Status::Ok | Status::BufError => packed.reserve(rest.len() / 2 + OVERHEAD),
-            }
-        }
-    }
+            context: Compressor::new(CompressionLvl::new(level).unwrap_or_default()),
+        });
+        // Telemetry almost always fits in half of the worst-case size.
+        let bound = context.gzip_compress_bound(plain.len());
+        let mut attempt = |capacity: usize| {
+            let mut compressed = vec![0; capacity];
+            let length = match codec {
+                Codec::Gzip => context.gzip_compress(plain, &mut compressed),
+                _ => context.zlib_compress(plain, &mut compressed),
+            };
+            compressed.truncate(length.ok()?);
+            compressed.shrink_to_fit();
+            Some(Bytes::from(compressed))
+        };
+        attempt(bound.min(bound / 2 + DEFLATE_SPARE_BYTES))
+            .or_else(|| attempt(bound))
+            .expect("the buffer has libdeflate's worst-case size")
+    })
 }
 
 fn zstd(plain: &[u8], level: i32) -> Bytes {
