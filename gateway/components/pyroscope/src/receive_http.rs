@@ -5,9 +5,7 @@
 //! forwards them unchanged. The push API supports Connect, gRPC and gRPC-Web. Debug information is
 //! not accepted; send it directly to Pyroscope.
 //!
-//! Pushed profiles must be pprof. For compressed profiles of 4 KiB or more, only the prefix and
-//! length are checked, unless `--storage.deduplication-window` is set. A profile with corruption
-//! elsewhere is rejected by Pyroscope and becomes a dead letter.
+//! Pushed profiles must be pprof. Each is decompressed and validated before it is acknowledged.
 //!
 //! ```alloy
 //! pyroscope.receive_http "default" {
@@ -41,7 +39,6 @@ use engine::{
     batch::Signal,
     graph::{self, ComponentContext, ComponentError},
 };
-use push::ValidationDepth;
 use service::IngestService;
 use tokio_util::sync::CancellationToken;
 
@@ -94,12 +91,7 @@ impl graph::Component for Component {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let entrance = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
-        let depth = if self.ctx.services().remembers_requests() {
-            ValidationDepth::Whole
-        } else {
-            ValidationDepth::Ends
-        };
-        http.serve(&self.ctx, IngestService { entrance, depth }, stop)
+        http.serve(&self.ctx, IngestService { entrance }, stop)
             .await
     }
 }

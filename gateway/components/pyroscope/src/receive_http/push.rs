@@ -39,20 +39,11 @@ pub(super) enum PushEncoding {
     Json,
 }
 
-/// How much of a large compressed profile is validated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ValidationDepth {
-    /// Only the prefix and the length.
-    Ends,
-    /// The whole profile, which also yields its timestamp.
-    Whole,
-}
-
 /// A parsed push request.
 pub(super) struct DecodedPush {
     /// Each profile, or the reason why it is refused.
     pub(super) profiles: Vec<Result<LabeledProfile, Refusal>>,
-    /// Whether every profile is known to have a timestamp.
+    /// Whether every profile has a timestamp.
     pub(super) has_times: bool,
     /// The memory reserved for the profiles.
     pub(super) share: RequestReservation,
@@ -65,7 +56,6 @@ pub(super) struct DecodedPush {
 pub(super) fn read(
     form: PushEncoding,
     codec: Codec,
-    depth: ValidationDepth,
     body: &Bytes,
     mut share: RequestReservation,
     memory: &MemoryBudget,
@@ -74,7 +64,6 @@ pub(super) fn read(
     let plain = plain.map_err(|error| share.undo(&error))?.bytes;
     let mut reader = PushReader {
         memory,
-        depth,
         push: DecodedPush {
             profiles: Vec::new(),
             has_times: true,
@@ -90,7 +79,6 @@ pub(super) fn read(
 
 struct PushReader<'m> {
     memory: &'m MemoryBudget,
-    depth: ValidationDepth,
     push: DecodedPush,
 }
 
@@ -147,7 +135,7 @@ impl PushReader<'_> {
         let checked = check_size(labels.clone())
             .map_err(|error| Refusal::invalid("invalid_labels", error.to_string()))
             // The profile is forwarded unchanged.
-            .and_then(|()| self.check(&bytes));
+            .and_then(|()| pprof::open(&bytes, self.memory).map(|profile| profile.time));
         let profile = match checked {
             Ok(time) => {
                 self.push.has_times &= time > 0;
@@ -169,15 +157,6 @@ impl PushReader<'_> {
         };
         self.push.profiles.push(profile);
         Ok(())
-    }
-
-    /// Validates a profile. Returns its timestamp, or 0 if that is unknown.
-    fn check(&self, profile: &Bytes) -> Result<u64, Refusal> {
-        if self.depth == ValidationDepth::Ends && pprof::seems_whole(profile) {
-            Ok(0)
-        } else {
-            Ok(pprof::open(profile, self.memory)?.time)
-        }
     }
 
     fn hold(&mut self, bytes: u64) -> Result<(), Refusal> {
@@ -238,18 +217,10 @@ mod tests {
     const PROFILE: &[u8] = b"\x0a\x00\x32\x00\x48\x07";
 
     fn push(form: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {
-        push_to(ValidationDepth::Ends, form, body)
-    }
-
-    fn push_to(
-        depth: ValidationDepth,
-        form: PushEncoding,
-        body: &[u8],
-    ) -> Result<DecodedPush, Refusal> {
         let memory = MemoryBudget::new(1 << 30);
         let share = RequestReservation::new(memory.clone());
         let body = Bytes::copy_from_slice(body);
-        read(form, Codec::Identity, depth, &body, share, &memory)
+        read(form, Codec::Identity, &body, share, &memory)
     }
 
     fn request(profile: &[u8]) -> Vec<u8> {
@@ -295,17 +266,25 @@ mod tests {
     }
 
     #[test]
-    fn large_profile_timestamp_is_read_only_when_needed() {
-        let body = request(&Codec::Gzip.compress(&pprof::tests::large()));
-        for (depth, has_times) in [
-            (ValidationDepth::Ends, false),
-            (ValidationDepth::Whole, true),
-        ] {
-            let push = push_to(depth, PushEncoding::Protobuf, &body);
-            let push = push.unwrap_or_else(|refusal| panic!("{refusal}"));
-            assert!(matches!(&push.profiles[..], [Ok(_)]));
-            assert_eq!(push.has_times, has_times);
+    fn large_compressed_profile_is_validated_completely() {
+        let mut large = PROFILE.to_vec();
+        for number in 0..6000_u32 {
+            large.extend(format!("\x32\x08{:08x}", number.wrapping_mul(2_654_435_761)).bytes());
         }
+        let is_accepted = |profile: &[u8]| {
+            push(PushEncoding::Protobuf, &request(profile))
+                .is_ok_and(|push| push.profiles[0].is_ok())
+        };
+        let compressed = Codec::Gzip.compress(&large);
+        assert!(is_accepted(&compressed));
+        for at in (1000..compressed.len()).step_by(1000) {
+            let mut corrupt = compressed.to_vec();
+            corrupt[at] ^= 0xff;
+            assert!(!is_accepted(&corrupt), "byte {at}");
+        }
+        assert!(!is_accepted(
+            &Codec::Gzip.compress(&large[..large.len() - 1])
+        ));
     }
 
     #[test]

@@ -22,7 +22,7 @@ use hyper::body::Incoming;
 
 use super::{
     protocol::{Body, PushProtocol},
-    push::{self, DecodedPush, PushEncoding, ValidationDepth},
+    push::{self, DecodedPush, PushEncoding},
     query,
 };
 use crate::labels::{self, with_service};
@@ -34,7 +34,6 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 #[derive(Debug)]
 pub(super) struct IngestService {
     pub(super) entrance: PushIngest,
-    pub(super) depth: ValidationDepth,
 }
 
 impl HttpRequestHandler<Body> for IngestService {
@@ -142,9 +141,9 @@ impl IngestService {
         body: Bytes,
         share: RequestReservation,
     ) -> Result<DecodedPush, Refusal> {
-        let (memory, depth) = (self.entrance.memory().clone(), self.depth);
+        let memory = self.entrance.memory().clone();
         let read = offload(body.len(), move || {
-            push::read(form, codec, depth, &body, share, &memory)
+            push::read(form, codec, &body, share, &memory)
         });
         let not_read = |error| {
             let message = format!("failed to read the push request: {error}");
