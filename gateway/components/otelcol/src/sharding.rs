@@ -110,7 +110,7 @@ impl ShardFormat for ShardingKeys {
         });
         workload.weigh(costs);
         let shards = parts.into_iter().map(|part| {
-            let otlp = OtlpPayload::plain(signal, part.items, part.body);
+            let otlp = OtlpPayload::shard(signal, part.items, part.body);
             (part.bucket as usize, Payload::Otlp(otlp))
         });
         Ok(shards.collect())
@@ -130,7 +130,7 @@ impl ShardFormat for ShardingKeys {
     fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, ComponentError> {
         let budget = protos::Budget::for_bodies(body.len() as u64);
         let counts = protos::check(signal, &body, &budget)?;
-        Ok(Payload::Otlp(OtlpPayload::plain(
+        Ok(Payload::Otlp(OtlpPayload::shard(
             signal,
             counts.items,
             body,

@@ -7,8 +7,15 @@ use std::{
 
 use bytes::Bytes;
 use protos::Signal;
+use tokio::sync::OnceCell;
 
-use super::{Codec, CodecError};
+use super::{Codec, CodecError, offload};
+
+/// Smaller shards are stored uncompressed, because compression would save little.
+const COMPRESSED_SHARD_BYTES_MIN: usize = 2 << 10;
+
+/// Smaller shards are cheaper to merge and recompress than to send as requests of their own.
+const UNMERGED_SHARD_BYTES_MIN: usize = 32 << 10;
 
 /// An encoded `Export{Logs,Metrics,Trace}ServiceRequest` in its wire format.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +38,8 @@ pub struct OtlpPayload {
     items: u64,
     frame: OtlpFrame,
     plain: Arc<OnceLock<Bytes>>,
+    /// Set for shards. All destinations share the frame, so that the WAL stores it once.
+    compressed_shard: Option<Arc<OnceCell<OtlpFrame>>>,
 }
 
 impl OtlpPayload {
@@ -45,6 +54,7 @@ impl OtlpPayload {
             items,
             frame,
             plain: Arc::new(cell),
+            compressed_shard: None,
         }
     }
 
@@ -57,6 +67,42 @@ impl OtlpPayload {
             plain_length,
         };
         Self::new(signal, items, frame, None)
+    }
+
+    /// Creates the uncompressed part of a request that one cluster node owns. It is compressed
+    /// again if it reaches a queue unmodified.
+    pub fn shard(signal: Signal, items: u64, bytes: Bytes) -> Self {
+        Self {
+            compressed_shard: (bytes.len() >= COMPRESSED_SHARD_BYTES_MIN).then(Arc::default),
+            ..Self::plain(signal, items, bytes)
+        }
+    }
+
+    /// The frame to queue for a destination that sends `codec`.
+    ///
+    /// A large shard gets that codec, so it is compressed only once. A shard that will be merged
+    /// with others gets zstd, which reaches the size of gzip in half the time.
+    pub(crate) async fn frame_for_queue(&self, codec: Codec, is_batched: bool) -> OtlpFrame {
+        let Some(cell) = self
+            .compressed_shard
+            .as_ref()
+            .filter(|_| codec != Codec::Identity)
+        else {
+            return self.frame.clone();
+        };
+        let plain = self.frame.bytes.clone();
+        let is_merged = is_batched || plain.len() < UNMERGED_SHARD_BYTES_MIN;
+        let codec = if is_merged { Codec::Zstd } else { codec };
+        let compress = move || {
+            offload(plain.len(), move || OtlpFrame {
+                codec,
+                bytes: codec.compress(&plain),
+                plain_length: plain.len() as u64,
+            })
+        };
+        // Boxed to keep the future small for requests that are not shards.
+        let compressed = Box::pin(cell.get_or_try_init(compress)).await;
+        compressed.unwrap_or(&self.frame).clone()
     }
 
     /// Splits the request into two of about equally many items, in order. Returns `None` if it has
@@ -99,5 +145,41 @@ impl OtlpPayload {
             .codec
             .decompress(&self.frame.bytes, self.frame.plain_length)?;
         Ok(self.plain.get_or_init(|| plain).clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn shards_are_compressed_once_for_all_queues() {
+        for (length, destination, is_batched, expected) in [
+            (100_000, Codec::Gzip, false, Codec::Gzip),
+            (100_000, Codec::Gzip, true, Codec::Zstd),
+            (10_000, Codec::Gzip, false, Codec::Zstd),
+            (100, Codec::Gzip, false, Codec::Identity),
+            (100_000, Codec::Identity, true, Codec::Identity),
+        ] {
+            let body = Bytes::from(vec![7; length]);
+            let shard = OtlpPayload::shard(Signal::Logs, 1, body.clone());
+            let copy = shard.clone();
+            let frame = shard.frame_for_queue(destination, is_batched).await;
+            assert_eq!(frame.codec, expected);
+            assert_eq!(
+                expected
+                    .decompress(&frame.bytes, frame.plain_length)
+                    .unwrap(),
+                body
+            );
+            let second = copy.frame_for_queue(destination, is_batched).await;
+            assert_eq!(second.bytes.as_ptr(), frame.bytes.as_ptr());
+
+            let whole = OtlpPayload::plain(Signal::Logs, 1, body);
+            assert_eq!(
+                whole.frame_for_queue(destination, is_batched).await.codec,
+                Codec::Identity
+            );
+        }
     }
 }

@@ -447,7 +447,13 @@ impl Consumer for QueueSender {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let frame = match self.family {
-                PayloadFamily::Otlp => batch.payload.otlp()?.frame().clone(),
+                PayloadFamily::Otlp => match (batch.payload.otlp()?, &self.settings.queue) {
+                    (otlp, Some(queue)) => {
+                        let is_batched = batch.context.merging.or(queue.merging).is_some();
+                        otlp.frame_for_queue(self.settings.codec, is_batched).await
+                    }
+                    (otlp, None) => otlp.frame().clone(),
+                },
                 PayloadFamily::Prometheus => batch.payload.prometheus()?.frame(),
                 PayloadFamily::Loki | PayloadFamily::Pyroscope => {
                     // Their exporters encode the requests and call `stage_body`.
