@@ -1,5 +1,7 @@
 //! JSON encoding that matches Go's `encoding/json`.
 
+use std::fmt::Write;
+
 use serde_json::Value as Json;
 
 /// Encodes JSON like Go: whole floats have no fraction, and HTML characters are escaped.
@@ -41,26 +43,74 @@ fn write_to(out: &mut String, json: &Json) {
             out.push('{');
             for (at, name) in names.into_iter().enumerate() {
                 out.push_str(if at > 0 { "," } else { "" });
-                out.push_str(&text(name));
+                push_text(out, name);
                 out.push(':');
                 write_to(out, &members[name]);
             }
             out.push('}');
         }
-        Json::String(string) => out.push_str(&text(string)),
+        Json::String(string) => push_text(out, string),
         other => out.push_str(&other.to_string()),
     }
 }
 
 /// Encodes a JSON string like Go.
 pub fn text(text: &str) -> String {
-    let quoted = Json::from(text).to_string();
-    quoted
-        .replace('<', "\\u003c")
-        .replace('>', "\\u003e")
-        .replace('&', "\\u0026")
-        .replace('\u{2028}', "\\u2028")
-        .replace('\u{2029}', "\\u2029")
+    let mut out = String::with_capacity(text.len() + 2);
+    push_text(&mut out, text);
+    out
+}
+
+/// Appends a JSON string, encoded like Go.
+pub fn push_text(out: &mut String, text: &str) {
+    out.push('"');
+    let mut copied = 0;
+    // Without an early exit, the compiler vectorises this loop.
+    if text
+        .bytes()
+        .fold(false, |found, byte| found | may_need_escape(byte))
+    {
+        for (at, _) in text
+            .bytes()
+            .enumerate()
+            .filter(|(_, byte)| may_need_escape(*byte))
+        {
+            let character = text[at..].chars().next().unwrap_or_default();
+            out.push_str(&text[copied..at]);
+            push_escaped(out, character);
+            copied = at + character.len_utf8();
+        }
+    }
+    out.push_str(&text[copied..]);
+    out.push('"');
+}
+
+/// U+2028 and U+2029 start with the byte 0xe2.
+fn may_need_escape(byte: u8) -> bool {
+    (byte < b' ')
+        | (byte == b'"')
+        | (byte == b'\\')
+        | (byte == b'<')
+        | (byte == b'>')
+        | (byte == b'&')
+        | (byte == 0xe2)
+}
+
+fn push_escaped(out: &mut String, character: char) {
+    match character {
+        '"' => out.push_str("\\\""),
+        '\\' => out.push_str("\\\\"),
+        '\n' => out.push_str("\\n"),
+        '\r' => out.push_str("\\r"),
+        '\t' => out.push_str("\\t"),
+        '\u{8}' => out.push_str("\\b"),
+        '\u{c}' => out.push_str("\\f"),
+        '\0'..='\u{1f}' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
+            // Writing to a String cannot fail.
+            let _ = write!(out, "\\u{:04x}", u32::from(character));
+        }
+        other => out.push(other),
+    }
 }
 
 #[cfg(test)]
@@ -79,6 +129,18 @@ mod tests {
         ] {
             let parsed: Json = serde_json::from_str(json).unwrap();
             assert_eq!(write(&parsed), expected);
+        }
+    }
+
+    #[test]
+    fn strings_match_serde_json_except_for_html_characters() {
+        for character in ('\0'..='\u{3000}').chain([char::MAX]) {
+            let string = format!("{character}é{character}{character}a");
+            let mut expected = Json::from(string.as_str()).to_string();
+            if "<>&\u{2028}\u{2029}".contains(character) {
+                expected = expected.replace(character, &format!("\\u{:04x}", u32::from(character)));
+            }
+            assert_eq!(text(&string), expected);
         }
     }
 }

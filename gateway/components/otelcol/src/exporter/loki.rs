@@ -16,6 +16,8 @@
 //! }
 //! ```
 
+mod encoded;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use common::{
@@ -45,6 +47,7 @@ use protos::{
 };
 use serde_json::Value as Json;
 
+use self::encoded::EncodedConverter;
 use super::debug::text::{json_value, plain};
 use crate::{
     decoded::{with_identity, with_item},
@@ -173,6 +176,53 @@ struct ConversionErrors {
     reason: Option<String>,
 }
 
+/// The results for the records of a request.
+#[derive(Default)]
+struct ConvertedLines {
+    entries: Vec<(Arc<Labels>, LokiEntry)>,
+    failed: ConversionErrors,
+}
+
+impl ConvertedLines {
+    /// Adds the result for a decoded record.
+    fn add(
+        &mut self,
+        converted: Result<(Labels, LokiEntry), String>,
+        memory: &mut WorkingMemory,
+    ) -> Result<(), Refusal> {
+        match converted {
+            Ok((labels, mut entry)) => {
+                let labels = match self.entries.last() {
+                    Some((last, _)) if **last == labels => last.clone(),
+                    _ => {
+                        memory.reserve(COPIES * labels.memory_size())?;
+                        Arc::new(labels)
+                    }
+                };
+                entry.line.shrink_to_fit();
+                self.push(labels, entry, memory)
+            }
+            Err(reason) => {
+                self.failed.count += 1;
+                self.failed.reason.get_or_insert(reason);
+                Ok(())
+            }
+        }
+    }
+
+    /// Adds an entry whose labels are already charged.
+    fn push(
+        &mut self,
+        labels: Arc<Labels>,
+        entry: LokiEntry,
+        memory: &mut WorkingMemory,
+    ) -> Result<(), Refusal> {
+        memory.reserve(COPIES * entry.memory_size())?;
+        self.entries.push((labels, entry));
+        Ok(())
+    }
+}
+
 /// Converts a request to Loki streams. Every line repeats its resource and scope, so the streams can
 /// be thousands of times larger than the request.
 fn translate(
@@ -180,37 +230,29 @@ fn translate(
     now: i64,
     memory: &mut WorkingMemory,
 ) -> Result<(LokiPayload, ConversionErrors), Refusal> {
-    let (mut lines, mut last) = (Vec::new(), Arc::<Labels>::default());
-    let mut failed = ConversionErrors::default();
-    let mut add = |converted: Result<(Labels, LokiEntry), String>, memory: &mut WorkingMemory| {
-        match converted {
-            Ok((labels, mut entry)) => {
-                if labels != *last {
-                    memory.reserve(COPIES * labels.memory_size())?;
-                    last = Arc::new(labels);
-                }
-                entry.line.shrink_to_fit();
-                memory.reserve(COPIES * entry.memory_size())?;
-                lines.push((last.clone(), entry));
-            }
-            Err(reason) => {
-                failed.count += 1;
-                failed.reason.get_or_insert(reason);
-            }
-        }
-        Ok(())
-    };
+    let mut lines = ConvertedLines::default();
     let mut convert_scope = |resource: &Resource, entry: Scope<'_>, memory: &mut WorkingMemory| {
         with_identity(
             RequestPart::Scope,
             entry.bytes(),
             memory,
             |scope, memory| {
-                entry.entries().try_for_each(|record| {
-                    with_item(RequestPart::LogRecord, record, memory, |record, memory| {
-                        add(line(record, &resource.attributes, Some(scope), now), memory)
-                    })
-                })
+                let mut converter = EncodedConverter::new(&resource.attributes, scope, now);
+                for record in entry.entries() {
+                    match converter.convert(record, memory)? {
+                        Some((labels, entry)) => lines.push(labels, entry, memory)?,
+                        None => {
+                            with_item(RequestPart::LogRecord, record, memory, |record, memory| {
+                                lines.add(
+                                    line(record, &resource.attributes, Some(scope), now),
+                                    memory,
+                                )
+                            })?
+                        }
+                    }
+                }
+                converter.release(memory);
+                Ok(())
             },
         )
     };
@@ -226,7 +268,7 @@ fn translate(
             },
         )?;
     }
-    Ok((LokiPayload::gather(lines), failed))
+    Ok((LokiPayload::gather(lines.entries), lines.failed))
 }
 
 /// Converts a record to its labels and entry.
@@ -238,17 +280,9 @@ fn line(
 ) -> Result<(Labels, LokiEntry), String> {
     let mut attributes = record.attributes.clone();
     add_level(record, &mut attributes);
-    let format = find(resource, FORMAT).or_else(|| find(&attributes, FORMAT));
-    let format = format.map_or_else(|| "json".to_owned(), |value| plain(Some(value)));
     let labels = labels(&attributes, resource);
-    let is_left =
-        |pair: &&KeyValue| !HINTS.contains(&pair.key.as_str()) && !labels.contains_key(&pair.key);
-    let left = LineFields {
-        attributes: attributes.iter().filter(is_left).collect(),
-        resource: resource.iter().filter(is_left).collect(),
-        scope: scope.filter(|scope| !scope.name.is_empty()),
-    };
-    let line = match format.as_str() {
+    let left = LineFields::new(&attributes, resource, scope, &labels);
+    let line = match line_format(&attributes, resource).as_str() {
         "json" => left.json(record),
         "logfmt" => left.logfmt(record),
         "raw" => plain(record.body.as_ref()),
@@ -258,17 +292,30 @@ fn line(
             ));
         }
     };
-    let time = [record.time_unix_nano, record.observed_time_unix_nano];
-    let time = time.into_iter().find(|time| *time != 0);
-    let entry = LokiEntry {
+    let times = [record.time_unix_nano, record.observed_time_unix_nano];
+    Ok((sanitized(labels), loki_entry(line, times, now)))
+}
+
+fn line_format(attributes: &[KeyValue], resource: &[KeyValue]) -> String {
+    let format = find(resource, FORMAT).or_else(|| find(attributes, FORMAT));
+    format.map_or_else(|| "json".to_owned(), |value| plain(Some(value)))
+}
+
+/// Creates an entry with the first of `times` that is set.
+fn loki_entry(line: String, times: [u64; 2], now: i64) -> LokiEntry {
+    let time = times.into_iter().find(|time| *time != 0);
+    LokiEntry {
         timestamp_nanoseconds: time.map_or(now, |time| i64::try_from(time).unwrap_or(i64::MAX)),
         line,
         metadata: Vec::new(),
-    };
-    let named = labels
+    }
+}
+
+fn sanitized(labels: BTreeMap<String, String>) -> Labels {
+    labels
         .into_iter()
-        .map(|(name, value)| (label_name(&name), value));
-    Ok((named.collect(), entry))
+        .map(|(name, value)| (label_name(&name), value))
+        .collect()
 }
 
 fn find<'a>(attributes: &'a [KeyValue], name: &str) -> Option<&'a AnyValue> {
@@ -398,7 +445,23 @@ fn object<'a>(pairs: impl Iterator<Item = &'a KeyValue>) -> Json {
     Json::Object(members.collect())
 }
 
-impl LineFields<'_> {
+impl<'a> LineFields<'a> {
+    fn new(
+        attributes: &'a [KeyValue],
+        resource: &'a [KeyValue],
+        scope: Option<&'a InstrumentationScope>,
+        labels: &BTreeMap<String, String>,
+    ) -> Self {
+        let is_left = |pair: &&KeyValue| {
+            !HINTS.contains(&pair.key.as_str()) && !labels.contains_key(&pair.key)
+        };
+        Self {
+            attributes: attributes.iter().filter(is_left).collect(),
+            resource: resource.iter().filter(is_left).collect(),
+            scope: scope.filter(|scope| !scope.name.is_empty()),
+        }
+    }
+
     fn json(&self, record: &LogRecord) -> String {
         let mut members: Vec<(&str, Json)> = Vec::new();
         if record
