@@ -19,9 +19,17 @@ pub struct Attribute<'a> {
 impl<'a> Attribute<'a> {
     /// Reads an encoded `KeyValue`.
     pub fn new(message: &'a [u8]) -> Self {
+        let (mut key, mut value): (&[u8], &[u8]) = (&[], &[]);
+        for field in Fields::new(message) {
+            match (field.number, field.value) {
+                (1, Value::Bytes(bytes)) => key = bytes,
+                (2, Value::Bytes(bytes)) => value = bytes,
+                _ => {}
+            }
+        }
         Self {
-            key: field::text(message, 1),
-            value: field::bytes(message, 2).map_or(AttributeValue::Empty, AttributeValue::new),
+            key: field::utf8(key),
+            value: AttributeValue::new(value),
         }
     }
 }

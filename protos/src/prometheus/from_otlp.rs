@@ -7,6 +7,7 @@ mod buckets;
 mod exemplar;
 mod name;
 mod point;
+mod point_labels;
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -14,7 +15,8 @@ use super::{LabelSet, Metadata, MetricKind, SeriesWriter, Written};
 use crate::attribute::write_value;
 use crate::{Attribute, AttributeValue, Metric, MetricKind as Kind, Resource, Scope, resources};
 use buckets::BucketBuffers;
-use name::{label_name, metric_name};
+use name::{LabelNameCache, label_name, metric_name};
+use point_labels::PointLabels;
 
 pub use crate::deprecated::from_otlp::*;
 pub use buckets::native_histogram;
@@ -128,7 +130,10 @@ pub struct Converter {
     dropped: Dropped,
     /// The current data point's labels, decoded and encoded.
     set: LabelSet,
+    point_labels: PointLabels,
+    /// The encoded labels of the current series.
     labels: Vec<u8>,
+    label_names: LabelNameCache,
     /// Labels shared by all points of the current resource and scope.
     resource: Vec<(String, String)>,
     scope: Vec<(String, String)>,
@@ -170,6 +175,10 @@ impl Converter {
         state: &mut dyn SeriesState,
     ) -> Result<Converted, OutputLimitError> {
         self.writer.take();
+        self.writer.reserve(
+            body.len()
+                .min(self.output_limit.unwrap_or(OUTPUT_BYTES_MAX)),
+        );
         self.dropped = Dropped::default();
         for resource in resources(body) {
             let mut request = ResourceContext {
@@ -184,6 +193,7 @@ impl Converter {
                 return Err(error);
             }
         }
+        self.label_names = LabelNameCache::default();
         let (body, written) = self.writer.take();
         Ok(Converted {
             body,
@@ -273,6 +283,7 @@ impl Converter {
         request: &mut ResourceContext<'_, '_>,
         now: i64,
     ) -> Result<(), OutputLimitError> {
+        self.point_labels.reset(&self.set, "le");
         self.encode(name)?;
         if !request.state.is_due(&self.labels) {
             return Ok(());
@@ -372,26 +383,24 @@ impl Converter {
     }
 
     fn push(&mut self, key: &str, value: &AttributeValue<'_>) {
-        let name = label_name(key);
+        let name = self.label_names.get(self.set.len(), key);
         if name.is_empty() {
             return;
         }
         match value {
-            AttributeValue::Text(text) => self.set.push(&name, text),
+            AttributeValue::Text(text) => self.set.push(name, text),
             value => {
                 self.text.clear();
                 write_value(&mut self.text, value);
-                self.set.push(&name, &self.text);
+                self.set.push(name, &self.text);
             }
         }
     }
 
-    /// Encodes the normalised label set with this metric name.
+    /// Encodes the current labels with this metric name.
     fn encode(&mut self, name: &str) -> Result<(), OutputLimitError> {
-        self.set.set(super::NAME, name);
         self.labels.clear();
-        // A normalised set has no duplicates.
-        let _ = self.set.encode(&mut self.labels);
+        self.point_labels.write(name, &mut self.labels);
         if self.writer.len() + self.labels.len() > self.output_limit.unwrap_or(OUTPUT_BYTES_MAX) {
             Err(OutputLimitError)
         } else {

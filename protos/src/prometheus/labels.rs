@@ -47,7 +47,10 @@ impl<'a> Labels<'a> {
     /// conflict, `self` wins.
     pub fn encode_with(self, others: &[(String, String)], out: &mut Vec<u8>) {
         let mut others = others.iter().peekable();
-        for field in Fields::new(self.0) {
+        let mut fields = Fields::new(self.0);
+        while others.peek().is_some()
+            && let Some(field) = fields.next()
+        {
             let name = field
                 .value
                 .bytes()
@@ -59,6 +62,7 @@ impl<'a> Labels<'a> {
             others.next_if(|(other, _)| other == name);
             out.extend_from_slice(field.raw);
         }
+        out.extend_from_slice(&self.0[fields.offset()..]);
         for (other, value) in others {
             write_label(out, 1, other, value);
         }
@@ -96,6 +100,20 @@ pub(super) fn pair(label: &[u8]) -> Option<(&str, &str)> {
 
 /// Appends one label as field `number`.
 pub(super) fn write_label(out: &mut Vec<u8>, number: u32, name: &str, value: &str) {
+    let length = name.len() + value.len() + 4;
+    if length < 0x80 && number < 16 {
+        // The tag and all lengths take one byte each.
+        out.extend_from_slice(&[
+            (number as u8) << 3 | 2,
+            length as u8,
+            0x0a,
+            name.len() as u8,
+        ]);
+        out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(&[0x12, value.len() as u8]);
+        out.extend_from_slice(value.as_bytes());
+        return;
+    }
     let text = |text: &str| 1 + varint::len(text.len() as u64) + text.len();
     varint::write(out, u64::from(number) << 3 | 2);
     varint::write(out, (text(name) + text(value)) as u64);

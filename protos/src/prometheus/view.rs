@@ -51,9 +51,27 @@ impl<'a> SeriesView<'a> {
         Labels::new(&self.message[..labels_len(self.message)])
     }
 
+    /// Its labels and its latest timestamp in Unix milliseconds, read in one pass.
+    pub fn labels_and_latest(self) -> (Labels<'a>, Option<i64>) {
+        let (labels, message) = self.message.split_at(labels_len(self.message));
+        (Labels::new(labels), Self { message }.times().max())
+    }
+
+    /// The series without its labels, which makes repeated reads of its samples cheaper.
+    #[must_use]
+    pub fn without_labels(self) -> Self {
+        Self {
+            message: self.after_labels(),
+        }
+    }
+
+    fn after_labels(self) -> &'a [u8] {
+        &self.message[labels_len(self.message)..]
+    }
+
     /// Its float samples.
     pub fn samples(self) -> impl Iterator<Item = SampleView> + 'a {
-        field::all(self.message, 2).map(|sample| SampleView {
+        field::all(self.after_labels(), 2).map(|sample| SampleView {
             value: f64::from_bits(field::fixed64(sample, 1)),
             timestamp: field::varint(sample, 2) as i64,
             start: field::varint(sample, 3) as i64,
@@ -63,7 +81,7 @@ impl<'a> SeriesView<'a> {
     /// Returns its counts and its latest sample timestamp in Unix milliseconds, if any.
     pub fn survey(self) -> (Written, Option<i64>) {
         let (mut written, mut latest) = (Written::default(), None);
-        for field in Fields::new(&self.message[labels_len(self.message)..]) {
+        for field in Fields::new(self.after_labels()) {
             let time = match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => {
                     written.add_sample(sample);
@@ -86,13 +104,13 @@ impl<'a> SeriesView<'a> {
     /// Number of samples and histograms.
     pub fn items(self) -> u64 {
         let is_item = |field: &Field<'_>| matches!(field.number, 2 | 4);
-        let parts = Fields::new(&self.message[labels_len(self.message)..]);
+        let parts = Fields::new(self.after_labels());
         parts.filter(is_item).count() as u64
     }
 
     /// Timestamps of its samples and histograms in wire order, in Unix milliseconds.
     pub(super) fn times(self) -> impl Iterator<Item = i64> + 'a {
-        let parts = Fields::new(&self.message[labels_len(self.message)..]);
+        let parts = Fields::new(self.after_labels());
         parts.filter_map(|field| match (field.number, field.value) {
             (2, Value::Bytes(sample)) => Some(field::varint(sample, 2) as i64),
             (4, Value::Bytes(histogram)) => Some(field::varint(histogram, 15) as i64),
@@ -109,7 +127,7 @@ impl<'a> SeriesView<'a> {
 
     /// Its native histograms, encoded.
     pub fn histograms(self) -> impl Iterator<Item = HistogramView<'a>> {
-        field::all(self.message, 4).map(|message| HistogramView { message })
+        field::all(self.after_labels(), 4).map(|message| HistogramView { message })
     }
 
     /// Its exemplars.

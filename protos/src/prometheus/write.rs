@@ -16,6 +16,8 @@ pub struct SeriesWriter {
     out: Vec<u8>,
     /// Buffer for a series with several parts.
     series: Vec<u8>,
+    /// Buffer for a sample or histogram without its start timestamp.
+    sample: Vec<u8>,
     written: Written,
 }
 
@@ -122,8 +124,9 @@ impl SeriesWriter {
             written.starts = starts;
             let fields = Fields::new(field.value.bytes().unwrap_or_default());
             let others = fields.filter(|field| field.number != start_number);
-            let others: Vec<u8> = others.flat_map(|field| field.raw).copied().collect();
-            write_bytes(&mut self.series, field.number, &others);
+            self.sample.clear();
+            others.for_each(|field| self.sample.extend_from_slice(field.raw));
+            write_bytes(&mut self.series, field.number, &self.sample);
         }
         let is_emptied = had_items && written.items() == 0;
         if !is_emptied && written != Written::default() {

@@ -100,6 +100,25 @@ fn word_for(unit: &str, table: &[(&str, &str)]) -> String {
     join(found.map_or(unit, |(_, word)| word), is_word)
 }
 
+/// The last key and its label name at each position. Consecutive data points usually have the same
+/// keys in the same order.
+#[derive(Debug, Default)]
+pub(super) struct LabelNameCache([(String, String); 32]);
+
+impl LabelNameCache {
+    /// Returns the label name for the attribute key at this position.
+    pub(super) fn get(&mut self, position: usize, key: &str) -> &str {
+        let slot = position % self.0.len();
+        let (cached_key, name) = &mut self.0[slot];
+        if cached_key.as_str() != key {
+            key.clone_into(cached_key);
+            name.clear();
+            name.push_str(&label_name(key));
+        }
+        name
+    }
+}
+
 /// Returns the label name for an attribute key.
 pub(super) fn label_name(key: &str) -> Cow<'_, str> {
     let is_plain = key
@@ -236,7 +255,11 @@ mod tests {
             ("", ""),
             ("naïve-x", "naïve_x"),
         ];
+        let mut cache = LabelNameCache::default();
         for (key, expected) in table {
+            for position in [0, 0, 1, 32] {
+                assert_eq!(cache.get(position, key), expected, "{key}");
+            }
             assert_eq!(label_name(key), expected, "{key}");
         }
     }

@@ -60,6 +60,11 @@ impl Converter {
         } else {
             self.add(point.attributes())
         }
+        let bound_name = match point.kind() {
+            Kind::Summary => "quantile",
+            _ => "le",
+        };
+        self.point_labels.reset(&self.set, bound_name);
         let times = PointTimes::of(point);
         match point.kind() {
             Kind::Gauge => self.number(request, name, value(point), times.without_start(), &[]),
@@ -194,15 +199,15 @@ impl Converter {
         buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
         let name = format!("{name}_bucket");
         let mut below = 0u64;
-        for (bound, count) in buckets {
+        for (index, (bound, count)) in buckets.into_iter().enumerate() {
             below = below.wrapping_add(count);
             let split = exemplars.partition_point(|exemplar| exemplar.value <= bound);
             let (inside, rest) = exemplars.split_at(split);
             exemplars = rest;
-            self.set.set("le", &bound.to_string());
+            self.point_labels.set_bound(index, bound);
             self.number(request, &name, below as f64, times, inside)?;
         }
-        self.set.set("le", "+Inf");
+        self.point_labels.set_infinite_bound();
         self.number(request, &name, count, times, exemplars)
     }
 
@@ -218,10 +223,10 @@ impl Converter {
         let count = field::fixed64(bytes, 4) as f64;
         self.number(request, &format!("{name}_sum"), sum, times, &[])?;
         self.number(request, &format!("{name}_count"), count, times, &[])?;
-        for quantile in field::all(bytes, 6) {
+        for (index, quantile) in field::all(bytes, 6).enumerate() {
             let value = f64::from_bits(field::fixed64(quantile, 2));
             let quantile = f64::from_bits(field::fixed64(quantile, 1));
-            self.set.set("quantile", &quantile.to_string());
+            self.point_labels.set_bound(index, quantile);
             self.number(request, name, value, times.without_start(), &[])?;
         }
         Ok(())

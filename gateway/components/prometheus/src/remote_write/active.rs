@@ -70,7 +70,10 @@ impl CardinalitySketch {
         let register = &self.0[(hash >> (u64::BITS - BITS)) as usize];
         // The sentinel bit limits the rank when the remaining bits are all zero.
         let rank = ((hash << BITS) | (1 << (BITS - 1))).leading_zeros() + 1;
-        register.fetch_max(rank as u8, Ordering::Relaxed);
+        // Registers rarely grow, and a read does not take the cache line from other cores.
+        if register.load(Ordering::Relaxed) < rank as u8 {
+            register.fetch_max(rank as u8, Ordering::Relaxed);
+        }
     }
 }
 

@@ -343,8 +343,9 @@ impl InputMetrics {
     pub(super) fn observe(&self, body: &[u8]) -> Option<i64> {
         let mut latest = None;
         for series in series(body) {
-            self.active.record(xxh64(series.labels().encoded(), 0));
-            latest = latest.max(series.survey().1);
+            let (labels, time) = series.labels_and_latest();
+            self.active.record(xxh64(labels.encoded(), 0));
+            latest = latest.max(time);
         }
         latest
     }

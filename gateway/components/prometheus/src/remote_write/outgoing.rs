@@ -31,7 +31,6 @@ const FAMILIES_MAX: usize = 100_000;
 #[derive(Debug)]
 pub(super) struct SeriesEncoder {
     options: EncodingOptions,
-    scratch: Mutex<EncodeBuffers>,
     /// When the metadata of each family was last sent.
     described: Mutex<HashMap<Box<str>, Instant>>,
 }
@@ -50,7 +49,7 @@ pub(super) struct EncodingOptions {
     version: Version,
 }
 
-/// Buffers that are reused between requests.
+/// Buffers that are reused between series.
 #[derive(Debug, Default)]
 struct EncodeBuffers {
     set: LabelSet,
@@ -108,7 +107,6 @@ impl SeriesEncoder {
     pub(super) fn new(options: EncodingOptions) -> Self {
         Self {
             options,
-            scratch: Mutex::default(),
             described: Mutex::default(),
         }
     }
@@ -158,12 +156,13 @@ impl SeriesEncoder {
         };
         let mut made = PreparedRequests::default();
         let mut pieces = RequestSplitter::new(options, described);
-        let mut memory = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memory = EncodeBuffers::default();
         for series in series(received.body()) {
             if !self.relabel(series, &mut memory) {
                 made.left_out.by_rules += series.items();
                 continue;
             }
+            let series = series.without_labels();
             let mut items = series.items();
             if parts.earliest > i64::MIN {
                 let young = series.items_since(parts.earliest);

@@ -1,9 +1,8 @@
 //! Puts converted samples in time order. OTLP allows data points in any order, but Prometheus
 //! discards a sample that follows a newer one of its series in a request, and returns success.
 
-use std::collections::HashMap;
-
-use protos::prometheus::{SeriesView, SeriesWriter, metadata, series};
+use hashbrown::HashMap;
+use protos::prometheus::{Labels, SeriesView, SeriesWriter, metadata, series};
 
 /// The field number of `WriteRequest.timeseries`.
 const TIMESERIES: u32 = 1;
@@ -14,9 +13,9 @@ pub(super) fn sorted_by_time(body: Vec<u8>) -> Vec<u8> {
         return body;
     }
     let mut entries: Vec<_> = with_times(&body).collect();
-    entries.sort_by_key(|(time, _)| *time);
+    entries.sort_by_key(|(time, ..)| *time);
     let mut sorted = Vec::with_capacity(body.len());
-    for (_, entry) in entries {
+    for (.., entry) in entries {
         protos::write::bytes(&mut sorted, TIMESERIES, entry.bytes());
     }
     let mut writer = SeriesWriter::new();
@@ -29,17 +28,18 @@ pub(super) fn sorted_by_time(body: Vec<u8>) -> Vec<u8> {
 
 fn is_in_order(body: &[u8]) -> bool {
     let mut newest = HashMap::new();
-    with_times(body).all(|(time, entry)| {
-        let previous = newest.insert(xxhash_rust::xxh3::xxh3_64(entry.labels().encoded()), time);
+    with_times(body).all(|(time, labels, _)| {
+        let previous = newest.insert(xxhash_rust::xxh3::xxh3_64(labels.encoded()), time);
         previous.is_none_or(|previous| previous <= time)
     })
 }
 
 /// The entries with their newest timestamps. One without samples stays with its predecessor.
-fn with_times(body: &[u8]) -> impl Iterator<Item = (i64, SeriesView<'_>)> {
+fn with_times(body: &[u8]) -> impl Iterator<Item = (i64, Labels<'_>, SeriesView<'_>)> {
     series(body).scan(i64::MIN, |time, entry| {
-        *time = entry.survey().1.unwrap_or(*time);
-        Some((*time, entry))
+        let (labels, latest) = entry.labels_and_latest();
+        *time = latest.unwrap_or(*time);
+        Some((*time, labels, entry))
     })
 }
 

@@ -1,0 +1,129 @@
+//! Encodes the labels of a data point once for all of its series, which differ only in the metric
+//! name and in `le` or `quantile`.
+
+use std::fmt::Write;
+use std::ops::Range;
+
+use crate::prometheus::labels::write_label;
+use crate::prometheus::{LabelSet, NAME};
+
+/// The number of cached bucket bounds. The SDKs' default histograms have 15.
+const CACHED_BOUNDS: usize = 32;
+
+/// The encoded labels of the current data point.
+#[derive(Debug, Default)]
+pub(super) struct PointLabels {
+    /// All labels except the metric name.
+    encoded: Vec<u8>,
+    /// Where the metric name belongs.
+    name_offset: usize,
+    /// `le` or `quantile`.
+    bound_name: &'static str,
+    /// Where that label belongs. The range is not empty if an attribute has the same name.
+    bound_range: Range<usize>,
+    /// The value of that label, or empty if the series has none.
+    bound: String,
+    /// The bits and text of recent bounds. The points of a metric usually share their bounds.
+    formatted: [(Option<u64>, String); CACHED_BOUNDS],
+}
+
+impl PointLabels {
+    /// Starts a data point. `set` must be sorted and have no duplicates.
+    pub(super) fn reset(&mut self, set: &LabelSet, bound_name: &'static str) {
+        self.encoded.clear();
+        self.bound.clear();
+        self.name_offset = 0;
+        self.bound_name = bound_name;
+        self.bound_range = 0..0;
+        for (name, value) in set.iter() {
+            if value.is_empty() || name == NAME {
+                continue;
+            }
+            write_label(&mut self.encoded, 1, name, value);
+            let end = self.encoded.len();
+            if name < NAME {
+                self.name_offset = end;
+            }
+            if name < bound_name {
+                self.bound_range = end..end;
+            } else if name == bound_name {
+                self.bound_range.end = end;
+            }
+        }
+    }
+
+    /// Sets `le` or `quantile` to the point's bound with this index.
+    pub(super) fn set_bound(&mut self, index: usize, bound: f64) {
+        let (bits, text) = &mut self.formatted[index % CACHED_BOUNDS];
+        if bits.replace(bound.to_bits()) != Some(bound.to_bits()) {
+            text.clear();
+            // Writing to a String cannot fail.
+            let _ = write!(text, "{bound}");
+        }
+        self.bound.clone_from(text);
+    }
+
+    /// Sets `le` for the last bucket.
+    pub(super) fn set_infinite_bound(&mut self) {
+        "+Inf".clone_into(&mut self.bound);
+    }
+
+    /// Appends the labels of the series with this metric name.
+    pub(super) fn write(&self, name: &str, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.encoded[..self.name_offset]);
+        write_label(out, 1, NAME, name);
+        let mut rest = self.name_offset;
+        if !self.bound.is_empty() {
+            out.extend_from_slice(&self.encoded[rest..self.bound_range.start]);
+            write_label(out, 1, self.bound_name, &self.bound);
+            rest = self.bound_range.end;
+        }
+        out.extend_from_slice(&self.encoded[rest..]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
+
+    use super::*;
+    use crate::field::write_bytes;
+
+    fn encode(set: &mut LabelSet) -> Vec<u8> {
+        set.sort();
+        let mut out = Vec::new();
+        for (name, value) in set.iter().filter(|(_, value)| !value.is_empty()) {
+            let mut label = Vec::new();
+            write_bytes(&mut label, 1, name.as_bytes());
+            write_bytes(&mut label, 2, value.as_bytes());
+            write_bytes(&mut out, 1, &label);
+        }
+        out
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn series_match_separately_encoded_label_sets(
+            points in vec(vec(("__name__|le|quantile|[A_lqé]{1,2}", "x?|x{110,130}"), 0..8), 1..4),
+            bound_name in select(vec!["le", "quantile"]),
+            bounds in vec(select(vec![0.0_f64, -0.0, 0.25, 1e30, f64::NAN]), 0..40),
+        ) {
+            let mut labels = PointLabels::default();
+            for pairs in points {
+                let mut set: LabelSet = pairs.into_iter().collect();
+                set.settle();
+                labels.reset(&set, bound_name);
+                set.set(NAME, "metric");
+                for (index, bound) in bounds.iter().enumerate() {
+                    let mut written = Vec::new();
+                    labels.write("metric", &mut written);
+                    prop_assert_eq!(written, encode(&mut set));
+                    labels.set_bound(index, *bound);
+                    set.set(bound_name, &bound.to_string());
+                }
+            }
+        }
+    }
+}
