@@ -46,6 +46,25 @@ pub fn split<'a>(
     parts(signal, body, &outline)
 }
 
+/// Like [`split`], but omits the part with the key `omitted` without copying it.
+pub fn split_except<'a>(
+    signal: Signal,
+    body: &'a Bytes,
+    grain: SplitGranularity,
+    omitted: u64,
+    mut key: impl FnMut(&'a [u8]) -> u64,
+) -> Vec<SplitPart> {
+    let mut outline = RequestOutline::new(signal, body, grain, &mut key);
+    let all = outline.leaves.len();
+    outline.leaves.retain(|leaf| leaf.bucket != omitted);
+    outline.leaves.sort_by_key(|leaf| leaf.bucket);
+    if outline.leaves.len() == all {
+        parts(signal, body, &outline)
+    } else {
+        assemble(signal, &outline)
+    }
+}
+
 /// Splits a request into parts of at most `items_max` log records, data points or spans. A metric
 /// may be split between points.
 pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<SplitPart> {

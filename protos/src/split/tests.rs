@@ -194,6 +194,22 @@ fn by_limit<R: Flattener + PartialEq + Clone + Debug>(
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(96)
+    })]
+
+    #[test]
+    fn omitting_a_part_does_not_change_the_others(request in arbitrary::traces(), keys in 1u64..4, omitted in 0u64..3) {
+        let body = Bytes::from(request.encode_to_vec());
+        let key = |span: &[u8]| span.len() as u64 % keys;
+        let mut expected = split(Signal::Traces, &body, SplitGranularity::Entry, key);
+        expected.retain(|part| part.bucket != omitted);
+        prop_assert_eq!(split_except(Signal::Traces, &body, SplitGranularity::Entry, omitted, key), expected);
+    }
+}
+
+proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]

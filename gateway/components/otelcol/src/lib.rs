@@ -15,6 +15,7 @@ mod read_only_server;
 pub mod receiver;
 pub mod severity;
 pub mod sharding;
+mod span_backlog;
 pub mod statements;
 pub mod storage;
 pub mod table;

@@ -21,13 +21,14 @@ use tokio_util::sync::CancellationToken;
 
 pub use component::{AggregationArguments, Component};
 
+use crate::span_backlog::SpanBacklog;
 use common::{clock, uuid::uuid};
 use engine::{
     batch::{
         Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind,
         RequestMetadata, StagedWrites, Tenant, offload,
     },
-    delivery::{InputBacklog, Intake, body_of},
+    delivery::Intake,
     graph::{ComponentContext, ComponentError},
 };
 
@@ -46,13 +47,13 @@ const UNACKED_WAL_DIVISOR: u64 = 8;
 
 /// Aggregates spans per tenant and flushes the resulting metrics.
 pub(super) struct SpanAggregation<A: SpanAggregator> {
-    backlog: InputBacklog,
     shared: Arc<SharedState<A>>,
 }
 
 /// State shared by the workers of all tenants.
 struct SharedState<A: SpanAggregator> {
     ctx: ComponentContext,
+    backlog: Arc<SpanBacklog>,
     settings: Arc<A::Settings>,
     /// Zero means that metrics are flushed after every batch of spans.
     interval: Duration,
@@ -101,9 +102,9 @@ impl<A: SpanAggregator> SpanAggregation<A> {
         output: Arc<dyn Consumer>,
     ) -> Self {
         Self {
-            backlog: InputBacklog::new(ctx.clone()),
             shared: Arc::new(SharedState {
                 ctx: ctx.clone(),
+                backlog: Arc::new(SpanBacklog::new(ctx.clone())),
                 settings: Arc::new(settings),
                 interval,
                 intake: Intake::new(ctx).transferring(),
@@ -120,13 +121,13 @@ impl<A: SpanAggregator> SpanAggregation<A> {
             let message = format!("{component} accepts only traces, not {}", batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
-        self.backlog.stage_as_it_came(batch).await
+        self.shared.backlog.consume(batch.clone()).await
     }
 
     /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = |key, queue, stop| AggregationWorker::run(self.shared.clone(), key, queue, stop);
-        self.backlog.run(stop, work).await
+        self.shared.backlog.queues.run(stop, work).await
     }
 }
 
@@ -241,10 +242,10 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                 None => break,
             }
         }
-        let key = self.key.clone();
+        let (backlog, key) = (self.shared.backlog.clone(), self.key.clone());
         let count = move |counts: &mut TenantAggregate<A>| {
             let mut entries = entries.iter();
-            entries.try_for_each(|entry| counts.process_entry(&key, entry))
+            entries.try_for_each(|entry| counts.process_entry(&backlog, &key, entry))
         };
         self.work(bytes, count).await?
     }
@@ -344,12 +345,17 @@ impl<A: SpanAggregator> TenantAggregate<A> {
         }
     }
 
-    fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), ComponentError> {
+    fn process_entry(
+        &mut self,
+        backlog: &SpanBacklog,
+        key: &QueueKey,
+        entry: &wal::Entry,
+    ) -> Result<(), ComponentError> {
         // Already aggregated before a reload, but its metrics were not flushed.
         if entry.position <= self.counted {
             return Ok(());
         }
-        let (context, body) = body_of(key, &entry.record)?;
+        let (context, body) = backlog.read(key, &entry.record)?;
         self.own |= context.own;
         self.metadata = Some(match self.metadata.take() {
             Some(metadata) if metadata != context.metadata => metadata.in_common(&context.metadata),

@@ -50,7 +50,7 @@ use std::{
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
-    delivery::{InputBacklog, Intake},
+    delivery::Intake,
     graph::{self, ComponentContext, ComponentError},
 };
 use protos::Signal;
@@ -66,6 +66,7 @@ use self::{
 use super::super::{
     ConsumerHandle, DebugMetrics, OutputBlock,
     sharding::{ShardingKey, ShardingKeys, Sharing},
+    span_backlog::SpanBacklog,
 };
 
 /// Arguments of `otelcol.processor.tail_sampling`.
@@ -208,7 +209,6 @@ pub struct Exports {
 /// per tenant.
 pub struct Component {
     ctx: ComponentContext,
-    backlog: Arc<InputBacklog>,
     common: Arc<SharedState>,
 }
 
@@ -253,7 +253,7 @@ impl graph::Component for Component {
                     .await
             }
         };
-        self.backlog.run(stop, work).await
+        self.common.backlog.queues.run(stop, work).await
     }
 }
 
@@ -265,7 +265,7 @@ impl Component {
         output: Arc<dyn Consumer>,
     ) -> Result<Self, ComponentError> {
         let (conditions, policies) = arguments.policies()?;
-        let backlog = Arc::new(InputBacklog::new(ctx.clone()));
+        let backlog = Arc::new(SpanBacklog::new(ctx.clone()));
         let intake = Intake::behind_backlog(&ctx);
         let clustering = arguments.clustering.as_ref();
         let sharing = clustering
@@ -297,12 +297,12 @@ impl Component {
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
             ctx: ctx.clone(),
+            backlog,
             intake,
             sharing,
         };
         Ok(Self {
             ctx,
-            backlog,
             common: Arc::new(common),
         })
     }
@@ -317,7 +317,7 @@ impl Component {
             return Err(Refusal::invalid("unsupported", message));
         }
         let Some(sharing) = &self.common.sharing else {
-            return self.backlog.consume(batch).await;
+            return self.common.backlog.consume(batch).await;
         };
         let accepted = sharing.submit(batch).await?;
         Ok(StagedWrites {

@@ -71,7 +71,11 @@ impl ResourceState {
             head,
             now,
         } = counted;
-        let attributes: Vec<_> = span.attributes().collect();
+        let attributes: Vec<_> = if settings.has_dimensions() {
+            span.attributes().collect()
+        } else {
+            Vec::new()
+        };
         let (sources, exemplars_max) = ([&attributes[..], resource], settings.exemplars_max);
         let times = adjusted_count(head);
         let (start, end) = (head.start_time_unix_nano, head.end_time_unix_nano);

@@ -87,6 +87,14 @@ impl TimeUnit {
 }
 
 impl SpanMetricsSettings {
+    /// Whether any label can come from a span's attributes.
+    pub(super) fn has_dimensions(&self) -> bool {
+        !self.dimensions.is_empty()
+            || !self.calls_dimensions.is_empty()
+            || !self.duration_dimensions.is_empty()
+            || self.events_dimensions.is_some()
+    }
+
     /// The labels shared by all spans of a scope. They are computed once, because reading the scope
     /// name scans all its spans.
     pub(super) fn of_scope<'a>(&self, scope: Scope<'a>) -> Vec<(&'static str, &'a str)> {

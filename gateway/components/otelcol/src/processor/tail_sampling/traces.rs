@@ -425,11 +425,12 @@ impl PendingTrace {
         let summary = &mut self.summary;
         summary.spans += 1;
         summary.bytes += (span.bytes().len() + HEADER_BYTES) as u64;
-        let began = span.start_time_unix_nano();
+        let head = span.head();
+        let began = head.start_time_unix_nano;
         if summary.began == 0 || began < summary.began {
             summary.began = began;
         }
-        summary.ended = summary.ended.max(span.end_time_unix_nano());
+        summary.ended = summary.ended.max(head.end_time_unix_nano);
     }
 }
 

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind},
+    batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, RefusalKind},
     cluster::OwnershipSnapshot,
     delivery::{Intake, batch_of},
     graph::{ComponentContext, ComponentError},
@@ -36,7 +36,7 @@ use super::{
         TraceStatus, TraceTable,
     },
 };
-use crate::sharding::Sharing;
+use crate::{sharding::Sharing, span_backlog::SpanBacklog};
 
 /// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
@@ -64,6 +64,7 @@ const READ_RETRY: Duration = Duration::from_secs(1);
 /// State shared by the workers of all tenants.
 pub(super) struct SharedState {
     pub(super) ctx: ComponentContext,
+    pub(super) backlog: Arc<SpanBacklog>,
     pub(super) intake: Intake,
     /// Where to send the spans of sampled traces.
     pub(super) output: Arc<dyn Consumer>,
@@ -248,12 +249,7 @@ impl SamplingWorker {
 
     /// Indexes the spans of a record.
     fn process_entry(&mut self, entry: &wal::Entry) -> Result<(), ComponentError> {
-        let batch = batch_of(&self.key, &entry.record)?;
-        let body = batch.payload.otlp().and_then(|otlp| {
-            let body = otlp.bytes();
-            body.map_err(|error| Refusal::invalid("malformed", error.to_string()))
-        });
-        let body = body.map_err(|refusal| refusal.to_string())?;
+        let (_, body) = self.common.backlog.read(&self.key, &entry.record)?;
         let settled = self.traces.ingest(entry.position, &body, Instant::now());
         self.read = entry.position;
         self.settle(settled);
@@ -694,14 +690,17 @@ fn gather(
             .otlp()
             .map_err(|refusal| refusal.to_string())?;
         let body = otlp.bytes().map_err(|error| error.to_string())?;
-        let parts = protos::split(Signal::Traces, &body, SplitGranularity::Entry, |span| {
-            let to = wanted.get(&trace_id(Span::new(span)));
-            to.copied().unwrap_or(NO_DESTINATION)
-        });
-        for part in parts
-            .into_iter()
-            .filter(|part| part.bucket != NO_DESTINATION)
-        {
+        let parts = protos::split_except(
+            Signal::Traces,
+            &body,
+            SplitGranularity::Entry,
+            NO_DESTINATION,
+            |span| {
+                let to = wanted.get(&trace_id(Span::new(span)));
+                to.copied().unwrap_or(NO_DESTINATION)
+            },
+        );
+        for part in parts {
             add(&mut span_batches, &batch.context, number, part);
         }
     }

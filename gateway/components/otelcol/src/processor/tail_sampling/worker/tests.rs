@@ -7,7 +7,7 @@ use std::{
 
 use common::testing::decode;
 use engine::{
-    batch::{ConsumeFuture, MemoryBudget, StagedWrites},
+    batch::{ConsumeFuture, MemoryBudget, Refusal, StagedWrites},
     graph::{Component as _, ComponentError},
     services::Services,
     telemetry::LogHandle,

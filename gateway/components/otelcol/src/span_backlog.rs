@@ -1,0 +1,131 @@
+//! Queues spans for a stateful component in their received compression, so that the WAL stores one
+//! small copy for all components and destinations.
+
+use std::{
+    collections::VecDeque,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use bytes::Bytes;
+use engine::{
+    batch::{Batch, BatchContext, Codec, ConsumeFuture, Consumer, OtlpPayload, QueueKey},
+    delivery::{InputBacklog, batch_of},
+    graph::{ComponentContext, ComponentError},
+};
+
+/// Limits of the cache. It only has to hold the requests that arrive during one fsync.
+const CACHED_REQUESTS_MAX: usize = 64;
+const CACHED_BYTES_MAX: u64 = 8 << 20;
+
+/// A backlog whose workers reuse the body that the receiver decompressed, unless they lag behind.
+pub(crate) struct SpanBacklog {
+    pub(crate) queues: InputBacklog,
+    recent: Mutex<RecentRequests>,
+}
+
+impl SpanBacklog {
+    pub(crate) fn new(ctx: ComponentContext) -> Self {
+        Self {
+            queues: InputBacklog::new(ctx),
+            recent: Mutex::default(),
+        }
+    }
+
+    /// Returns the context and uncompressed body of a record.
+    pub(crate) fn read(
+        &self,
+        key: &QueueKey,
+        record: &wal::Record,
+    ) -> Result<(BatchContext, Bytes), ComponentError> {
+        let batch = batch_of(key, record)?;
+        let stored = batch.payload.otlp()?;
+        let cached = self.recent().remove(stored);
+        let body = cached.as_ref().unwrap_or(stored).bytes()?;
+        Ok((batch.context, body))
+    }
+
+    fn recent(&self) -> MutexGuard<'_, RecentRequests> {
+        // A panic cannot leave the cache inconsistent.
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Consumer for SpanBacklog {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let staged = self.queues.stage_as_it_came(&batch).await?;
+            self.recent().add(batch.payload.otlp()?);
+            Ok(staged)
+        })
+    }
+}
+
+/// Compressed requests that were staged but not read yet, oldest first.
+#[derive(Default)]
+struct RecentRequests {
+    requests: VecDeque<OtlpPayload>,
+    bytes: u64,
+}
+
+impl RecentRequests {
+    fn add(&mut self, request: &OtlpPayload) {
+        if request.frame().codec == Codec::Identity || size(request) > CACHED_BYTES_MAX {
+            return;
+        }
+        self.bytes += size(request);
+        self.requests.push_back(request.clone());
+        while (self.bytes > CACHED_BYTES_MAX || self.requests.len() > CACHED_REQUESTS_MAX)
+            && let Some(oldest) = self.requests.pop_front()
+        {
+            self.bytes -= size(&oldest);
+        }
+    }
+
+    /// Removes and returns the request with the same compressed bytes.
+    fn remove(&mut self, stored: &OtlpPayload) -> Option<OtlpPayload> {
+        let index = self
+            .requests
+            .iter()
+            .position(|request| request.frame() == stored.frame())?;
+        self.bytes -= size(stored);
+        self.requests.remove(index)
+    }
+}
+
+fn size(request: &OtlpPayload) -> u64 {
+    request.frame().plain_length + request.frame().bytes.len() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::batch::OtlpFrame;
+    use protos::Signal;
+
+    use super::*;
+
+    fn request(number: u8, plain_length: u64, plain: Option<Bytes>) -> OtlpPayload {
+        let frame = OtlpFrame {
+            codec: Codec::Gzip,
+            bytes: vec![number].into(),
+            plain_length,
+        };
+        OtlpPayload::new(Signal::Traces, 1, frame, plain)
+    }
+
+    #[test]
+    fn cache_returns_the_newest_bodies_within_its_limits() {
+        for (length, kept) in [(2, 64), (1 << 20, 7), (9 << 20, 0)] {
+            let mut recent = RecentRequests::default();
+            let body = |number: u8| Bytes::from(vec![number; 2]);
+            for number in 0..100 {
+                recent.add(&request(number, length, Some(body(number))));
+            }
+            for number in (0..100).rev() {
+                let cached = recent.remove(&request(number, length, None));
+                let cached = cached.map(|request| request.bytes().unwrap());
+                assert_eq!(cached, (number >= 100 - kept).then(|| body(number)));
+            }
+            assert_eq!(recent.bytes, 0);
+        }
+    }
+}
