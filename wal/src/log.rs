@@ -98,7 +98,7 @@ impl Wal {
             handed,
             recovery,
             lock,
-        } = recovery::open(&options)?;
+        } = recovery::open(&options, appender::SegmentAppender::begin)?;
         let path = options.path.clone();
         recovery::restrict_access(&path);
         let first_sequence = index.visible;

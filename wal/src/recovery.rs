@@ -34,7 +34,6 @@ use crate::format::version;
 use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::dedup::Deduplicator;
-use crate::log::appender::SegmentAppender;
 use crate::options::Options;
 use crate::recovery::corruption::Corruption;
 use crate::recovery::replay::ReplayResult;
@@ -85,9 +84,9 @@ impl Recovery {
 }
 
 /// An opened WAL.
-pub(crate) struct RecoveredWal {
+pub(crate) struct RecoveredWal<A> {
     pub(crate) store: RocksStore,
-    pub(crate) appender: SegmentAppender,
+    pub(crate) appender: A,
     pub(crate) index: WalIndex,
     pub(crate) mark: HighWatermark,
     pub(crate) once: Deduplicator,
@@ -106,7 +105,12 @@ pub(crate) fn mark_path(path: &Path) -> PathBuf {
     path.join("mark")
 }
 
-pub(crate) fn open(options: &Options) -> Result<RecoveredWal, OpenError> {
+/// Recovers the WAL. `resume` prepares the segments for appending, which must succeed before the
+/// high watermark is reset.
+pub(crate) fn open<A>(
+    options: &Options,
+    resume: fn(&Options, &RocksStore, &ReplayResult) -> Result<A, StoreError>,
+) -> Result<RecoveredWal<A>, OpenError> {
     let began = Instant::now();
     let path = &options.path;
     let failed = |doing: &'static str| {
@@ -178,7 +182,7 @@ pub(crate) fn open(options: &Options) -> Result<RecoveredWal, OpenError> {
     } else {
         quarantine::forget(path, &aside);
     }
-    let appender = SegmentAppender::begin(options, &store, &replayed).map_err(refused)?;
+    let appender = resume(options, &store, &replayed).map_err(refused)?;
     let handed =
         ReadWatermark::open(path).map_err(failed("cannot open the read watermark file"))?;
     for (id, queue) in &mut index.queues {

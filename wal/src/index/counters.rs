@@ -27,8 +27,6 @@ pub(crate) struct PersistentCounters {
     by_name: BTreeMap<Box<str>, usize>,
 }
 
-// === impl Cell ===
-
 impl CounterCell {
     pub(crate) fn get(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
@@ -43,8 +41,6 @@ impl CounterCell {
         self.count.fetch_sub(count, Ordering::Relaxed);
     }
 }
-
-// === impl PersistentCounters ===
 
 impl PersistentCounters {
     /// Returns the counter with this name, creating it at 0 if necessary.
