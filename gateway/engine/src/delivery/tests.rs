@@ -3,6 +3,7 @@
 mod backends;
 pub(super) mod clock;
 mod idle;
+mod latency;
 mod outage;
 mod simulation;
 

@@ -112,7 +112,8 @@ impl<'a> RequestDispatcher<'a> {
             tokio::select! {
                 biased;
                 Some(result) = this.in_flight.next() => {
-                    this.is_fast = this.last_start.elapsed() < FAST_RESPONSE;
+                    builder.response_time = this.last_start.elapsed();
+                    this.is_fast = builder.response_time < FAST_RESPONSE;
                     this.main_task_ended(result, state);
                     let is_due = backlog_checked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
                     if this.end.is_none() && is_due {

@@ -6,6 +6,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
 use crate::{
+    batch::Codec,
     cluster::QueueOrder,
     delivery::{
         bisect::{progress::RequestProgress, sub_request::SendState},
@@ -16,6 +17,12 @@ use crate::{
 /// The minimum interval between requests that are not full. At hundreds of small requests per
 /// second, merging a few saves most of the cost on both sides.
 const MERGE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The number of pending records from which an ordered queue counts as behind.
+const BEHIND_RECORDS: u64 = 32;
+
+/// A pessimistic rate of decompressing, merging and compressing, in bytes per second.
+const RECOMPRESSION_RATE: f64 = 20e6;
 
 /// How long to wait for a record that is read from disk again. It may have been evicted.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,6 +47,8 @@ struct PartialRequest {
     saved: Option<RequestProgress>,
     /// When it stops waiting for more records.
     deadline: Instant,
+    /// Whether records are merged even if they could be forwarded without recompression.
+    recompresses: bool,
 }
 
 /// A queue's reader, and the records that were read but not sent.
@@ -51,6 +60,8 @@ pub(super) struct RequestBuilder {
     /// When the next request may be sent if it is not full.
     due: Instant,
     cluster_order: Option<QueueOrder>,
+    /// How long the last response took, counted from the start of the newest request.
+    pub(super) response_time: Duration,
 }
 
 impl RequestBuilder {
@@ -61,6 +72,7 @@ impl RequestBuilder {
             next: None,
             due: Instant::now(),
             cluster_order,
+            response_time: Duration::ZERO,
         }
     }
 
@@ -83,6 +95,7 @@ impl RequestBuilder {
                 (None, None) => self.due,
             };
             self.partial = Some(PartialRequest {
+                recompresses: self.is_limited_by_latency(consumer, &request),
                 request,
                 saved,
                 deadline,
@@ -112,6 +125,14 @@ impl RequestBuilder {
         Ok((request, progress, permit))
     }
 
+    /// Whether an ordered queue is behind, and waits longer for a response than recompressing a
+    /// record takes. Without merging, it would deliver only one record per round trip.
+    fn is_limited_by_latency(&self, consumer: &QueueConsumer, request: &MergedRequest) -> bool {
+        request.payload_format.is_ordered()
+            && self.response_time.as_secs_f64() * RECOMPRESSION_RATE > request.plain_bytes() as f64
+            && consumer.queue.pending_records() >= BEHIND_RECORDS
+    }
+
     /// Reads the first record of a request, once no other node has older samples to deliver. The wait
     /// holds no permit, because that node may in turn be waiting for another queue. Cancel safe.
     async fn first_record(&mut self, consumer: &QueueConsumer) -> Result<wal::Entry, wal::Error> {
@@ -136,6 +157,11 @@ impl RequestBuilder {
         while let Some(partial) = &mut self.partial
             && self.next.is_none()
         {
+            let codec = if partial.recompresses {
+                Codec::Identity
+            } else {
+                codec
+            };
             let request = &mut partial.request;
             let last = partial.saved.as_ref().and_then(|saved| saved.last);
             let is_complete = match last {
