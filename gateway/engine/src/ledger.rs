@@ -17,7 +17,7 @@ mod tenant_labels;
 use std::{
     collections::{BTreeMap, HashMap, btree_map::Entry},
     fmt,
-    sync::{Arc, OnceLock, PoisonError, RwLock},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock},
 };
 
 use prometheus_client::{
@@ -84,6 +84,8 @@ pub struct Ledger {
 struct LedgerState {
     /// A cache of the WAL's counters. Those of earlier runs are read from the WAL.
     tallies: RwLock<HashMap<LedgerKey, wal::PersistentCounter>>,
+    /// The queues that are being removed, until their counts are in the persistent counters.
+    retiring: Mutex<HashMap<String, wal::QueueStats>>,
     tenants: TenantLabels,
     log: OnceLock<wal::Wal>,
     /// The growth of each queue, and of the whole WAL under the key `None`.
@@ -219,22 +221,28 @@ impl Ledger {
         else {
             return false;
         };
-        let (wal, queue) = (log.clone(), name.to_owned());
-        let removed = tokio::task::spawn_blocking(move || wal.remove_unused_queue(&queue)).await;
-        let Ok(Ok(Some(stats))) = removed else {
-            return false;
-        };
         let prefix = format!(
             "{component}/{}/{}",
             key.signal,
             self.tenant_label(&key.tenant)
         );
-        for (outcome, reason, items) in outcomes(&stats).filter(|(.., items)| *items > 0) {
-            if let Ok(tally) = log.tally(&format!("{prefix}/{outcome}/{reason}")) {
-                tally.add(items);
+        let (shared, wal, name) = (self.shared.clone(), log.clone(), name.to_owned());
+        let retire = move || {
+            let before = wal.find_queue(&name)?.stats().ok()?;
+            shared.retiring().insert(name.clone(), before);
+            // This waits for an fsync, so it must not hold the lock that `/metrics` needs.
+            let removed = wal.remove_unused_queue(&name);
+            let mut retiring = shared.retiring();
+            retiring.remove(&name);
+            let stats = removed.ok()??;
+            for (outcome, reason, items) in outcomes(&stats).filter(|(.., items)| *items > 0) {
+                if let Ok(counter) = wal.tally(&format!("{prefix}/{outcome}/{reason}")) {
+                    counter.add(items);
+                }
             }
-        }
-        true
+            Some(())
+        };
+        matches!(tokio::task::spawn_blocking(retire).await, Ok(Some(())))
     }
 
     /// The value of the `tenant` label in any metric: the tenant's name for the first 1,000 tenants,
@@ -276,6 +284,11 @@ fn labels_of(name: &str) -> Option<LedgerLabels> {
 }
 
 impl LedgerState {
+    /// Holding the guard while reading the queues and the counters counts each item exactly once.
+    fn retiring(&self) -> MutexGuard<'_, HashMap<String, wal::QueueStats>> {
+        self.retiring.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// All counts as series. A destination whose queue was enabled later has both persistent
     /// counters and queue counts, which are added up.
     fn rows(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> BTreeMap<LedgerLabels, u64> {
@@ -308,9 +321,14 @@ impl LedgerState {
 
     /// The statistics of all queues that belong to a component. The two queues of a pair are added
     /// up, and so are the empty queues of tenants without a label value.
-    fn queues(&self) -> BTreeMap<QueueLabels, wal::QueueStats> {
+    fn queues(
+        &self,
+        retiring: &HashMap<String, wal::QueueStats>,
+    ) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
-        for stats in self.log.get().into_iter().flat_map(wal::Wal::iter_queues) {
+        let open = self.log.get().into_iter().flat_map(wal::Wal::iter_queues);
+        let open = open.filter(|stats| !retiring.contains_key(&stats.name));
+        for stats in open.chain(retiring.values().cloned()) {
             let Some((component, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
@@ -332,8 +350,11 @@ impl LedgerState {
     }
 
     /// The statistics of the queues, and the seconds until the first is full, by series.
-    fn queue_series(&self) -> (BTreeMap<QueueLabels, wal::QueueStats>, Vec<f64>) {
-        let queues = self.queues();
+    fn queue_series(
+        &self,
+        retiring: &HashMap<String, wal::QueueStats>,
+    ) -> (BTreeMap<QueueLabels, wal::QueueStats>, Vec<f64>) {
+        let queues = self.queues(retiring);
         let survival = self.survival(&queues);
         let mut series: BTreeMap<_, (wal::QueueStats, f64)> = BTreeMap::new();
         for ((mut labels, stats), seconds) in queues.into_iter().zip(survival) {
@@ -354,7 +375,10 @@ impl LedgerState {
 
 impl Collector for Ledger {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (queues, survival) = self.shared.queue_series();
+        let retiring = self.shared.retiring();
+        let (queues, survival) = self.shared.queue_series(&retiring);
+        let rows = self.shared.rows(&queues);
+        drop(retiring);
         let mut items = encoder.encode_descriptor(
             "corten_ledger_items",
             "Number of items by outcome. For a destination, accepted = delivered + dropped + \
@@ -362,7 +386,7 @@ impl Collector for Ledger {
             None,
             MetricType::Counter,
         )?;
-        for (labels, count) in self.shared.rows(&queues) {
+        for (labels, count) in rows {
             ConstCounter::new(count).encode(items.encode_family(&labels)?)?;
         }
         let mut replayed = encoder.encode_descriptor(

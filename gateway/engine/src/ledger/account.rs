@@ -108,9 +108,12 @@ impl Ledger {
 
     /// All accounts, sorted by component.
     pub fn accounts(&self) -> Vec<LedgerAccount> {
-        let queues = self.shared.queues();
+        let retiring = self.shared.retiring();
+        let queues = self.shared.queues(&retiring);
+        let rows = self.shared.rows(&queues);
+        drop(retiring);
         let mut accounts: BTreeMap<QueueLabels, LedgerAccount> = BTreeMap::new();
-        for (labels, items) in self.shared.rows(&queues) {
+        for (labels, items) in rows {
             let LedgerLabels {
                 component,
                 signal,
