@@ -75,34 +75,37 @@ fn compressed_point(time_unix_nano: u64) -> wal::Record {
     )
 }
 
-#[tokio::test(start_paused = true)]
-async fn backlog_of_compressed_samples_is_merged_in_order() {
-    let backend = Arc::new(DistantBackend::default());
-    let settings = DeliverySettings {
-        codec: Codec::Gzip,
-        ..settings()
-    };
-    let mut rig = DeliveryFixture::new(&Arc::default(), settings.clone());
-    rig.sender = Arc::new(QueueSender::new(rig.ctx.clone(), settings, backend.clone()));
-    let wal = rig.services.wal().clone();
-    let queue = wal
-        .queue(
-            "otelcol.exporter.otlp.x/metrics/",
-            wal::QueueLimits::default(),
-        )
-        .unwrap();
-    let times: Vec<u64> = (1..=200).map(|second| second * 1_000_000_000).collect();
-    let appends = times
-        .iter()
-        .map(|time| wal::Append::new(&queue, compressed_point(*time)));
-    wal.commit(appends.collect::<Vec<_>>()).await.unwrap();
-    clock::wait_for(&wal);
-    rig.run();
-    while queue.pending_records() > 0 {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    rig.end().await;
-    let requests = backend.0.lock().unwrap();
-    assert_eq!(requests.concat(), times);
-    assert!(requests.len() <= 5, "{} requests", requests.len());
+#[test]
+fn backlog_of_compressed_samples_is_merged_in_order() {
+    clock::run(async {
+        let backend = Arc::new(DistantBackend::default());
+        let settings = DeliverySettings {
+            codec: Codec::Gzip,
+            ..settings()
+        };
+        let mut rig = DeliveryFixture::new(&Arc::default(), settings.clone());
+        rig.sender = Arc::new(QueueSender::new(rig.ctx.clone(), settings, backend.clone()));
+        let wal = rig.services.wal().clone();
+        let queue = wal
+            .queue(
+                "otelcol.exporter.otlp.x/metrics/",
+                wal::QueueLimits::default(),
+            )
+            .unwrap();
+        let times: Vec<u64> = (1..=200).map(|second| second * 1_000_000_000).collect();
+        let appends = times.iter().map(|time| wal::Append {
+            queues: (&queue).into(),
+            record: compressed_point(*time),
+        });
+        wal.commit(appends.collect::<Vec<_>>()).await.unwrap();
+        clock::wait_for(&wal);
+        rig.run();
+        while queue.pending_records() > 0 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        rig.end().await;
+        let requests = backend.0.lock().unwrap();
+        assert_eq!(requests.concat(), times);
+        assert!(requests.len() <= 5, "{} requests", requests.len());
+    });
 }
