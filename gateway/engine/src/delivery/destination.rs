@@ -364,7 +364,7 @@ impl DeliveryVerdict {
     }
 
     /// An attempt that may have stored the data, but got no response.
-    pub fn no_response(message: impl Into<String>) -> Self {
+    pub fn unanswered(message: impl Into<String>) -> Self {
         let (after, message) = (None, message.into());
         Self::Unanswered { after, message }
     }

@@ -264,7 +264,7 @@ impl PushClient {
 pub async fn no_response(client: &HttpClient, error: RequestError) -> DeliveryVerdict {
     match (client.check_credentials().await, error) {
         (Ok(()), RequestError::NoResponse(error)) => DeliveryVerdict::no_response(&error),
-        (Ok(()), error) => DeliveryVerdict::no_response(error.to_string()),
+        (Ok(()), error) => DeliveryVerdict::unanswered(error.to_string()),
         (Err(error), _) => DeliveryVerdict::Unready {
             message: error.to_string(),
         },

@@ -168,7 +168,7 @@ impl RemoteWriteBackend {
             Ok::<_, CodecError>((Codec::Snappy.compress(&plain), written))
         };
         let Ok(Ok((body, written))) = offload(sent.body.len(), encode).await else {
-            return DeliveryVerdict::no_response("failed to encode the request without exemplars");
+            return DeliveryVerdict::unanswered("failed to encode the request without exemplars");
         };
         let newest = EncodedRequest {
             body,
@@ -239,7 +239,7 @@ impl RemoteWriteBackend {
         match answered {
             Ok(Ok(answer)) => answer.classify(),
             Ok(Err(error)) => ResponseClass::Known(no_response(&self.client, error).await),
-            Err(_) => ResponseClass::Known(DeliveryVerdict::no_response(format!(
+            Err(_) => ResponseClass::Known(DeliveryVerdict::unanswered(format!(
                 "{} did not respond within {:?}",
                 self.url, self.limit
             ))),

@@ -237,7 +237,7 @@ impl ModelBackend {
                 );
             }
             Some(FailureMode::ConnectionReset) => {
-                return DeliveryVerdict::no_response("connection reset");
+                return DeliveryVerdict::unanswered("connection reset");
             }
             Some(FailureMode::Status(status)) => return self.respond(status, "no", items.len()),
             None => {}
@@ -282,7 +282,7 @@ impl ModelBackend {
             }
         }
         if clock::random((self.seed, "loss", ids)) < self.behaviour.lost_responses {
-            return DeliveryVerdict::no_response("connection reset");
+            return DeliveryVerdict::unanswered("connection reset");
         }
         let (status, message) = error.unwrap_or((200, ""));
         self.respond(status, message, items.len())
