@@ -527,6 +527,12 @@ impl Wal {
             .unwrap();
     }
 
+    /// Fsyncs the cursors and counters without waiting for the next commit. This blocks. If the disk
+    /// fails, they are written when it has recovered.
+    pub fn sync_progress(&self) -> Result<(), Error> {
+        self.submit_job(|reply| WriterJob::SyncProgress { reply })
+    }
+
     /// Writes all progress, fsyncs and closes the WAL. This blocks. Remaining handles return
     /// [`Error::Closed`].
     pub fn close(self) {

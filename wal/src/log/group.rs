@@ -331,7 +331,8 @@ impl WalIndex {
             };
             queue.kept.accepted += added.items;
             if idle {
-                queue.unread_ms = group.records.first().map(|stored| stored.accepted_ms);
+                // Its first record sets it. Other records of the group may have any age.
+                queue.unread_ms = None;
             }
         }
         for (id, head) in &group.heads {
@@ -358,6 +359,7 @@ impl WalIndex {
             let Some(queue) = self.queues.get_mut(id) else {
                 continue;
             };
+            queue.unread_ms.get_or_insert(stored.accepted_ms);
             if queue
                 .tail
                 .from()

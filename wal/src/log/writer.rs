@@ -57,6 +57,10 @@ pub(crate) enum WriterJob {
     Progress {
         delay: Duration,
     },
+    /// Write and fsync progress now.
+    SyncProgress {
+        reply: SyncSender<()>,
+    },
     /// Move everything to RocksDB.
     #[cfg(test)]
     Checkpoint {
@@ -143,6 +147,10 @@ impl WalWriter {
                     reply,
                 }) => {
                     let _ = reply.send(self.remove(id, if_unused));
+                }
+                Ok(WriterJob::SyncProgress { reply }) => {
+                    self.write_progress(true);
+                    let _ = reply.send(());
                 }
                 Ok(WriterJob::Expire { id, before_ms }) => self.expire(id, before_ms),
                 #[cfg(test)]
