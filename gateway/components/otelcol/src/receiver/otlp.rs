@@ -23,7 +23,7 @@
 mod arguments;
 mod http;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use engine::{
     delivery::Intake,
@@ -43,6 +43,10 @@ use super::{
 };
 
 pub use arguments::{Arguments, ClusteringBlock, GrpcServerBlock, HttpServerBlock};
+
+/// The default `max_connection_age` in a cluster. With the jitter, a new node behind a TCP load
+/// balancer has its share of the clients within two minutes.
+const CLUSTER_CONNECTION_AGE: Duration = Duration::from_secs(90);
 pub use common::tenant::TenantBlock;
 
 /// The `Export` method of each OTLP service.
@@ -136,7 +140,15 @@ impl Component {
             return Ok(None);
         };
         let settings = &grpc.settings;
-        let server = settings.server().context("grpc")?;
+        let mut server = settings.server().context("grpc")?;
+        if settings
+            .keepalive
+            .server_parameters
+            .max_connection_age
+            .is_none()
+        {
+            server.limits.age = self.default_connection_age();
+        }
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
         let methods = METHODS.map(|(path, signal)| UnaryMethod {
@@ -154,7 +166,10 @@ impl Component {
             return Ok(None);
         };
         let settings = &http.settings;
-        let server = settings.server().context("http")?;
+        let mut server = settings.server().context("http")?;
+        if settings.max_connection_age.is_none() {
+            server.limits.age = self.default_connection_age();
+        }
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
         let ingest = HttpIngest::new(settings, self.admission(), identification).context("http")?;
@@ -163,6 +178,11 @@ impl Component {
             server,
             HttpService::new(http, ingest),
         )))
+    }
+
+    fn default_connection_age(&self) -> Option<Duration> {
+        let is_clustered = self.ctx.services().cluster().is_clustered();
+        is_clustered.then_some(CLUSTER_CONNECTION_AGE)
     }
 
     fn admission(&self) -> RequestAdmission {

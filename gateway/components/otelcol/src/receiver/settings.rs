@@ -100,8 +100,9 @@ pub struct EnforcementPolicy {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct ServerParameters {
     /// Age after which a client is asked to reconnect, with 10% jitter. Zero means no limit.
-    #[attr(default = "0s")]
-    pub max_connection_age: Duration,
+    /// Default: 90s for `otelcol.receiver.otlp` on a cluster node, and otherwise no limit.
+    #[attr]
+    pub max_connection_age: Option<Duration>,
     /// How long calls in progress may continue after `max_connection_age`. Zero means no limit.
     #[attr(default = "0s")]
     pub max_connection_age_grace: Duration,
@@ -137,8 +138,9 @@ pub struct HttpSettings {
     pub keep_alives_enabled: bool,
     /// Age after which a client is asked to reconnect, with 10% jitter, so that a load balancer can
     /// move it to another node. Zero means no limit. Specific to Corten.
-    #[attr(default = "0s")]
-    pub max_connection_age: Duration,
+    /// Default: 90s for `otelcol.receiver.otlp` on a cluster node, and otherwise no limit.
+    #[attr]
+    pub max_connection_age: Option<Duration>,
     /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
     /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
@@ -215,7 +217,7 @@ impl GrpcSettings {
                 streams => streams,
             },
             idle_timeout: some(parameters.max_connection_idle),
-            age: some(parameters.max_connection_age),
+            age: parameters.max_connection_age.and_then(some),
             age_grace: some(parameters.max_connection_age_grace),
             ping_interval: some(parameters.time),
             ping_timeout: parameters.timeout,
@@ -287,7 +289,7 @@ impl HttpSettings {
         let defaults = ServerLimits::default();
         ServerLimits {
             connections: connections(self.max_connections),
-            age: some(self.max_connection_age),
+            age: self.max_connection_age.and_then(some),
             header_timeout: some(self.read_header_timeout).unwrap_or(defaults.header_timeout),
             idle_timeout: some(self.idle_timeout),
             keep_alive: self.keep_alives_enabled,
