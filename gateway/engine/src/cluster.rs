@@ -28,9 +28,11 @@ mod workload;
 
 pub use admission::MinimumSize;
 pub use handlers::{HandlerGuard, PeerFuture, PeerHandler};
+pub use handover::HandoverTimes;
 pub use keys::ClusterKeys;
 pub use node::{ClusterNode, NodeOptions};
 pub use order::QueueOrder;
+pub(crate) use order::unix_milliseconds;
 pub use owners::{OwnershipLease, OwnershipSnapshot};
 pub use ownership::KeyOwnership;
 pub use ring::{KeyChecksum, Load, Ring, RingKey, State};

@@ -11,7 +11,7 @@ pub struct QueueKey {
     pub tenant: Tenant,
 }
 
-/// One of the two queues of a signal and tenant. Usually only the first exists. The second lets
+/// One of the queues of a signal and tenant. Usually only the first exists. The second lets
 /// fresh data bypass a backlog in the first, and the roles swap for the next backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QueueLocation {
@@ -19,15 +19,38 @@ pub enum QueueLocation {
     First,
     /// The additional queue.
     Second,
+    /// A queue that another node has handed off, with the ID of its source queue.
+    Inherited(u64),
 }
 
 impl QueueLocation {
-    /// Returns the other queue.
+    /// The location of the queue with this name.
+    pub fn of(name: &str) -> Self {
+        Self::split(name).0
+    }
+
+    /// Splits a queue's name into its location and the rest.
+    fn split(name: &str) -> (Self, &str) {
+        let inherited = || {
+            let (origin, rest) = name.strip_prefix(INHERITED)?.split_once('/')?;
+            Some((Self::Inherited(u64::from_str_radix(origin, 16).ok()?), rest))
+        };
+        let second = name.strip_prefix(SECOND).map(|rest| (Self::Second, rest));
+        second.or_else(inherited).unwrap_or((Self::First, name))
+    }
+
+    /// Whether another node has handed off the queue.
+    pub fn is_inherited(self) -> bool {
+        matches!(self, Self::Inherited(_))
+    }
+
+    /// Returns the queue with which this one swaps roles, or itself if there is none.
     #[must_use]
     pub fn other(self) -> Self {
         match self {
             Self::First => Self::Second,
             Self::Second => Self::First,
+            Self::Inherited(_) => self,
         }
     }
 }
@@ -35,12 +58,16 @@ impl QueueLocation {
 /// The name prefix of second queues. No component ID starts with it.
 const SECOND: &str = "second-queue/";
 
+/// The name prefix of inherited queues. No component ID starts with it.
+const INHERITED: &str = "inherited-queue/";
+
 impl QueueKey {
     /// Returns the name of a component's queue. Signals and tenants cannot contain a slash.
     pub fn queue_name(&self, component: &str, place: QueueLocation) -> String {
         let prefix = match place {
-            QueueLocation::First => "",
-            QueueLocation::Second => SECOND,
+            QueueLocation::First => String::new(),
+            QueueLocation::Second => SECOND.to_owned(),
+            QueueLocation::Inherited(origin) => format!("{INHERITED}{origin:016x}/"),
         };
         format!(
             "{prefix}{component}/{}/{}",
@@ -49,9 +76,9 @@ impl QueueKey {
         )
     }
 
-    /// Parses the name of a first or second queue into its component and key.
+    /// Parses the name of a queue in any location into its component and key.
     pub fn parse(name: &str) -> Option<(&str, Self)> {
-        let name = name.strip_prefix(SECOND).unwrap_or(name);
+        let (_, name) = QueueLocation::split(name);
         let (rest, tenant) = name.rsplit_once('/')?;
         let (component, signal) = rest.rsplit_once('/')?;
         let tenant = Tenant::new(tenant).ok()?;

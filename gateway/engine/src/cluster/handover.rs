@@ -28,7 +28,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use self::report::HandoverReport;
-pub(super) use self::{report::queue_group, times::HandoverTimes};
+pub use self::times::HandoverTimes;
+pub(super) use self::{report::queue_group, times::HANDOVERS_FILE};
 use super::{
     OwnershipSnapshot,
     order::{DeliverySchedule, unix_milliseconds},
@@ -53,6 +54,8 @@ pub(super) struct Handovers {
     pub(super) schedule: watch::Sender<DeliverySchedule>,
     /// Cancelled when the node's components have stopped.
     pub(super) stopped: CancellationToken,
+    /// Whether reported backlogs are kept when they leave the WAL. Any update refreshes the report.
+    pub(super) frozen: watch::Receiver<bool>,
 }
 
 /// A handover in progress.
@@ -108,6 +111,7 @@ impl Handovers {
         let mut current = owners.borrow_and_update().clone();
         let mut pending = Some(PendingHandover::new());
         let mut report = HandoverReport::default();
+        let (mut frozen, mut is_outdated) = (self.frozen.clone(), false);
         loop {
             let latest = owners.borrow_and_update().clone();
             if !Arc::ptr_eq(&latest, &current) {
@@ -136,8 +140,12 @@ impl Handovers {
                 }
             }
             report.backlogs.changing_since = pending.as_ref().map(|pending| pending.since);
-            if may_have_backlog {
-                report.backlogs.oldest = self.backlogs(report.backlogs.changing_since);
+            if std::mem::take(&mut is_outdated) || may_have_backlog {
+                let queued = self.backlogs(report.backlogs.changing_since);
+                let is_frozen = *frozen.borrow();
+                let kept = std::mem::take(&mut report.backlogs.oldest);
+                let kept = kept.into_iter().filter(|_| is_frozen);
+                report.backlogs.oldest = report::oldest_by_group(kept.chain(queued));
             }
             report.ring = report.ring.filter(|_| !is_stopped);
             self.cluster.set_handover(&report.to_string()).await;
@@ -148,6 +156,7 @@ impl Handovers {
             tokio::select! {
                 Ok(()) = owners.changed() => {}
                 Ok(()) = views.changed() => {}
+                Ok(()) = frozen.changed(), if is_idle => is_outdated = true,
                 () = self.stopped.cancelled(), if !is_stopped => {}
                 () = sleep(interval), if !is_idle => {}
                 else => return,

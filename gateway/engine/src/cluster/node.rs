@@ -29,7 +29,7 @@ use super::{
     balance,
     events::{MembershipEvents, log_admission, log_changes, log_size},
     handlers::PeerHandlers,
-    handover::Handovers,
+    handover::{HANDOVERS_FILE, HandoverTimes, Handovers},
     join::ClusterJoiner,
     metrics::ClusterMetrics,
     order::{DeliveryOrder, DeliverySchedule},
@@ -56,9 +56,6 @@ const KEYS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a leaving node waits for the others to take over. With the drain, it has to fit the
 /// grace period of Kubernetes.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The file in the storage directory with the times of handovers.
-const HANDOVERS_FILE: &str = "cluster-handovers";
 
 /// Settings for joining a cluster.
 #[derive(Clone, Debug)]
@@ -102,6 +99,8 @@ struct RunningNode {
     shared: Arc<NodeState>,
     client: PeerClient,
     order: DeliveryOrder,
+    /// See [`Handovers::frozen`].
+    frozen: watch::Sender<bool>,
     /// Cancelled when the node's components have stopped.
     stopped: CancellationToken,
     /// Aborted when the last handle is dropped.
@@ -215,12 +214,14 @@ impl ClusterNode {
             CancellationToken::new(),
         );
         let order = DeliveryOrder::new(schedule.subscribe());
+        let frozen = watch::Sender::new(false);
         let handovers = Handovers {
             cluster: cluster.clone(),
             wal: wal.clone(),
             file: storage.join(HANDOVERS_FILE),
             schedule,
             stopped: stopped.clone(),
+            frozen: frozen.subscribe(),
         };
         handovers.restore().await;
         tasks.spawn(handovers.run(receiver.clone()));
@@ -254,6 +255,7 @@ impl ClusterNode {
             client: PeerClient::new(identity, shared.views.clone()),
             shared,
             order,
+            frozen,
             stopped,
             _tasks: tasks,
         });
@@ -324,6 +326,36 @@ impl ClusterNode {
     /// a cluster, and for signals other than metrics.
     pub fn queue_order(&self, queue: &str) -> Option<QueueOrder> {
         self.node.as_ref()?.order.of_queue(queue)
+    }
+
+    /// The times of this node's handovers.
+    pub(crate) fn handover_times(&self) -> HandoverTimes {
+        let times = self.node.as_ref().map(|node| node.order.handovers());
+        times.unwrap_or_default()
+    }
+
+    /// While frozen, the node keeps gossiping a backlog after it has left the WAL.
+    pub(crate) fn freeze_backlog_report(&self, is_frozen: bool) {
+        if let Some(node) = &self.node {
+            node.frozen.send_replace(is_frozen);
+        }
+    }
+
+    /// Makes the node gossip old data that was just added to its WAL.
+    pub(crate) fn refresh_backlog_report(&self) {
+        if let Some(node) = &self.node {
+            node.frozen.send_modify(|_| {});
+        }
+    }
+
+    /// The names of the other active members.
+    pub fn active_peers(&self) -> Vec<String> {
+        let Some(node) = &self.node else {
+            return Vec::new();
+        };
+        let view = node.shared.view();
+        let others = view.active().filter(|member| member.name != view.me());
+        others.map(|member| member.name.clone()).collect()
     }
 
     /// The current and previous owner of a key, or `None` without a cluster.

@@ -93,6 +93,10 @@ impl DeliveryOrder {
         }
     }
 
+    pub(super) fn handovers(&self) -> HandoverTimes {
+        self.schedule.borrow().handovers.clone()
+    }
+
     pub(super) fn of_queue(&self, queue: &str) -> Option<QueueOrder> {
         Some(QueueOrder {
             group: queue_group(queue)?,
@@ -163,6 +167,12 @@ impl QueueOrder {
         handover.is_none_or(|handover| unix_milliseconds(next) < handover)
     }
 
+    /// When the oldest record that another node reports for this queue was accepted.
+    pub(crate) fn oldest_on_peers(&self) -> Option<u64> {
+        let schedule = self.node.schedule.borrow();
+        schedule.peers.oldest.get(&self.group).copied()
+    }
+
     /// Records that a request has left the queue.
     pub fn record_completed(&self, accepted_at: SystemTime) {
         let mut delivered = self.node.delivered();
@@ -178,7 +188,7 @@ impl QueueOrder {
     }
 }
 
-pub(super) fn unix_milliseconds(time: SystemTime) -> u64 {
+pub(crate) fn unix_milliseconds(time: SystemTime) -> u64 {
     let elapsed = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     elapsed.as_millis() as u64
 }

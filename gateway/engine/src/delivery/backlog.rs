@@ -105,6 +105,11 @@ impl InputBacklog {
     where
         W: Future<Output = Result<(), ComponentError>> + Send + 'static,
     {
+        let rescan = self
+            .ctx
+            .services()
+            .queues()
+            .register_backlog(self.ctx.id().clone());
         self.open_leftovers().await?;
         let mut running: HashMap<QueueKey, RunningWorker> = HashMap::new();
         let mut workers = JoinSet::new();
@@ -143,6 +148,7 @@ impl InputBacklog {
                     self.open_leftovers().await?;
                 }
                 () = self.opened.notified() => {}
+                () = rescan.notified() => self.open_leftovers().await?,
             }
         }
         while let Some(ended) = workers.join_next().await {

@@ -6,6 +6,7 @@
 //! until the endpoint returns or an operator moves or drops it.
 
 mod history;
+mod reference;
 
 use std::{
     collections::HashMap,

@@ -15,6 +15,7 @@ mod dead_letter;
 mod dedup;
 mod destination;
 mod endpoints;
+mod handoff;
 mod intake;
 mod operations;
 mod pair;
@@ -40,6 +41,9 @@ pub use destination::{
     RetryCause, SendFuture, admit,
 };
 pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, QueueName};
+pub use handoff::{
+    HandoffInbox, HandoffSource, HandoffSummary, HandoffTarget, InboxError, hand_off_to_peers,
+};
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector, exporter_type,

@@ -66,6 +66,8 @@ pub struct QueueContents {
     pub stats: wal::QueueStats,
     /// Only records before this position are meant, so that later data is never affected.
     end: wal::Position,
+    /// The WAL queues that hold the data.
+    places: Vec<QueueLocation>,
 }
 
 /// Why a queue operation failed.
@@ -161,6 +163,7 @@ impl QueueAdmin {
                 .then_some(QueueContents {
                     destination,
                     key,
+                    places: vec![QueueLocation::of(&stats.name)],
                     stats,
                     end,
                 })
@@ -175,6 +178,7 @@ impl QueueAdmin {
             let is_pair = (&first.destination, &first.key) == (&second.destination, &second.key);
             if is_pair {
                 first.stats.add(&second.stats);
+                first.places.append(&mut second.places);
             }
             is_pair
         });
@@ -336,9 +340,9 @@ impl QueueAdmin {
         Ok(())
     }
 
-    /// The one or two WAL queues behind `contents`, the one with the oldest data first.
+    /// The WAL queues behind `contents`, the one with the oldest data first.
     fn oldest_first(&self, contents: &QueueContents) -> Vec<wal::Queue> {
-        let places = [QueueLocation::First, QueueLocation::Second].into_iter();
+        let places = contents.places.iter().copied();
         let names = places.map(|place| contents.key.queue_name(&contents.destination, place));
         let mut queues: Vec<_> = names
             .filter_map(|name| self.services.wal().find_queue(&name))

@@ -9,6 +9,8 @@
 //!
 //! Both are ordinary WAL queues with their own cursors, so they need no extra crash recovery. They
 //! share one budget. Their roles are derived from their contents and are not stored.
+//!
+//! A pair also lists the queues that other nodes have [handed off](super::handoff).
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -68,6 +70,8 @@ pub(super) struct QueuePair {
 struct PairState {
     first: wal::Queue,
     second: Option<wal::Queue>,
+    /// The queues that other nodes have handed off.
+    inherited: Vec<(QueueLocation, wal::Queue)>,
     /// The queue that receives new data.
     current: QueueLocation,
 }
@@ -152,6 +156,7 @@ impl QueuePair {
             state: Mutex::new(PairState {
                 first,
                 second,
+                inherited: Vec::new(),
                 current,
             }),
             opened,
@@ -165,6 +170,34 @@ impl QueuePair {
             let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
             elders.push(elder);
         }
+    }
+
+    /// Opens an existing queue that another node has handed off. It has no limits of its own,
+    /// because its data was admitted under those of the other node.
+    pub(super) fn inherit(&self, log: &wal::Wal, place: QueueLocation) -> Result<(), wal::Error> {
+        let mut state = self.lock();
+        if state.inherited.iter().all(|(known, _)| *known != place) {
+            let limits = wal::QueueLimits::default();
+            let queue = open_queue(log, &self.component, &self.key, place, limits)?;
+            state.inherited.push((place, queue));
+            self.opened.push((self.component.clone(), self.key.clone()));
+        }
+        Ok(())
+    }
+
+    /// Closes an inherited queue that was removed from the WAL.
+    pub(super) fn close_inherited(&self, place: QueueLocation) {
+        self.lock().inherited.retain(|(known, _)| *known != place);
+    }
+
+    /// The oldest record in the queues that were not filled by the same source as this one.
+    pub(super) fn oldest_of_other_origins(&self, place: QueueLocation) -> Option<SystemTime> {
+        let state = self.lock();
+        let own = std::iter::once(&state.first).chain(&state.second);
+        let own = own.filter(|_| place.is_inherited());
+        let inherited = state.inherited.iter().filter(|(other, _)| *other != place);
+        let queues = own.chain(inherited.map(|(_, queue)| queue));
+        queues.filter_map(wal::Queue::oldest).min()
     }
 
     /// Items that the queues have ever accepted, or `None` if one of them was removed.
@@ -193,7 +226,11 @@ impl QueuePair {
         let first = (QueueLocation::First, state.first.clone());
         let second = state.second.clone();
         let second = second.map(|queue| (QueueLocation::Second, queue));
-        std::iter::once(first).chain(second).collect()
+        let inherited = state.inherited.iter().cloned();
+        std::iter::once(first)
+            .chain(second)
+            .chain(inherited)
+            .collect()
     }
 
     fn role(&self, place: QueueLocation) -> QueueRole {
@@ -280,6 +317,7 @@ impl PairState {
         match place {
             QueueLocation::First => Some(&self.first),
             QueueLocation::Second => self.second.as_ref(),
+            QueueLocation::Inherited(_) => None,
         }
     }
 }

@@ -49,6 +49,9 @@ pub(super) struct RecordAttributes {
     /// Whether the data is the gateway's own telemetry.
     #[prost(bool, tag = "6")]
     own: bool,
+    /// The [barrier](super::handoff::order) of a handed-off record, in Unix milliseconds.
+    #[prost(uint64, tag = "15")]
+    barrier: u64,
 }
 
 /// The additional attributes of a dead letter.
@@ -139,6 +142,7 @@ impl RecordAttributes {
             }),
             letter: None,
             own: false,
+            barrier: 0,
         }
     }
 }
@@ -163,6 +167,26 @@ pub(super) fn retag(
         attributes: attributes.encode_to_vec().into(),
         ..record.clone()
     })
+}
+
+/// The barrier of a record, or 0 if it was never handed off.
+pub(super) fn barrier(record: &wal::Record) -> u64 {
+    attributes(record).map_or(0, |attributes| attributes.barrier)
+}
+
+/// The attributes of a record, with a barrier of at least `time`.
+pub(super) fn attributes_with_barrier(record: &wal::Record, time: u64) -> bytes::Bytes {
+    if barrier(record) >= time {
+        return record.attributes.clone();
+    }
+    let field = RecordAttributes {
+        barrier: time,
+        ..RecordAttributes::default()
+    };
+    // The last value of a field wins, and appending keeps the fields of newer versions.
+    [&record.attributes[..], &field.encode_to_vec()[..]]
+        .concat()
+        .into()
 }
 
 /// Decodes a record.

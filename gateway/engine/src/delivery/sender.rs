@@ -194,10 +194,15 @@ impl QueueSender {
     /// Opens the queues of earlier runs, and those inherited from a removed endpoint.
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
         let (log, name) = (self.ctx.services().wal(), self.name());
+        let mut handed_off: Vec<(Owned, batch::QueueLocation)> = Vec::new();
         for stats in log.iter_queues() {
             let Some((owner, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
+            let place = batch::QueueLocation::of(&stats.name);
+            if place.is_inherited() {
+                handed_off.push(((Arc::from(owner), key.clone()), place));
+            }
             if *owner == *name {
                 self.pair(&key).await?;
             } else if stats.items > 0 && self.name.inherits(log, owner) {
@@ -211,6 +216,12 @@ impl QueueSender {
                 );
                 let own = self.pair(&key).await?;
                 own.go_behind(self.pair_of(owner, &key).await?);
+            }
+        }
+        for (owned, place) in handed_off {
+            let pair = lock(&self.queues).get(&owned).cloned();
+            if let Some(pair) = pair {
+                pair.inherit(log, place)?;
             }
         }
         Ok(())

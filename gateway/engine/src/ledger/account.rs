@@ -180,18 +180,22 @@ impl Ledger {
         }
     }
 
-    /// The current failure of either queue of a pair.
+    /// The current failure of any queue of a signal and tenant.
     fn last_failure(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
         let key = QueueKey {
             signal: labels.signal.parse().ok()?,
             tenant: Tenant::new(&labels.tenant).ok()?,
         };
-        [QueueLocation::First, QueueLocation::Second]
-            .into_iter()
-            .find_map(|place| {
-                let queue = key.queue_name(&labels.component, place);
-                self.shared.setbacks.of(&queue)
-            })
+        [
+            QueueLocation::First,
+            QueueLocation::Second,
+            QueueLocation::Inherited(0),
+        ]
+        .into_iter()
+        .find_map(|place| {
+            let queue = key.queue_name(&labels.component, place);
+            self.shared.setbacks.of(&queue)
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use super::Ledger;
+use crate::batch::{QueueKey, QueueLocation};
 
 /// The failure that is delaying a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,15 +34,26 @@ impl RetryableFailures {
     }
 }
 
+/// The inherited queues of a signal and tenant share one entry, so that it can be found by name.
+fn failure_key(queue: &str) -> String {
+    let parsed = QueueLocation::of(queue)
+        .is_inherited()
+        .then(|| QueueKey::parse(queue));
+    match parsed.flatten() {
+        Some((owner, key)) => key.queue_name(owner, QueueLocation::Inherited(0)),
+        None => queue.to_owned(),
+    }
+}
+
 impl Ledger {
     /// Records a failed delivery attempt.
     pub fn set_back(&self, queue: &str, setback: RetryableFailure) {
         let mut known = self.shared.setbacks.lock();
-        known.insert(queue.to_owned(), setback);
+        known.insert(failure_key(queue), setback);
     }
 
     /// Clears a queue's failure, after a success or when its consumer stops.
     pub fn goes_on(&self, queue: &str) {
-        self.shared.setbacks.lock().remove(queue);
+        self.shared.setbacks.lock().remove(&failure_key(queue));
     }
 }

@@ -21,6 +21,8 @@ pub struct QueueLockRegistry {
     /// For each destination, the signals that make its senders look for new queues. There are two
     /// senders while a reload replaces one.
     destinations: Mutex<BTreeMap<Arc<str>, Vec<Weak<Notify>>>>,
+    /// The same signals for the running stateful components, by ID.
+    backlogs: Mutex<HashMap<Arc<str>, Weak<Notify>>>,
 }
 
 /// The right to read one queue.
@@ -95,6 +97,22 @@ impl QueueLockRegistry {
         rescan
     }
 
+    /// Like [`QueueLockRegistry::register`], for a stateful component.
+    pub fn register_backlog(&self, component: Arc<str>) -> Arc<Notify> {
+        let (rescan, mut backlogs) = (Arc::default(), lock(&self.backlogs));
+        backlogs.retain(|_, backlog| backlog.strong_count() > 0);
+        backlogs.insert(component, Arc::downgrade(&rescan));
+        rescan
+    }
+
+    /// Whether a stateful component with this ID is running.
+    pub fn has_backlog(&self, component: &str) -> bool {
+        let backlogs = lock(&self.backlogs);
+        backlogs
+            .get(component)
+            .is_some_and(|backlog| backlog.strong_count() > 0)
+    }
+
     /// The names of the running destinations, sorted.
     pub fn destinations(&self) -> Vec<Arc<str>> {
         self.running_senders().keys().cloned().collect()
@@ -121,8 +139,11 @@ impl QueueLockRegistry {
             && running.iter().any(|name| component_of(name) == component)
     }
 
-    /// Makes all destinations look for queues that were created for them.
+    /// Makes all components look for queues that were created for them.
     pub fn rescan(&self) {
+        for backlog in lock(&self.backlogs).values().filter_map(Weak::upgrade) {
+            backlog.notify_one();
+        }
         let destinations = self.running_senders();
         for sender in destinations.values().flatten().filter_map(Weak::upgrade) {
             sender.notify_one();

@@ -2,12 +2,15 @@
 
 use std::path::Path;
 
+/// The file in the storage directory with the times of handovers.
+pub(in crate::cluster) const HANDOVERS_FILE: &str = "cluster-handovers";
+
 /// The most handovers that are remembered. A rolling restart causes two per node.
 const TIMES_MAX: usize = 1024;
 
 /// Unix milliseconds, in ascending order. Between two of them, no series changed its owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct HandoverTimes(Vec<u64>);
+pub struct HandoverTimes(Vec<u64>);
 
 impl HandoverTimes {
     /// Adds a handover. Those that appear to be later are from before a clock step, and are removed.
@@ -27,6 +30,17 @@ impl HandoverTimes {
     pub(in crate::cluster) fn after(&self, time: u64) -> Option<u64> {
         let index = self.0.partition_point(|handover| *handover <= time);
         self.0.get(index).copied()
+    }
+
+    /// The last handover that is not after `time`.
+    pub(crate) fn at_or_before(&self, time: u64) -> Option<u64> {
+        let index = self.0.partition_point(|handover| *handover <= time);
+        self.0[..index].last().copied()
+    }
+
+    /// Reads the times that a node has saved in its storage directory.
+    pub async fn of_storage(directory: &Path) -> Self {
+        Self::load(&directory.join(HANDOVERS_FILE)).await
     }
 
     /// Reads the times, one per line. A missing or damaged file only weakens the order of an

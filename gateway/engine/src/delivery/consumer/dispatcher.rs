@@ -69,7 +69,7 @@ impl<'a> RequestDispatcher<'a> {
         stop: &CancellationToken,
     ) -> DispatchEnd {
         let mut builder = match consumer.queue.reader() {
-            Ok(reader) => RequestBuilder::new(reader, consumer.cluster_order()),
+            Ok(reader) => RequestBuilder::new(reader, consumer.record_order()),
             Err(error) => return DispatchEnd::Unreadable(error.into()),
         };
         let mut this = Self {

@@ -288,13 +288,13 @@ impl QueueConsumer {
     async fn scan(&self, state: &RetryState, bytes_max: u64) -> Option<Scanned> {
         let mut reader = self.queue.reader().ok()?;
         let (mut scanned, mut records, mut bytes) = (Vec::new(), 0, 0);
-        let order = self.cluster_order();
+        let order = self.record_order();
         while records < self.queue.pending_records()
             && bytes < bytes_max
             && let Some(entry) = read_pending(&mut reader).await
             && order
                 .as_ref()
-                .is_none_or(|order| !order.must_wait(entry.record.accepted_at))
+                .is_none_or(|order| !order.must_wait(&entry.record))
         {
             let saved = state.saved(entry.position);
             let initial = state.initial_state(entry.position);

@@ -10,6 +10,7 @@ use crate::{
     cluster::QueueOrder,
     delivery::{
         bisect::{progress::RequestProgress, sub_request::SendState},
+        handoff::order::RecordOrder,
         permits::RequestPermit,
     },
 };
@@ -59,19 +60,19 @@ pub(super) struct RequestBuilder {
     next: Option<wal::Entry>,
     /// When the next request may be sent if it is not full.
     due: Instant,
-    cluster_order: Option<QueueOrder>,
+    order: Option<RecordOrder>,
     /// How long the last response took, counted from the start of the newest request.
     pub(super) response_time: Duration,
 }
 
 impl RequestBuilder {
-    pub(super) fn new(reader: wal::Reader, cluster_order: Option<QueueOrder>) -> Self {
+    pub(super) fn new(reader: wal::Reader, order: Option<RecordOrder>) -> Self {
         Self {
             reader,
             partial: None,
             next: None,
             due: Instant::now(),
-            cluster_order,
+            order,
             response_time: Duration::ZERO,
         }
     }
@@ -139,9 +140,9 @@ impl RequestBuilder {
         if self.next.is_none() {
             self.next = Some(self.reader.next().await?);
         }
-        if let Some((order, first)) = self.cluster_order.as_mut().zip(self.next.as_ref()) {
+        if let Some((order, first)) = self.order.as_mut().zip(self.next.as_ref()) {
             let queue = consumer.queue.name();
-            order.wait_for_turn(queue, first.record.accepted_at).await;
+            order.wait_for_turn(queue, &first.record).await;
         }
         self.next.take().ok_or(wal::Error::Closed)
     }
@@ -186,8 +187,8 @@ impl RequestBuilder {
             let is_added = match last {
                 Some(last) => entry.position <= last && request.append(&entry).is_ok(),
                 None => {
-                    let (first, order) = (request.first().accepted_at, self.cluster_order.as_ref());
-                    order.is_none_or(|order| order.may_merge(first, entry.record.accepted_at))
+                    let (first, order) = (request.first().accepted_at, self.order.as_ref());
+                    order.is_none_or(|order| order.may_merge(first, &entry.record))
                         && state.may_merge(request.first_position(), entry.position)
                         && request.add(&entry, codec, merging)
                 }
@@ -204,6 +205,11 @@ impl QueueConsumer {
     /// The order of this queue among the nodes of a cluster, if it matters.
     pub(super) fn cluster_order(&self) -> Option<QueueOrder> {
         self.ctx.services().cluster().queue_order(self.queue.name())
+    }
+
+    /// The order of this queue among all queues with data of the same series or streams.
+    pub(super) fn record_order(&self) -> Option<RecordOrder> {
+        RecordOrder::of(self)
     }
 
     /// Starts a request with its first record.

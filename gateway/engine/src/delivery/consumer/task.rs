@@ -221,11 +221,15 @@ impl QueueConsumer {
     /// Finalises the losses of a request that has nothing pending, and stores its dead letters.
     pub(super) async fn complete(&self, request: &MergedRequest, progress: &mut RequestProgress) {
         let (health, first) = (&self.context.health, request.first_position());
-        progress.finish_verification(|| request.samples(), health.was_delayed(first));
+        let is_inherited = self.slot.place.is_inherited();
+        progress.finish_verification(
+            || request.samples(),
+            is_inherited || health.was_delayed(first),
+        );
         // A clean stop waits for responses, so the requests that it leaves behind did not succeed.
         let was_left =
             first < self.slot.pair.end_at_open && !self.ctx.services().wal().predates_crash(first);
-        if was_left || health.may_be_overtaken(first) {
+        if was_left || is_inherited || health.may_be_overtaken(first) {
             progress.keep_replayed();
         }
         self.learn(request, progress);

@@ -357,7 +357,7 @@ impl DeadLetters {
     }
 
     /// Opens a destination's dead letter queue.
-    async fn queue(&self, component: &str) -> Result<wal::Queue, wal::Error> {
+    pub(crate) async fn queue(&self, component: &str) -> Result<wal::Queue, wal::Error> {
         let limits = wal::QueueLimits {
             bytes: Some(BYTES_MAX),
             records: Some(LETTERS_MAX),

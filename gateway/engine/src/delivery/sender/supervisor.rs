@@ -146,7 +146,8 @@ impl<'a> ConsumerSupervisor<'a> {
                 () = rescan.notified() => sender.open_leftovers().await?,
                 () = stop.cancelled() => break,
                 () = sleep_until(next_round) => {
-                    if self.remove_idle_queues().await < REMOVALS_PER_ROUND {
+                    let removed = self.remove_delivered_handoffs().await;
+                    if removed + self.remove_idle_queues().await < REMOVALS_PER_ROUND {
                         next_round = Instant::now() + RESCAN_INTERVAL;
                     }
                     // The instance that this one replaced may have opened a queue while it stopped.
@@ -234,6 +235,30 @@ impl<'a> ConsumerSupervisor<'a> {
         }
     }
 
+    /// Removes the empty queues that other nodes have handed off, and returns how many it removed.
+    async fn remove_delivered_handoffs(&mut self) -> usize {
+        let (services, mut removed) = (self.sender.ctx.services(), 0);
+        for running in self.running.values_mut() {
+            if removed >= REMOVALS_PER_ROUND
+                || !running.places.iter().any(|place| place.is_inherited())
+            {
+                continue;
+            }
+            for (place, queue) in running.pair.queues() {
+                if !place.is_inherited() || queue.pending_records() > 0 {
+                    continue;
+                }
+                let _stopped = services.queues().lock_of(queue.name()).preempt().await;
+                if queue.is_removed() || services.ledger().retire_queue(queue.name()).await {
+                    running.pair.close_inherited(place);
+                    running.places.retain(|other| *other != place);
+                    removed += 1;
+                }
+            }
+        }
+        removed
+    }
+
     /// Removes the empty queues of tenants that have sent nothing for a while, and returns how many
     /// pairs it closed. Their counts move to the ledger.
     async fn remove_idle_queues(&mut self) -> usize {
@@ -282,6 +307,9 @@ async fn supervise(consumer: Arc<QueueConsumer>, stop: CancellationToken, may_pa
     let (ctx, queue) = (&consumer.ctx, consumer.queue.name());
     let queue_lock = ctx.services().queues().lock_of(queue);
     while let Some(guard) = stop.run_until_cancelled(queue_lock.acquire()).await {
+        if consumer.queue.is_removed() {
+            break;
+        }
         let pause = stop.child_token();
         let mut run = pin!(AssertUnwindSafe(consumer.clone().run(pause.clone())).catch_unwind());
         let ended = tokio::select! {

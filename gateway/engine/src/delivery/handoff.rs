@@ -1,0 +1,22 @@
+//! Moves queued data from one node's WAL into that of a running node.
+//!
+//! ```text
+//! source queue -> chunk -> HandoffTarget -> HandoffInbox -> commit -> the source acknowledges
+//! ```
+//!
+//! Each exporter queue of the source becomes an *inherited* queue on the receiver, with its own
+//! consumer. Records are neither decoded nor split by owner: [`order`] makes newer data wait for
+//! them, whichever node holds them.
+
+mod inbox;
+pub(super) mod order;
+mod peers;
+mod source;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+pub use inbox::{HandoffInbox, InboxError};
+pub use peers::hand_off_to_peers;
+pub use source::{HandoffSource, HandoffSummary, HandoffTarget};
+pub(super) use wire::EndpointReference;

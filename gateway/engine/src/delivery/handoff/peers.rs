@@ -1,0 +1,52 @@
+//! Hands a leaving node's data to the other members of its cluster.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::{HandoffSource, HandoffSummary, HandoffTarget, wire::HANDLER};
+use crate::{
+    batch::{RequestMetadata, Tenant},
+    boxed,
+    cluster::{ClusterNode, PeerError, PeerRequest},
+    services::Services,
+};
+
+/// How long the receivers get to gossip the backlogs that they have inherited.
+const GOSSIP_DELAY: Duration = Duration::from_secs(3);
+
+/// Hands off the WAL of a node that has left the ring and stopped its components.
+#[boxed]
+pub async fn hand_off_to_peers(services: &Services, timeout: Duration) -> HandoffSummary {
+    let cluster = services.cluster();
+    // Without an overlap, a third node could see the data on neither side and overtake it.
+    cluster.freeze_backlog_report(true);
+    let source = HandoffSource::new(services.wal(), cluster.handover_times(), cluster);
+    let summary = source.run(timeout).await;
+    if summary.records > 0 {
+        tokio::time::sleep(GOSSIP_DELAY).await;
+    }
+    cluster.freeze_backlog_report(false);
+    summary
+}
+
+impl HandoffTarget for ClusterNode {
+    fn nodes(&self) -> Vec<String> {
+        self.active_peers()
+    }
+
+    fn send<'a>(&'a self, node: &'a str, chunk: Bytes) -> BoxFuture<'a, Result<(), PeerError>> {
+        let request = PeerRequest {
+            component: HANDLER.to_owned(),
+            // The protocol requires a signal, but the handler reads it from the queue's name.
+            signal: protos::Signal::Logs,
+            tenant: Tenant::default(),
+            metadata: RequestMetadata::default(),
+            client: None,
+            ring: None,
+            body: chunk,
+        };
+        Box::pin(async move { Self::send(self, node, request).await.map(drop) })
+    }
+}

@@ -1,0 +1,307 @@
+//! Handoffs between real WALs, with faults between them.
+
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::sync::Notify;
+
+use super::{HandoffInbox, HandoffSource, HandoffSummary, HandoffTarget, source::CHUNK_RECORDS};
+use crate::{
+    batch::{MemoryBudget, QueueKey, Refusal},
+    cluster::{HandoverTimes, PeerError},
+    delivery::{EndpointIdentity, EndpointSet, QueueName, record},
+    services::Services,
+    telemetry::LogHandle,
+};
+
+const EXPORTER: &str = "prometheus.remote_write.out";
+const QUEUE: &str = "prometheus.remote_write.out/metrics/team";
+const CHUNK: u64 = CHUNK_RECORDS as u64;
+
+struct TestNode {
+    services: Services,
+    inbox: HandoffInbox,
+    _exporter: Arc<Notify>,
+}
+
+impl TestNode {
+    fn open(directory: &Path, name: &str) -> Self {
+        let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::unstarted());
+        let options = wal::Options::new(directory.join(name));
+        services.open(wal::Wal::open(options).unwrap());
+        Self {
+            inbox: HandoffInbox::new(&services),
+            _exporter: services.queues().register(EXPORTER.into()),
+            services,
+        }
+    }
+
+    /// Appends records that were accepted 1, 2, 3... milliseconds after the epoch.
+    async fn fill(&self, queue: &str, count: u64) {
+        let wal = self.services.wal();
+        let queue = wal.queue(queue, wal::QueueLimits::default()).unwrap();
+        let append = |time| wal::Append {
+            queues: (&queue).into(),
+            record: wal::Record {
+                payload: Bytes::from_static(b"data"),
+                attributes: Bytes::new(),
+                items: 1,
+                accepted_at: UNIX_EPOCH + Duration::from_millis(time),
+            },
+        };
+        wal.commit((1..=count).map(append).collect()).await.unwrap();
+    }
+
+    fn records(&self, destination: &str) -> Vec<wal::Record> {
+        let (wal, mut records) = (self.services.wal(), Vec::new());
+        for stats in wal.queues() {
+            if QueueKey::parse(&stats.name).is_some_and(|(owner, _)| owner == destination) {
+                let queue = wal.find_queue(&stats.name).unwrap();
+                records.extend(queue.peek(wal::Position::default(), 8 << 20).unwrap().0);
+            }
+        }
+        records
+    }
+
+    /// Records a list of endpoints, and returns their queue names.
+    fn configure(&self, urls: &[&str]) -> Vec<Arc<str>> {
+        let identity = |url: &&str| EndpointIdentity {
+            key: (*url).to_owned(),
+            is_named: false,
+            target: (*url).to_owned(),
+        };
+        let set = EndpointSet::new(&EXPORTER.into(), urls.iter().map(identity).collect()).unwrap();
+        let name = |index| QueueName::Endpoint(set.clone(), index).get(self.services.wal());
+        (0..urls.len()).map(name).collect()
+    }
+
+    async fn hand_off(&self, target: &FaultyTarget) -> HandoffSummary {
+        let source = HandoffSource::new(self.services.wal(), HandoverTimes::default(), target);
+        source.run(Duration::MAX).await
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    None,
+    Refuse,
+    Unreachable,
+    LoseResponse,
+    HangAfterCommit,
+}
+
+struct FaultyTarget {
+    inboxes: Vec<HandoffInbox>,
+    /// The fault for the index of a node and the number of a request.
+    fault: fn(usize, usize) -> Fault,
+    requests: AtomicUsize,
+    hanging: Notify,
+}
+
+fn target(nodes: &[&TestNode], fault: fn(usize, usize) -> Fault) -> FaultyTarget {
+    FaultyTarget {
+        inboxes: nodes.iter().map(|node| node.inbox.clone()).collect(),
+        fault,
+        requests: AtomicUsize::new(0),
+        hanging: Notify::new(),
+    }
+}
+
+impl HandoffTarget for FaultyTarget {
+    fn nodes(&self) -> Vec<String> {
+        (0..self.inboxes.len())
+            .map(|index| index.to_string())
+            .collect()
+    }
+
+    fn send<'a>(&'a self, node: &'a str, chunk: Bytes) -> BoxFuture<'a, Result<(), PeerError>> {
+        let refused = |message: String| PeerError::Refused(Refusal::unavailable("test", message));
+        Box::pin(async move {
+            let index: usize = node.parse().unwrap();
+            let fault = (self.fault)(index, self.requests.fetch_add(1, Ordering::Relaxed));
+            if !matches!(fault, Fault::Refuse | Fault::Unreachable) {
+                let stored = self.inboxes[index].receive(chunk).await;
+                stored.map_err(|error| refused(error.to_string()))?;
+            }
+            match fault {
+                Fault::None => Ok(()),
+                Fault::Refuse => Err(refused("refused".to_owned())),
+                Fault::Unreachable | Fault::LoseResponse => {
+                    Err(PeerError::Unreachable("no response".to_owned()))
+                }
+                Fault::HangAfterCommit => {
+                    self.hanging.notify_one();
+                    std::future::pending().await
+                }
+            }
+        })
+    }
+}
+
+fn nodes<const N: usize>(directory: &Path) -> [TestNode; N] {
+    std::array::from_fn(|index| TestNode::open(directory, &index.to_string()))
+}
+
+/// Runs a handoff on the paused clock. Without the ticks, the clock would jump to the time limit
+/// while a WAL thread is working.
+async fn hand_off_paused(source: &TestNode, target: &FaultyTarget) -> HandoffSummary {
+    tokio::time::pause();
+    let tick = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        summary = source.hand_off(target) => summary,
+        () = tick => unreachable!(),
+    }
+}
+
+#[tokio::test]
+async fn chunk_with_lost_response_is_stored_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, peer] = nodes(directory.path());
+    source.fill(QUEUE, CHUNK + 5).await;
+    let lossy = target(&[&peer], |_, request| match request {
+        0 => Fault::LoseResponse,
+        _ => Fault::None,
+    });
+    let summary = source.hand_off(&lossy).await;
+    assert_eq!((summary.items, summary.remaining_items), (CHUNK + 5, 0));
+    assert_eq!(peer.records(EXPORTER).len(), CHUNK_RECORDS + 5);
+}
+
+#[tokio::test]
+async fn handoff_resumes_without_duplicates_after_both_sides_crash() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, peer] = nodes(directory.path());
+    source.fill(QUEUE, 3 * CHUNK).await;
+    let hanging = target(&[&peer], |_, request| match request {
+        1 => Fault::HangAfterCommit,
+        _ => Fault::None,
+    });
+    tokio::select! {
+        summary = source.hand_off(&hanging) => panic!("{summary:?}"),
+        () = hanging.hanging.notified() => {}
+    }
+    for node in [source, peer] {
+        node.services.wal().clone().abort();
+    }
+    let [source, peer] = nodes(directory.path());
+    let summary = source.hand_off(&target(&[&peer], |_, _| Fault::None)).await;
+    assert_eq!((summary.items, summary.remaining_items), (2 * CHUNK, 0));
+    let times = peer
+        .records(EXPORTER)
+        .into_iter()
+        .map(|record| record.accepted_at);
+    assert!(times.eq((1..=3 * CHUNK).map(|time| UNIX_EPOCH + Duration::from_millis(time))));
+}
+
+#[tokio::test]
+async fn rest_of_a_queue_goes_to_another_node_behind_a_barrier() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, one, other] = nodes(directory.path());
+    source.fill(QUEUE, 2 * CHUNK).await;
+    let filling = target(&[&one, &other], |_, request| match request {
+        1 => Fault::Refuse,
+        _ => Fault::None,
+    });
+    assert_eq!(source.hand_off(&filling).await.items, 2 * CHUNK);
+    let mut barriers = [one, other].map(|node| {
+        let records = node.records(EXPORTER);
+        records.iter().map(record::barrier).collect::<Vec<_>>()
+    });
+    barriers.sort();
+    assert_eq!(
+        barriers,
+        [1, CHUNK + 1].map(|barrier| vec![barrier; CHUNK_RECORDS])
+    );
+}
+
+#[tokio::test]
+async fn unreachable_and_leaving_nodes_are_skipped() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, unreachable, leaving, healthy] = nodes(directory.path());
+    for tenant in 0..12 {
+        source.fill(&format!("{QUEUE}{tenant}"), 1).await;
+    }
+    leaving.inbox.close().await;
+    let peers = target(&[&unreachable, &leaving, &healthy], |node, _| match node {
+        0 => Fault::Unreachable,
+        _ => Fault::None,
+    });
+    assert!(hand_off_paused(&source, &peers).await.errors.is_empty());
+    assert_eq!(healthy.records(EXPORTER).len(), 12);
+}
+
+#[tokio::test]
+async fn data_stays_if_the_peer_would_evict_it_or_not_deliver_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, peer] = nodes(directory.path());
+    source.fill(QUEUE, 6).await;
+    source.fill("loki.write.gone/logs/", 2).await;
+    peer.fill(QUEUE, 6).await;
+    let limits = wal::QueueLimits {
+        records: Some(10),
+        policy: wal::Policy::DropOldest,
+        ..wal::QueueLimits::default()
+    };
+    peer.services.wal().queue(QUEUE, limits).unwrap();
+    let summary = hand_off_paused(&source, &target(&[&peer], |_, _| Fault::None)).await;
+    assert_eq!((summary.items, summary.remaining_items), (0, 8));
+    assert!(summary.errors[EXPORTER].contains("size limit"));
+    assert!(summary.errors["loki.write.gone"].contains("is not running"));
+    assert_eq!(peer.records(EXPORTER).len(), 6);
+}
+
+#[tokio::test]
+async fn dead_letters_and_held_data_join_the_queues_of_the_peer() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, peer] = nodes(directory.path());
+    let queues = [
+        "dead-letters/loki.write.out",
+        "loki.process.lines/logs/team",
+    ];
+    let _running = peer
+        .services
+        .queues()
+        .register_backlog("loki.process.lines".into());
+    for queue in queues {
+        source.fill(queue, 3).await;
+        peer.fill(queue, 1).await;
+    }
+    source.hand_off(&target(&[&peer], |_, _| Fault::None)).await;
+    for queue in queues {
+        assert_eq!(
+            peer.services
+                .wal()
+                .find_queue(queue)
+                .unwrap()
+                .pending_records(),
+            4
+        );
+    }
+}
+
+#[tokio::test]
+async fn data_follows_its_endpoint_when_queue_names_differ() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, peer] = nodes(directory.path());
+    source.configure(&["http://internal"]);
+    source.fill(QUEUE, 3).await;
+    peer.configure(&["http://vendor"]);
+    let names = peer.configure(&["http://internal", "http://vendor"]);
+    assert_eq!(&*names[1], EXPORTER);
+    let _running = peer.services.queues().register(names[0].clone());
+    source.hand_off(&target(&[&peer], |_, _| Fault::None)).await;
+    assert_eq!(peer.records(&names[0]).len(), 3);
+    assert!(peer.records(EXPORTER).is_empty());
+}

@@ -1,0 +1,62 @@
+//! The messages of a handoff. Fields may be added, but never changed or removed.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use prost::Message;
+
+/// The name of the peer handler. A version without handoffs refuses requests for it.
+pub(super) const HANDLER: &str = "queue-handoff";
+
+/// Consecutive records of one queue, which the receiver commits atomically.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct HandoffChunk {
+    /// The name of the queue on the source.
+    #[prost(string, tag = "1")]
+    pub(super) queue: String,
+    /// Identifies that queue among the queues of all WALs.
+    #[prost(fixed64, tag = "2")]
+    pub(super) origin: u64,
+    #[prost(message, optional, tag = "3")]
+    pub(super) endpoint: Option<EndpointReference>,
+    #[prost(message, repeated, tag = "4")]
+    pub(super) records: Vec<HandoffRecord>,
+}
+
+/// Identifies an endpoint across nodes. Its queue name does not, because that depends on the
+/// configurations that a node has run.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct EndpointReference {
+    /// The hash of its URL, tenant and account, or 0 if it was removed without a successor.
+    #[prost(fixed64, tag = "1")]
+    pub(crate) fingerprint: u64,
+    /// Whether it is the only endpoint of its component.
+    #[prost(bool, tag = "2")]
+    pub(crate) is_only: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct HandoffRecord {
+    /// The same in every attempt to send this record.
+    #[prost(fixed64, tag = "1")]
+    pub(super) id: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) payload: Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) attributes: Bytes,
+    #[prost(uint64, tag = "4")]
+    pub(super) items: u64,
+    #[prost(uint64, tag = "5")]
+    pub(super) accepted_milliseconds: u64,
+}
+
+impl HandoffRecord {
+    pub(super) fn to_record(&self) -> wal::Record {
+        wal::Record {
+            payload: self.payload.clone(),
+            attributes: self.attributes.clone(),
+            items: self.items,
+            accepted_at: UNIX_EPOCH + Duration::from_millis(self.accepted_milliseconds),
+        }
+    }
+}
