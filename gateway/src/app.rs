@@ -5,8 +5,10 @@ mod orphans;
 mod process;
 mod profile;
 mod rates;
+mod shutdown;
 mod tenant_lint;
 pub mod trial;
+mod utilization;
 
 use std::{
     collections::BTreeMap,
@@ -27,10 +29,12 @@ use sha2::{Digest, Sha256};
 use syntax::{Diagnostics, SourceFile};
 use tokio_util::sync::CancellationToken;
 
+pub use self::shutdown::DecommissionError;
 use crate::{
     alloy,
     batch::{Batch, QueueKey},
-    cluster::Load,
+    cluster::{HandlerGuard, Load},
+    delivery::HandoffInbox,
     error::CommandError,
     graph::{ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library},
     registry,
@@ -60,6 +64,10 @@ pub struct App {
     stopped: tokio::sync::Mutex<bool>,
     /// Cancels a load in progress at shutdown.
     stopping: CancellationToken,
+    /// Serialises decommissions and the shutdown.
+    components_stopped: tokio::sync::Mutex<bool>,
+    inbox: HandoffInbox,
+    _inbox_handler: HandlerGuard,
     loads: Arc<ConfigLoadMetrics>,
     /// The input rate of each component.
     flow: rates::ComponentRates,
@@ -81,6 +89,7 @@ impl App {
         services
             .remote_graph()
             .run_by(remote_config_loader(remote.clone()));
+        let inbox = HandoffInbox::new(&services);
         Self {
             engine,
             remote,
@@ -89,6 +98,9 @@ impl App {
             ready,
             stopped,
             stopping: CancellationToken::new(),
+            components_stopped: tokio::sync::Mutex::default(),
+            _inbox_handler: inbox.serve_peers(),
+            inbox,
             loads,
             flow: rates::ComponentRates::default(),
             usage: UsageTracker::default(),
@@ -327,31 +339,6 @@ impl App {
             };
             self.services.cluster().set_load(load).await;
         }
-    }
-
-    /// Stops accepting data, flushes the queues within the drain timeout, and closes the WAL.
-    pub async fn drain(&self) {
-        self.stopping.cancel();
-        self.services.listeners().begin_shutdown();
-        {
-            let mut stopped = self.stopped.lock().await;
-            *stopped = true;
-            self.ready.store(false, Ordering::Relaxed);
-        }
-        // Peers take over this node's work before its components stop.
-        self.services.cluster().leave().await;
-        // Authentication stays enforced during shutdown.
-        self.services.admin_auth().seal();
-        self.services.tenants().seal();
-        self.services.remote_graph().close().await;
-        self.services.listeners().close();
-        tokio::join!(self.engine.stop(), self.remote.stop());
-        self.services.cluster().stop().await;
-        if let Some(storage) = self.services.storage() {
-            self.services.tenants().save_usage(storage).await;
-        }
-        let log = self.services.wal().clone();
-        let _ = tokio::task::spawn_blocking(move || log.close()).await;
     }
 }
 

@@ -27,7 +27,7 @@ pub use self::convert::{ConvertOptions, SourceFormat};
 pub use self::ottl::OttlOptions;
 pub use self::replay::ReplayOptions;
 pub use self::test::{TestFormat, TestOptions};
-pub use cluster::{ClusterCommand, ClusterCommandOptions, ClusterOptions};
+pub use cluster::{ClusterCommand, ClusterCommandOptions, ClusterOptions, DecommissionOptions};
 pub use queue::{
     DestinationOptions, LiveDeadLetterFilter, LiveDeadLettersCommand, LiveDeadLettersOptions,
     QueueChange, QueueCommand, QueueFilter, QueueOptions,
@@ -138,7 +138,7 @@ pub enum Command {
     Queue(QueueOptions),
     /// List, show, replay or delete the dead letters of a running gateway
     DeadLetters(LiveDeadLettersOptions),
-    /// Generate a cluster key or show the cluster's status
+    /// Generate a cluster key, show the cluster's status or decommission a node
     Cluster(ClusterCommandOptions),
     /// Inspect or repair the write-ahead log (WAL) of a stopped gateway
     Wal(WalOptions),

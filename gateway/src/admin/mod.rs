@@ -11,6 +11,7 @@ mod csrf;
 mod dead_letters;
 mod findings;
 mod flow;
+mod handoff;
 mod live;
 mod pages;
 mod pause;
@@ -29,7 +30,7 @@ use std::{
 
 use axum::{
     Router,
-    extract::{Request, State},
+    extract::{DefaultBodyLimit, Request, State},
     http::{
         HeaderMap, StatusCode,
         header::{ACCEPT, ALLOW, CONTENT_TYPE},
@@ -122,6 +123,11 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
 fn corten_api() -> Router<Arc<App>> {
     Router::new()
         .route("/api/v0/cluster", get(cluster::cluster_status))
+        .route("/api/v0/cluster/decommission", post(handoff::decommission))
+        .route(
+            "/api/v0/wal/adopt",
+            post(handoff::adopt).layer(DefaultBodyLimit::max(wal::COMMIT_BYTES_MAX)),
+        )
         .route("/api/v0/status", get(status::status))
         .route(
             "/api/v0/dead-letters",

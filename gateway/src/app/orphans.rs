@@ -10,6 +10,10 @@ impl App {
     /// WAL evicts them first when it runs out of space. Returns their pending items by destination.
     pub(super) async fn mark_orphans(&self) -> BTreeMap<String, u64> {
         let views = self.components().await;
+        // A decommissioned node has no components, but its data must not be evicted.
+        if self.stopping.is_cancelled() {
+            return BTreeMap::new();
+        }
         let configured: HashSet<&str> = views.iter().map(|view| &*view.id).collect();
         let (log, mut orphans) = (self.services.wal(), BTreeMap::new());
         for stats in log.iter_queues().filter(|stats| stats.records > 0) {

@@ -29,14 +29,13 @@ impl ProcessCollector {
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let used = clock_gettime(ClockId::ProcessCPUTime);
         let row = encoder.encode_descriptor(
             "process_cpu_seconds",
             "User and system CPU time used by the process",
             None,
             MetricType::Counter,
         )?;
-        ConstCounter::new(used.tv_sec as f64 + used.tv_nsec as f64 / 1e9).encode(row)?;
+        ConstCounter::new(cpu_seconds()).encode(row)?;
         let files = fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
         let limit = getrlimit(Resource::Nofile).current;
         for (name, help, value) in [
@@ -68,6 +67,12 @@ impl Collector for ProcessCollector {
         }
         Ok(())
     }
+}
+
+/// The user and system CPU time of the process.
+pub(super) fn cpu_seconds() -> f64 {
+    let used = clock_gettime(ClockId::ProcessCPUTime);
+    used.tv_sec as f64 + used.tv_nsec as f64 / 1e9
 }
 
 fn resident_bytes() -> Option<f64> {

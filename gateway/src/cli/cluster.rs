@@ -110,6 +110,16 @@ pub struct ClusterOptions {
     )]
     pub balance_interval: Duration,
 
+    /// How long a shutdown may take to hand the data that remains after the drain to other members.
+    /// With 0s, that data stays in the WAL until the next start
+    #[arg(
+        long = "cluster.handoff-timeout",
+        default_value = "0s",
+        value_name = "DURATION",
+        value_parser = duration
+    )]
+    pub handoff_timeout: Duration,
+
     /// File with the cluster keys, one per line. The first key encrypts gossip, and all keys can
     /// decrypt it. The file is reloaded when it changes. Generate a key with `corten cluster key`
     #[arg(
@@ -140,6 +150,20 @@ pub enum ClusterCommand {
     Key,
     /// Show the cluster from one node's point of view. Exits 1 if the cluster has a problem
     Status(super::StatusOptions),
+    /// Stop a node's components and hand its undelivered data to the other members. Exits 0 if the
+    /// node's storage directory can be deleted, and 1 otherwise. It is safe to run again
+    Decommission(DecommissionOptions),
+}
+
+/// `corten cluster decommission`
+#[derive(Debug, Args)]
+pub struct DecommissionOptions {
+    #[command(flatten)]
+    pub node: super::watch::NodeOptions,
+
+    /// Maximum duration of the handoff, which starts after the node has drained its queues
+    #[arg(long, default_value = "10m", value_name = "DURATION", value_parser = duration)]
+    pub timeout: Duration,
 }
 
 /// Parses `host:port`. An empty host means all interfaces.

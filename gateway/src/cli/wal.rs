@@ -68,6 +68,10 @@ pub struct AdoptOptions {
     /// Storage path of the lost node. No gateway may be using it
     #[arg(long = "from", value_name = "DIR")]
     pub from: PathBuf,
+
+    /// URL of the admin server of a running gateway that adopts the data, instead of --storage.path
+    #[arg(long, value_name = "URL", conflicts_with = "storage")]
+    pub server: Option<String>,
 }
 
 /// `corten wal export`

@@ -74,6 +74,21 @@ impl<'s> AdminClient<'s> {
         self.send_json(Method::DELETE, path).await
     }
 
+    /// Sends a POST request with a body, and returns the response whatever its status is.
+    ///
+    /// # Errors
+    /// Fails if the server is unreachable.
+    pub(super) async fn post_bytes(
+        &self,
+        path: &str,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), CommandError> {
+        let request = self.request(Method::POST, path)?.map(|_| Full::new(body));
+        let response = self.client.send(request, self.timeout).await;
+        let response = response.map_err(|error| self.request_error(&error.to_string()))?;
+        Ok((response.status, response.body))
+    }
+
     async fn send_json(&self, method: Method, path: &str) -> Result<Value, CommandError> {
         let response = self
             .client
@@ -123,7 +138,7 @@ impl<'s> AdminClient<'s> {
         request.map_err(|error| self.request_error(&error.to_string()))
     }
 
-    fn status_error(&self, status: StatusCode, body_text: &[u8]) -> String {
+    pub(super) fn status_error(&self, status: StatusCode, body_text: &[u8]) -> String {
         let body_text = plain(String::from_utf8_lossy(body_text).trim());
         let hint = match status {
             StatusCode::UNAUTHORIZED => {

@@ -12,7 +12,9 @@ use serde_json::Value;
 use super::{
     CommandError,
     admin::{AdminClient, wait},
-    fail, write_out,
+    fail,
+    handoff::decommission,
+    write_out,
 };
 use crate::{
     cli::{ClusterCommand, ClusterCommandOptions, ClusterOptions, StatusOptions},
@@ -20,11 +22,14 @@ use crate::{
     net::ListenAddress,
 };
 
-/// Generates a key or prints the cluster's status.
+/// Runs a subcommand of `corten cluster`.
 pub fn cluster(options: &ClusterCommandOptions) -> ExitCode {
     match &options.command {
         ClusterCommand::Key => print(&format!("{}\n", Key::generate().to_text())),
         ClusterCommand::Status(options) => status(options),
+        ClusterCommand::Decommission(options) => {
+            decommission(options).map_or_else(fail, |()| ExitCode::SUCCESS)
+        }
     }
 }
 

@@ -11,6 +11,7 @@ mod diff;
 mod docs;
 mod ephemeral_storage;
 mod fmt;
+mod handoff;
 mod huge_pages;
 mod live_dead_letters;
 mod log_settings;

@@ -14,7 +14,7 @@ use wal::{
     offline::{self, Adopted, Check, Contents, ExportedRecord, OfflineError, Repaired},
 };
 
-use super::{fail, progress, write_out};
+use super::{CommandError, fail, handoff, progress, write_out};
 use crate::{
     batch::{QueueKey, Signal},
     cli::{AdoptOptions, ExportOptions, OutputFormat, WalLocation},
@@ -112,24 +112,10 @@ pub(super) fn repair(options: &WalLocation) -> ExitCode {
 
 /// Adopts the pending data of another WAL.
 pub(super) fn adopt(options: &AdoptOptions) -> ExitCode {
-    let bar = progress::bar("adopting", 1);
-    // Backends reject samples and old lines that arrive after newer ones.
-    let is_ordered = |queue: &str| {
-        QueueKey::parse(queue).is_some_and(|(destination, key)| {
-            exporter_type(destination).is_some()
-                && matches!(key.signal, Signal::Logs | Signal::Metrics)
-        })
+    let adopted = match &options.server {
+        Some(server) => handoff::adopt(&options.from, server),
+        None => adopt_offline(options).map_err(CommandError::from),
     };
-    let adopted = offline::adopt_in_order(
-        &options.log.storage,
-        &options.from,
-        &is_ordered,
-        &|done, all| {
-            bar.set_length(all);
-            bar.set_position(done);
-        },
-    );
-    drop(bar);
     let adopted = match adopted {
         Ok(adopted) => adopted,
         Err(error) => return fail(error),
@@ -140,6 +126,26 @@ pub(super) fn adopt(options: &AdoptOptions) -> ExitCode {
         || adopted_text(&adopted),
         || adopted_json(&adopted),
         whole,
+    )
+}
+
+fn adopt_offline(options: &AdoptOptions) -> Result<Adopted, OfflineError> {
+    let bar = progress::bar("adopting", 1);
+    // Backends reject samples and old lines that arrive after newer ones.
+    let is_ordered = |queue: &str| {
+        QueueKey::parse(queue).is_some_and(|(destination, key)| {
+            exporter_type(destination).is_some()
+                && matches!(key.signal, Signal::Logs | Signal::Metrics)
+        })
+    };
+    offline::adopt_in_order(
+        &options.log.storage,
+        &options.from,
+        &is_ordered,
+        &|done, all| {
+            bar.set_length(all);
+            bar.set_position(done);
+        },
     )
 }
 

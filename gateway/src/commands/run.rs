@@ -202,9 +202,21 @@ async fn serve(
     } else {
         tracing::info!("stopping: refusing new data; delivering queued data for up to {drain:?}")
     }
-    let deadline = options.shutdown_deadline.saturating_add(drain);
+    let handoff = options.cluster.handoff_timeout;
+    let deadline = options
+        .shutdown_deadline
+        .saturating_add(drain)
+        .saturating_add(handoff);
+    let stop = Box::pin(async {
+        if !handoff.is_zero()
+            && let Err(error) = app.decommission(handoff).await
+        {
+            tracing::warn!("skipping the handoff (--cluster.handoff-timeout): {error}");
+        }
+        app.drain().await;
+    });
     tokio::select! {
-        drained = tokio::time::timeout(deadline, app.drain()) => {
+        drained = tokio::time::timeout(deadline, stop) => {
             drained.map_err(|_| {
                 "components did not stop in time (--feature.component-shutdown-deadline)"
             })?;
@@ -240,6 +252,10 @@ async fn start_background_tasks(
     tokio::spawn({
         let app = app.clone();
         async move { app.measure().await }
+    });
+    tokio::spawn({
+        let app = app.clone();
+        async move { app.measure_utilization().await }
     });
     let (tenants, directory) = (app.services().tenants().clone(), storage.to_owned());
     tokio::spawn(async move { tenants.maintain(&directory).await });

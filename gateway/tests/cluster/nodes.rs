@@ -75,7 +75,7 @@ impl TestCluster {
             "run".to_owned(),
             at("config.alloy".to_owned()),
             format!("--server.http.listen-addr={admin}"),
-            format!("--storage.path={}", at(format!("data-{index}"))),
+            format!("--storage.path={}", self.storage(index).display()),
             "--cluster.enabled".to_owned(),
             format!("--cluster.listen-addr={admin}"),
             format!("--cluster.peer-listen-addr={}", self.peers[index]),
@@ -98,6 +98,11 @@ impl TestCluster {
             admin,
             log,
         }
+    }
+
+    /// The storage directory of the node with this index.
+    pub(crate) fn storage(&self, index: usize) -> std::path::PathBuf {
+        self.directory.path().join(format!("data-{index}"))
     }
 
     /// Starts all nodes and waits until they are ready.

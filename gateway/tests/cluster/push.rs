@@ -16,7 +16,7 @@ use axum::{
 use loadtest::ports;
 use protos::prometheus::{self, LabelSet, SeriesWriter};
 use serde_json::{Value, json};
-use test_support::until;
+use test_support::{TIMEOUT, corten, until};
 use tokio::net::TcpListener;
 
 use crate::nodes::{TestCluster, TestNode, until_active};
@@ -81,6 +81,7 @@ struct OrderedBackend(Arc<Mutex<StoredSamples>>);
 #[derive(Default)]
 struct StoredSamples {
     is_up: bool,
+    requests: usize,
     timestamps: BTreeMap<String, Vec<i64>>,
 }
 
@@ -118,6 +119,7 @@ impl OrderedBackend {
 
     fn store(&self, items: impl Iterator<Item = (String, i64)>) -> StatusCode {
         let mut stored = self.0.lock().unwrap();
+        stored.requests += 1;
         if !stored.is_up {
             // A 503 would cause probes, which may overtake log lines as far as Loki allows.
             return StatusCode::TOO_MANY_REQUESTS;
@@ -172,26 +174,36 @@ async fn send(ports: &[SocketAddr], milliseconds: i64) -> [u16; 2] {
     ]
 }
 
+async fn start_nodes(
+    cluster: &TestCluster,
+    ports: &[&[SocketAddr]],
+    backend: SocketAddr,
+    flags: &[&str],
+) -> Vec<TestNode> {
+    let launch = |index: usize| {
+        let environment = [
+            ("METRICS_PORT", ports[index][0].port().to_string()),
+            ("LOGS_PORT", ports[index][1].port().to_string()),
+            ("BACKEND", backend.to_string()),
+        ];
+        let environment = environment.map(|(name, value)| (name.to_owned(), value.into()));
+        cluster.launch_with(index, &format!("node-{index}"), flags, environment.into())
+    };
+    let mut nodes: Vec<TestNode> = (0..ports.len()).map(launch).collect();
+    for node in &mut nodes {
+        node.ready().await;
+    }
+    until_active(&nodes).await;
+    nodes
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn series_and_streams_stay_in_order_behind_a_load_balancer() {
     let (backend, address) = OrderedBackend::start().await;
     let ports = ports::free(2 * NODES).unwrap();
     let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
     let cluster = TestCluster::new(NODES, CONFIGURATION);
-    let launch = |index: usize| {
-        let environment = [
-            ("METRICS_PORT", ports[index][0].port().to_string()),
-            ("LOGS_PORT", ports[index][1].port().to_string()),
-            ("BACKEND", address.to_string()),
-        ];
-        let environment = environment.map(|(name, value)| (name.to_owned(), value.into()));
-        cluster.launch_with(index, &format!("node-{index}"), &[], environment.into())
-    };
-    let mut nodes: Vec<TestNode> = (0..NODES).map(launch).collect();
-    for node in &mut nodes {
-        node.ready().await;
-    }
-    until_active(&nodes).await;
+    let mut nodes = start_nodes(&cluster, &ports, address, &[]).await;
 
     let start = jiff::Timestamp::now().as_millisecond() - 600_000;
     let time = |round: usize| start + 15_000 * round as i64;
@@ -224,4 +236,64 @@ async fn series_and_streams_stay_in_order_behind_a_load_balancer() {
     );
     let failovers = nodes[0].metric("corten_cluster_failover_items_total");
     assert_eq!(failovers.await, 0.0);
+}
+
+/// Runs a command against a node, and returns its error output if it fails.
+async fn command(node: &TestNode, arguments: &[&str]) -> Result<(), String> {
+    let mut command = corten();
+    command
+        .args(arguments)
+        .arg(format!("--server={}", node.admin));
+    let output = tokio::task::spawn_blocking(move || command.output().unwrap());
+    let output = output.await.unwrap();
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlogs_of_removed_nodes_are_delivered_before_newer_data() {
+    let (backend, address) = OrderedBackend::start().await;
+    let ports = ports::free(2 * NODES).unwrap();
+    let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
+    let cluster = TestCluster::new(NODES, CONFIGURATION);
+    let mut nodes = start_nodes(&cluster, &ports, address, &["--storage.drain-timeout=0s"]).await;
+    let start = jiff::Timestamp::now().as_millisecond() - 600_000;
+    let send_round = async |round: i64| {
+        until("the round is accepted", async || {
+            send(ports[0], start + 15_000 * round).await == [204; 2]
+        })
+        .await;
+    };
+    let decommission = ["cluster", "decommission"];
+
+    send_round(0).await;
+    command(&nodes[2], &decommission).await.unwrap();
+    assert_eq!(nodes[2].metric("corten_queue_items").await, 0.0);
+    assert!(nodes[2].process.terminate(TIMEOUT).await.unwrap().success());
+    until_active(&nodes[..2]).await;
+    send_round(1).await;
+
+    nodes[1].process.kill().await.unwrap();
+    until_active(&nodes[..1]).await;
+    send_round(2).await;
+    let from = format!("--from={}", cluster.storage(1).display());
+    command(&nodes[0], &["wal", "adopt", &from]).await.unwrap();
+
+    let error = command(&nodes[0], &decommission).await.unwrap_err();
+    assert!(error.contains("no other cluster member"), "{error}");
+    send_round(3).await;
+    // A request that was built before the adoption must fail before the backend recovers.
+    let requests = || backend.0.lock().unwrap().requests;
+    let before = requests();
+    until("the queues have retried", async || {
+        requests() >= before + 10
+    })
+    .await;
+    backend.0.lock().unwrap().is_up = true;
+    until("the backend has stored every item", async || {
+        backend.items() == 2 * SERIES * 4
+    })
+    .await;
 }

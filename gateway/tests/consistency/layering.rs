@@ -56,6 +56,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "alloy",
             "batch",
             "cluster",
+            "delivery",
             "graph",
             "ledger",
             "registry",

@@ -1,0 +1,93 @@
+//! Stops the gateway, and hands its undelivered data to other cluster members.
+
+use std::time::Duration;
+
+use super::App;
+use crate::delivery::{HandoffInbox, HandoffSummary, hand_off_to_peers};
+
+/// Why a decommission did not start. The node is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum DecommissionError {
+    /// Clustering is disabled.
+    #[error("this node is not part of a cluster (--cluster.enabled)")]
+    NotClustered,
+    /// This is the last active member.
+    #[error("no other cluster member is active, so none can take over this node's data")]
+    NoPeers,
+}
+
+impl App {
+    /// Stores the data that other nodes hand off to this one.
+    pub fn handoff_inbox(&self) -> &HandoffInbox {
+        &self.inbox
+    }
+
+    /// Stops the components, and hands the data that remains after the drain to other members. It
+    /// can be repeated if data remains. The process keeps running, because a supervisor would
+    /// restart it and the node would join again.
+    ///
+    /// # Errors
+    /// If there is no member that could receive the data.
+    pub async fn decommission(
+        &self,
+        timeout: Duration,
+    ) -> Result<HandoffSummary, DecommissionError> {
+        let cluster = self.services.cluster();
+        if !cluster.is_clustered() {
+            return Err(DecommissionError::NotClustered);
+        }
+        if cluster.active_peers().is_empty() {
+            return Err(DecommissionError::NoPeers);
+        }
+        let mut has_stopped = self.components_stopped.lock().await;
+        tracing::info!("decommissioning: undelivered data is handed off to other cluster members");
+        self.stop_components(&mut has_stopped).await;
+        let summary = hand_off_to_peers(&self.services, timeout).await;
+        for (component, error) in &summary.errors {
+            tracing::error!(
+                component,
+                "failed to hand off queued data; it stays in the WAL: {error}"
+            );
+        }
+        tracing::info!(
+            items = summary.items,
+            remaining_items = summary.remaining_items,
+            "handoff ended"
+        );
+        Ok(summary)
+    }
+
+    /// Stops accepting data, flushes the queues within the drain timeout, and closes the WAL. A
+    /// decommission in progress finishes first.
+    pub async fn drain(&self) {
+        let mut has_stopped = self.components_stopped.lock().await;
+        self.stop_components(&mut has_stopped).await;
+        self.services.cluster().stop().await;
+        if let Some(storage) = self.services.storage() {
+            self.services.tenants().save_usage(storage).await;
+        }
+        let log = self.services.wal().clone();
+        let _ = tokio::task::spawn_blocking(move || log.close()).await;
+    }
+
+    async fn stop_components(&self, has_stopped: &mut bool) {
+        if std::mem::replace(has_stopped, true) {
+            return;
+        }
+        self.stopping.cancel();
+        self.services.listeners().begin_shutdown();
+        {
+            let mut stopped = self.stopped.lock().await;
+            *stopped = true;
+            self.ready.store(false, Ordering::Relaxed);
+        }
+        // Peers take over this node's work before its components stop.
+        tokio::join!(self.services.cluster().leave(), self.inbox.close());
+        // Authentication stays enforced during shutdown.
+        self.services.admin_auth().seal();
+        self.services.tenants().seal();
+        self.services.remote_graph().close().await;
+        self.services.listeners().close();
+        tokio::join!(self.engine.stop(), self.remote.stop());
+    }
+}
