@@ -9,6 +9,7 @@
 # make sdk           the official OpenTelemetry and Pyroscope SDKs (from PyPI and npm), and profiles of a Go process
 # make prometheus    remote write and scraping with Debian's Prometheus, node exporter and Docker engine
 # make tier-prometheus  three nodes store every sample in Debian's Prometheus through an outage and rolling restarts
+# make elastic  the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make exporters     compares the embedded exporters with the originals; needs Go
 # make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
@@ -49,7 +50,7 @@ ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
 
-.PHONY: demo test sdk prometheus tier-prometheus syslog exporters kafka kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
+.PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
 demo: tested
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
@@ -65,6 +66,9 @@ prometheus: tested
 
 tier-prometheus: tested
 	gateway/tests/prometheus/run $(TESTED) tier
+
+elastic: tested
+	gateway/tests/prometheus/run $(TESTED) elastic
 
 syslog: tested
 	gateway/tests/syslog/run $(TESTED)

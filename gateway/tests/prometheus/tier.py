@@ -239,8 +239,8 @@ def missing_samples(prometheus, expected):
 class Tier:
     """Prometheus, the gateways, their targets and their clients."""
 
-    def __init__(self, corten, directory):
-        port, *ports = free_ports(1 + 4 * NODES)
+    def __init__(self, corten, directory, nodes=NODES):
+        port, *ports = free_ports(1 + 4 * nodes)
         admins, peers, writes, otlps = (ports[start::4] for start in range(4))
         (directory / "prometheus.yml").write_text("{}")
         (directory / "config.alloy").write_text(CONFIGURATION)
@@ -330,9 +330,9 @@ class Tier:
             raise SystemExit("samples are missing")
 
 
-def main():
+def main(scenario=Tier):
     directory = pathlib.Path(tempfile.mkdtemp(prefix="corten-tier-"))
-    tier = Tier(sys.argv[1], directory)
+    tier = scenario(sys.argv[1], directory)
     try:
         tier.check()
     except BaseException:
