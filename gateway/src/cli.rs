@@ -222,7 +222,7 @@ pub struct RunOptions {
     /// How long to remember OTLP and profile requests for deduplication, such as 10m. If a client
     /// resends a request because it missed the response, Corten acknowledges it again but delivers
     /// it only once. Requests are duplicates if their tenant, retained headers and body are
-    /// identical. 0s disables deduplication
+    /// identical. With 0s, only retries from another Corten are deduplicated, for 10m
     #[arg(
         long = "storage.deduplication-window",
         alias = "storage.repeat-window",

@@ -41,6 +41,7 @@ struct ServicesInner {
     log: OnceLock<wal::Wal>,
     tier: OnceLock<ClusterNode>,
     storage: OnceLock<PathBuf>,
+    requires_request_ids: OnceLock<()>,
     memory: MemoryBudget,
     listeners: ListenerRegistry,
     gate: AdminAuth,
@@ -72,6 +73,7 @@ impl Services {
             log: OnceLock::new(),
             tier: OnceLock::new(),
             storage: OnceLock::new(),
+            requires_request_ids: OnceLock::new(),
             memory,
             listeners: ListenerRegistry::new(&metrics),
             gate: AdminAuth::default(),
@@ -136,10 +138,16 @@ impl Services {
         self.shared.log.get()
     }
 
-    /// Whether request deduplication is enabled.
+    /// Restricts deduplication to requests that have an ID.
+    pub fn require_request_ids(&self) {
+        self.shared.requires_request_ids.get_or_init(|| ());
+    }
+
+    /// Whether requests are deduplicated by their content.
     pub fn remembers_requests(&self) -> bool {
         let log = self.shared.log.get();
         log.is_some_and(wal::Wal::remembers_requests)
+            && self.shared.requires_request_ids.get().is_none()
     }
 
     /// Installs the cluster node, before any component runs. Without it the node runs standalone.

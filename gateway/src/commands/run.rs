@@ -124,6 +124,9 @@ async fn gateway(
         }
     };
     services.open(log);
+    if options.repeat_window.is_zero() {
+        services.require_request_ids();
+    }
     warn_if_ephemeral(&options.storage);
     services.keep_in(options.storage.clone());
     let ended = tokio::select! {
@@ -306,7 +309,11 @@ async fn open_wal(options: &RunOptions) -> Result<wal::Wal, CommandError> {
         .within(options.memory_budget)
         .on_its_disk();
     storage.budget_bytes = options.storage_budget;
-    storage.request_age = options.repeat_window;
+    storage.request_age = if options.repeat_window.is_zero() {
+        engine::delivery::REQUEST_ID_WINDOW
+    } else {
+        options.repeat_window
+    };
     tokio::task::spawn_blocking(move || wal::Wal::open(storage))
         .await?
         .map_err(CommandError::from)

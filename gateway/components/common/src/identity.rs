@@ -16,7 +16,11 @@ use std::{borrow::Cow, fmt, net::IpAddr, sync::Arc};
 use engine::{
     batch::{Refusal, RefusalKind, RequestMetadata, Signal, Tenant, USERNAME_KEY},
     delivery::Intake,
-    net::{activity::ClientAddress, tenant},
+    net::{
+        activity::ClientAddress,
+        forwarding::{REQUEST_ID, REQUEST_ID_HEADER},
+        tenant,
+    },
     tenancy::TenantPolicy,
 };
 use http::{
@@ -211,6 +215,11 @@ impl ClientIdentifier {
             pairs.extend(others.filter_map(|(name, value)| {
                 Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
             }));
+        } else if let Some(id) = headers
+            .get(&REQUEST_ID_HEADER)
+            .and_then(|id| id.to_str().ok())
+        {
+            pairs.push((REQUEST_ID.to_owned(), id.to_owned()));
         }
         // `from_context` must see the same tenant as the queues.
         if let Some(name) = tenant_header {

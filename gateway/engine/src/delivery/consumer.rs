@@ -21,6 +21,7 @@ mod request_builder;
 pub(super) mod request_sender;
 mod response;
 pub(super) mod retry;
+mod sizing;
 pub(super) mod task;
 
 use std::{

@@ -4,9 +4,55 @@
 //! the commit, sends the same bytes again. The key is a cryptographic hash, because a tenant that
 //! could construct a collision could suppress another tenant's data.
 
-use sha2::{Digest, Sha256};
+use std::{
+    hash::{BuildHasher, RandomState},
+    ops::Range,
+    sync::LazyLock,
+    time::Duration,
+};
 
-use crate::batch::{Batch, LabeledProfile, Payload, ProfileContent};
+use sha2::{Digest, Sha256};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::{
+    batch::{Batch, LabeledProfile, Payload, ProfileContent, RequestMetadata},
+    net::forwarding::REQUEST_ID,
+};
+
+/// How long the IDs of requests from another Corten are kept, unless a window is configured.
+pub const REQUEST_ID_WINDOW: Duration = Duration::from_secs(10 * 60);
+
+/// The ID of a range of items of the request that starts at this record. The seed is random, so that
+/// identical data from two nodes, even with cloned disks, is not mistaken for a retry.
+pub(super) fn request_id(component: &str, first: wal::Position, items: &Range<u64>) -> u64 {
+    static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    SEED.hash_one((component, first.sequence(), items))
+}
+
+/// Adds an outgoing request's ID to its metadata.
+pub(super) fn with_request_id(metadata: RequestMetadata, id: Option<u64>) -> RequestMetadata {
+    let Some(id) = id else { return metadata };
+    let id = (REQUEST_ID.to_owned(), format!("{id:016x}"));
+    RequestMetadata::new(without_request_id(&metadata).chain([id]))
+}
+
+fn without_request_id(metadata: &RequestMetadata) -> impl Iterator<Item = (String, String)> {
+    let others = metadata.iter().filter(|(name, _)| *name != REQUEST_ID);
+    others.map(|(name, value)| (name.to_owned(), value.to_owned()))
+}
+
+/// Removes an incoming request's ID from its metadata, where it would prevent merging, and returns
+/// the key for it. The key covers the body, because the shards of a request share its ID. It omits
+/// the codec and the headers, which can change between attempts.
+pub(super) fn take_request_id(component: &str, batch: &mut Batch) -> Option<wal::RequestKey> {
+    let id = batch.context.metadata.values(REQUEST_ID).next()?.to_owned();
+    batch.context.metadata = RequestMetadata::new(without_request_id(&batch.context.metadata));
+    let body = xxh3_128(&batch.payload.otlp().ok()?.bytes().ok()?);
+    let (signal, tenant) = (batch.signal(), batch.context.tenant.as_str());
+    let mut sum = Sha256::new();
+    sum.update(format!("{component}\0{signal}\0{tenant}\0{body:x}\0{id}"));
+    truncate(sum)
+}
 
 /// Hashes the receiving component, the signal, the tenant, the retained headers and the body as
 /// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
@@ -50,6 +96,10 @@ pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
         }
         Payload::Prometheus(_) | Payload::Loki(_) => {}
     }
+    truncate(sum)
+}
+
+fn truncate(sum: Sha256) -> Option<wal::RequestKey> {
     let sum = sum.finalize();
     let (half, _) = sum.split_first_chunk::<16>()?;
     Some(wal::RequestKey(u128::from_le_bytes(*half)))
@@ -72,6 +122,24 @@ mod tests {
         let otlp = OtlpPayload::plain(signal, 1, Bytes::from_static(body.as_bytes()));
         let payload = Payload::Otlp(otlp);
         Batch { context, payload }
+    }
+
+    #[test]
+    fn request_id_is_scoped_to_tenant_and_body_and_is_removed() {
+        let key = |id, tenant, header, body| {
+            let mut batch = batch(Signal::Logs, tenant, header, body);
+            let metadata = batch.context.metadata.clone();
+            batch.context.metadata = with_request_id(metadata.clone(), id);
+            let key = take_request_id("a", &mut batch);
+            assert_eq!(batch.context.metadata, metadata);
+            key
+        };
+        let first = key(Some(1), "t", "h", "body");
+        assert_eq!(key(None, "t", "h", "body"), None);
+        assert_eq!(key(Some(1), "t", "new token", "body"), first);
+        assert_ne!(key(Some(2), "t", "h", "body"), first);
+        assert_ne!(key(Some(1), "u", "h", "body"), first);
+        assert_ne!(key(Some(1), "t", "h", "shard"), first);
     }
 
     #[test]

@@ -8,7 +8,10 @@ use std::{
 
 use bytes::Bytes;
 
-use super::classify::rejections::{KnownRejection, RejectionCause, ValidItemsOutcome};
+use super::{
+    Uplink,
+    classify::rejections::{KnownRejection, RejectionCause, ValidItemsOutcome},
+};
 use crate::{
     batch::{OtlpFrame, RequestMetadata, Signal, Tenant},
     graph::{ComponentContext, ComponentError},
@@ -38,6 +41,11 @@ pub trait Destination: Send + Sync + 'static {
 
     /// The timeout of an attempt. With one, the bytes in flight adapt to the link's throughput.
     fn timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    /// The link that all its requests share, if it sends them through one.
+    fn uplink(&self) -> Option<&Uplink> {
         None
     }
 

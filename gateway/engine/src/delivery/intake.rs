@@ -172,7 +172,7 @@ impl Intake {
     async fn ingest(
         &self,
         to: &dyn Consumer,
-        batch: Batch,
+        mut batch: Batch,
         mut counts: Vec<(wal::PersistentCounter, u64)>,
     ) -> Result<AcceptedBatch, Refusal> {
         let (signal, items) = (batch.signal(), batch.items());
@@ -182,10 +182,10 @@ impl Intake {
         let _reservation = batch.context.reservation.clone();
         // A batch that moves a read position is new, even if its bytes repeat.
         let may_repeat = self.counts_in_ledger && counts.is_empty();
-        let key = if self.services.remembers_requests() && may_repeat {
-            dedup::key(&self.component, &batch)
-        } else {
-            None
+        let key = match dedup::take_request_id(&self.component, &mut batch) {
+            _ if !may_repeat => None,
+            None if self.services.remembers_requests() => dedup::key(&self.component, &batch),
+            key => key,
         };
         // Held so that no other allocation can reuse its address, which is compared below.
         let own = match &batch.payload {

@@ -30,12 +30,14 @@ mod settings;
 mod tenant_header;
 #[cfg(test)]
 mod tests;
+mod uplink;
 
 pub use backlog::{InputBacklog, batch_of, body_of, record_of};
 pub use dead_letter::{
     DeadLetter,
     store::{DeadLetterError, DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
+pub use dedup::REQUEST_ID_WINDOW;
 pub use destination::{
     DeliveryVerdict, Destination, ExportRequest, ItemOutcomes, RejectedItems, Rejection,
     RetryCause, SendFuture, admit,
@@ -56,3 +58,4 @@ pub use sender::QueueSender;
 pub use settings::{
     CatchUp, DeliverySettings, OnFull, QueueBudget, QueueSettings, QueueSize, RetryPolicy,
 };
+pub use uplink::{Uplink, UplinkResponse, UplinkSettings};

@@ -1,6 +1,6 @@
 //! Limits the requests in flight to a destination without letting one queue block the others.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
@@ -21,6 +21,7 @@ pub(crate) struct DestinationPermits {
     shared: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
     large: Semaphore,
+    extended: Once,
 }
 
 /// One queue's access to the permits of its destination.
@@ -46,6 +47,7 @@ impl DestinationPermits {
             shared: Arc::new(Semaphore::new(requests.max(1))),
             reserved: Arc::new(Semaphore::new(RESERVED_PERMITS)),
             large: Semaphore::new(LARGE_PERMITS),
+            extended: Once::new(),
         })
     }
 
@@ -59,6 +61,14 @@ impl DestinationPermits {
 }
 
 impl QueuePermits {
+    /// Adds shared permits to the destination, unless a queue has already done so.
+    pub(crate) fn extend_once(&self, permits: usize) {
+        let destination = &self.destination;
+        destination
+            .extended
+            .call_once(|| destination.shared.add_permits(permits));
+    }
+
     /// Waits until a request may be decompressed to `bytes`.
     pub(crate) async fn acquire_decompressed(
         &self,

@@ -36,6 +36,7 @@ use super::{
     proxy::{ProxyConfig, ProxyServer},
     service::AnyError,
     tls::{ClientTls, TlsError},
+    upload::{MonitoredSocket, UploadProgress},
     url::{bare, with_port},
 };
 use crate::boxed;
@@ -72,6 +73,8 @@ pub struct DialSettings {
     pub read_buffer_bytes: usize,
     /// Size of the write buffer; 0 writes directly, without copying.
     pub write_buffer_bytes: usize,
+    /// Receives the upload progress of all connections.
+    pub progress: Option<Arc<UploadProgress>>,
 }
 
 /// Opens connections. Cheap to clone.
@@ -267,7 +270,11 @@ impl Dialer {
         let stream = stream.map_err(|error| ConnectError::Transport(error.into()))?;
         let stream = stream.into_inner();
         let address = stream.peer_addr().ok();
-        Ok((Box::new(stream), address))
+        let io: Io = match &self.settings.progress {
+            Some(progress) => Box::new(MonitoredSocket::new(stream, progress.clone())),
+            None => Box::new(stream),
+        };
+        Ok((io, address))
     }
 
     async fn reach_proxy(&self, proxy: &Uri) -> Result<Io, ConnectError> {

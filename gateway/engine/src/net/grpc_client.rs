@@ -23,6 +23,7 @@ use super::{
     client::{NoResponseError, RESPONSE_BYTES_MAX, USER_AGENT},
     dial::sentence,
     failures::is_grpc_server_specific,
+    forwarding::ReceiverFeatures,
     grpc,
     parts::BufferChain,
     peers::{self, BackendAddresses},
@@ -132,12 +133,33 @@ impl GrpcChannel {
     #[boxed]
     pub async fn unary(&self, call: OutgoingCall) -> Result<Bytes, CallError> {
         let limit = call.timeout;
-        timeout(limit, self.exchange(call))
+        timeout(limit, self.exchange(call, &mut None))
             .await
-            .unwrap_or_else(|_| Err(NoResponseError::timeout(&self.shared.base, limit).into()))
+            .unwrap_or_else(|_| Err(self.timeout_error(limit).into()))
     }
 
-    async fn exchange(&self, call: OutgoingCall) -> Result<Bytes, CallError> {
+    /// Like [`GrpcChannel::unary`], but the caller enforces the timeout. Also returns the features
+    /// of a Corten receiver.
+    #[boxed]
+    pub async fn export(
+        &self,
+        call: OutgoingCall,
+    ) -> (Result<Bytes, CallError>, Option<ReceiverFeatures>) {
+        let mut features = None;
+        let result = self.exchange(call, &mut features).await;
+        (result, features)
+    }
+
+    /// The error for a call that exceeded `limit`.
+    pub fn timeout_error(&self, limit: Duration) -> NoResponseError {
+        NoResponseError::timeout(&self.shared.base, limit)
+    }
+
+    async fn exchange(
+        &self,
+        call: OutgoingCall,
+        features: &mut Option<ReceiverFeatures>,
+    ) -> Result<Bytes, CallError> {
         let mut request = self.request(call)?;
         let mut hand_overs = 0;
         let (response, lease, attempt, _registered) = loop {
@@ -153,6 +175,7 @@ impl GrpcChannel {
             }
             hand_overs += 1;
         };
+        *features = ReceiverFeatures::parse(response.headers());
         let encoding = response.headers().get(grpc::ENCODING).cloned();
         let answer = grpc::read_response(response, RESPONSE_BYTES_MAX as u64, None).await;
         attempt.answered();

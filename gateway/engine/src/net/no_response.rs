@@ -58,7 +58,8 @@ impl NoResponseError {
         Self::InvalidRequest(Arc::from(error.into()))
     }
 
-    pub(super) fn timeout(destination: &Uri, limit: Duration) -> Self {
+    /// The error for a request to `destination` that exceeded `limit`.
+    pub fn timeout(destination: &Uri, limit: Duration) -> Self {
         let authority = destination.authority().map(ToString::to_string);
         Self::Timeout {
             authority: authority.unwrap_or_default(),

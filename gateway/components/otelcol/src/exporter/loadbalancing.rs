@@ -62,7 +62,7 @@ use self::{
 };
 use super::{
     super::{DebugMetrics, storage::queue_import::QueueImporter},
-    blocks::{RetryOnFailure, SendingQueue},
+    blocks::{LinkBlock, RetryOnFailure, SendingQueue},
     otlp,
 };
 
@@ -145,6 +145,7 @@ impl OtlpSettings {
             },
             retry_on_failure: self.retry.clone(),
             sending_queue: self.queue.clone(),
+            link: LinkBlock::DISABLED,
             debug_metrics: debug_metrics.clone(),
         }
     }

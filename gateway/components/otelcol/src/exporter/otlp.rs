@@ -14,14 +14,14 @@
 //! }
 //! ```
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Consumer, RequestMetadata},
     delivery::{
         DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
-        admit, classify,
+        Uplink, UplinkResponse, admit, classify,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle},
     net::{
@@ -40,7 +40,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{AuthHandler, ClientAuth, DebugMetrics, storage::queue_import::QueueImporter},
     blocks::{
-        ClientTlsBlock, Compression, RetryOnFailure, SendingQueue, buffer, header_map, limit, ready,
+        ClientTlsBlock, Compression, LinkBlock, RetryOnFailure, SendingQueue, buffer, header_map,
+        limit, ready,
     },
 };
 
@@ -60,6 +61,9 @@ pub struct Arguments {
     /// The queue in the WAL.
     #[block(default)]
     pub sending_queue: SendingQueue,
+    /// The bandwidth limit, priorities, and forwarding to another Corten.
+    #[block(default)]
+    pub link: LinkBlock,
     /// The exporter's own metrics.
     #[block(default)]
     pub debug_metrics: DebugMetrics,
@@ -230,6 +234,7 @@ pub struct GrpcBackend {
     /// Why the configured credentials cannot be used.
     refusal: Option<&'static str>,
     timeout: Duration,
+    uplink: Uplink,
 }
 
 /// Why gRPC cannot use these credentials, if it cannot. As in Alloy, this does not fail the
@@ -251,7 +256,7 @@ impl GrpcBackend {
     /// # Errors
     /// Returns a message that names the invalid argument.
     pub fn new(arguments: &Arguments) -> Result<Self, ComponentError> {
-        Self::to(&arguments.client, limit(arguments.timeout))
+        Self::over(&arguments.link, &arguments.client, limit(arguments.timeout))
     }
 
     /// Creates a client from connection settings and the timeout of a call.
@@ -259,6 +264,14 @@ impl GrpcBackend {
     /// # Errors
     /// As [`GrpcBackend::new`].
     pub fn to(client: &GrpcClientBlock, timeout: Duration) -> Result<Self, ComponentError> {
+        Self::over(&LinkBlock::DISABLED, client, timeout)
+    }
+
+    fn over(
+        link: &LinkBlock,
+        client: &GrpcClientBlock,
+        timeout: Duration,
+    ) -> Result<Self, ComponentError> {
         let endpoint = client.endpoint.as_str();
         let client = &client.connection;
         let place = if endpoint.is_empty() {
@@ -282,6 +295,7 @@ impl GrpcBackend {
                 .as_ref()
                 .map(|name: &http::uri::Authority| name.host().to_owned())
         });
+        let uplink = Uplink::new(link.settings(), client.compression.for_grpc()?, timeout);
         let settings = peers::PeerSettings {
             destination,
             dial: dial::DialSettings {
@@ -293,6 +307,7 @@ impl GrpcBackend {
                 server_name,
                 proxy: Some(ProxyConfig::from_environment()),
                 always_tunnel: true,
+                progress: Some(uplink.progress()),
                 read_buffer_bytes: buffer(
                     "read_buffer_size",
                     client.read_buffer_size.unwrap_or_default(),
@@ -313,31 +328,59 @@ impl GrpcBackend {
             headers: header_map(&client.headers)?,
             auth,
             refusal,
+            uplink,
             timeout,
         })
     }
 
-    async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
+    async fn attempt(&self, mut request: ExportRequest) -> DeliveryVerdict {
         let signal = match request.otlp() {
             Ok(signal) => signal,
             Err(verdict) => return verdict,
         };
-        let mut message = request.preceding;
-        message.push(request.frame.bytes);
-        let answer = self.call(
-            path(signal),
-            request.frame.codec,
-            message,
-            &request.metadata,
-        );
-        match answer.await {
-            Err(error) => DeliveryVerdict::Unready {
-                message: error.to_string(),
-            },
-            Ok(Ok(message)) => classify::grpc(signal, Ok(&message)),
-            Ok(Err(CallError::Status(status))) => classify::grpc(signal, Err(&status)),
-            Ok(Err(CallError::NoAnswer(fault))) => DeliveryVerdict::no_response(&fault),
+        let mut headers = match self.request_headers(&request.metadata) {
+            Ok(headers) => headers,
+            Err(error) => {
+                return DeliveryVerdict::Unready {
+                    message: error.to_string(),
+                };
+            }
+        };
+        self.uplink.prepare(&mut request, &mut headers).await;
+        let parts = request.preceding.iter().chain([&request.frame.bytes]);
+        let call = OutgoingCall {
+            path: path(signal),
+            codec: request.frame.codec,
+            message: parts.cloned().collect(),
+            headers,
+            timeout: self.uplink.deadline(),
+        };
+        let exchange = pin!(async move {
+            let (result, features) = self.channel.export(call).await;
+            let verdict = match result {
+                Ok(message) => classify::grpc(signal, Ok(&message)),
+                Err(CallError::Status(status)) => classify::grpc(signal, Err(&status)),
+                Err(CallError::NoAnswer(error)) => DeliveryVerdict::no_response(&error),
+            };
+            UplinkResponse { verdict, features }
+        });
+        let verdict = self.uplink.send(&request, exchange).await;
+        verdict.unwrap_or_else(|| {
+            DeliveryVerdict::no_response(&self.channel.timeout_error(self.timeout))
+        })
+    }
+
+    /// The configured headers and the credentials.
+    fn request_headers(&self, metadata: &RequestMetadata) -> Result<HeaderMap, ComponentError> {
+        self.ready()?;
+        if let Some(why) = self.refusal {
+            return Err(format!("client.auth {why}").into());
         }
+        let mut headers = self.headers.clone();
+        if let Some(auth) = &self.auth {
+            auth.apply(metadata, &mut headers)?;
+        }
+        Ok(headers)
     }
 
     /// Calls a method with a message that consists of these parts, authenticating with `metadata`.
@@ -351,14 +394,7 @@ impl GrpcBackend {
         message: Vec<Bytes>,
         metadata: &RequestMetadata,
     ) -> Result<Result<Bytes, CallError>, ComponentError> {
-        self.ready()?;
-        if let Some(why) = self.refusal {
-            return Err(format!("client.auth {why}").into());
-        }
-        let mut headers = self.headers.clone();
-        if let Some(auth) = &self.auth {
-            auth.apply(metadata, &mut headers)?;
-        }
+        let headers = self.request_headers(metadata)?;
         let call = OutgoingCall {
             path,
             codec,
@@ -377,6 +413,10 @@ impl Destination for GrpcBackend {
 
     fn takes_parts(&self) -> bool {
         true
+    }
+
+    fn uplink(&self) -> Option<&Uplink> {
+        Some(&self.uplink)
     }
 
     fn timeout(&self) -> Option<Duration> {

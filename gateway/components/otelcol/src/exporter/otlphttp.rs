@@ -11,19 +11,20 @@
 //! }
 //! ```
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
 use common::blocks::user;
 use engine::{
     batch::{Codec, Consumer, OtlpFrame, offload},
     delivery::{
         DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
-        SendFuture, admit, classify,
+        SendFuture, Uplink, UplinkResponse, admit, classify,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext},
     net::{
-        client::{self, USER_AGENT},
+        client::{self, NoResponseError, USER_AGENT},
         dial,
+        forwarding::ReceiverFeatures,
         proxy::ProxyConfig,
         tls::ClientTls,
     },
@@ -40,7 +41,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{AuthHandler, ClientAuth, DebugMetrics, storage::queue_import::QueueImporter},
     blocks::{
-        ClientTlsBlock, Compression, RetryOnFailure, SendingQueue, buffer, header_map, limit, ready,
+        ClientTlsBlock, Compression, LinkBlock, RetryOnFailure, SendingQueue, buffer, header_map,
+        limit, ready,
     },
 };
 
@@ -68,6 +70,9 @@ pub struct Arguments {
     /// The queue in the WAL.
     #[block(default)]
     pub sending_queue: SendingQueue,
+    /// The bandwidth limit, priorities, and forwarding to another Corten.
+    #[block(default)]
+    pub link: LinkBlock,
     /// The exporter's own metrics.
     #[block(default)]
     pub debug_metrics: DebugMetrics,
@@ -197,7 +202,7 @@ impl graph::Component for Component {
         let settings = DeliverySettings {
             queue: arguments.sending_queue.settings(),
             retry: arguments.retry_on_failure.settings(),
-            codec: backend.input_codec(),
+            codec: backend.form.input_codec(),
             context_keys: backend
                 .auth
                 .as_ref()
@@ -247,6 +252,7 @@ pub struct OtlpHttpBackend {
     headers: HeaderMap,
     auth: Option<Arc<dyn ClientAuth>>,
     timeout: Duration,
+    uplink: Uplink,
 }
 
 /// The encoding and compression of request bodies.
@@ -268,33 +274,32 @@ impl OtlpHttpBackend {
         let known: Vec<&Uri> = urls.iter().flatten().collect();
         let level = |params: &CompressionParams| block.compression.check_level(params.level);
         let headers = header_map(&block.headers)?;
-        let settings = block.settings(&known, &headers)?;
+        let mut settings = block.settings(&known, &headers)?;
+        let form = BodyFormat {
+            encoding: arguments.encoding,
+            codec: block.compression.for_http(),
+            level: block.compression_params.as_ref().map(level).transpose()?,
+        };
+        let uplink = Uplink::new(
+            arguments.link.settings(),
+            form.input_codec(),
+            limit(block.timeout),
+        );
+        settings.dial.progress = Some(uplink.progress());
         Ok(Self {
             tls: settings.dial.tls.clone(),
             client: client::PooledClient::new(settings),
             urls,
             users: SIGNALS.map(|signal| user::authorization(url_argument(arguments, signal).1)),
-            form: BodyFormat {
-                encoding: arguments.encoding,
-                codec: block.compression.for_http(),
-                level: block.compression_params.as_ref().map(level).transpose()?,
-            },
+            form,
+            uplink,
             headers,
             auth: block.auth.as_ref().map(AuthHandler::client).transpose()?,
             timeout: limit(block.timeout),
         })
     }
 
-    /// The codec in which the sender should supply bodies: none, if they are converted here anyway.
-    fn input_codec(&self) -> Codec {
-        if self.form.is_passthrough() {
-            self.form.codec
-        } else {
-            Codec::Identity
-        }
-    }
-
-    async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
+    async fn attempt(&self, mut request: ExportRequest) -> DeliveryVerdict {
         let signal = match request.otlp() {
             Ok(signal) => signal,
             Err(verdict) => return verdict,
@@ -317,31 +322,54 @@ impl OtlpHttpBackend {
         {
             headers.insert(AUTHORIZATION, user.clone());
         }
-        let frame = match self.form.of(signal, request.frame).await {
+        self.uplink.prepare(&mut request, &mut headers).await;
+        request.frame = match self.form.of(signal, request.frame).await {
             Ok(frame) => frame,
             Err(verdict) => return verdict,
         };
-        self.form.describe(frame.codec, &mut headers);
+        self.form.describe(request.frame.codec, &mut headers);
         if let Some(signer) = self.auth.as_ref().and_then(|auth| auth.signer()) {
-            match signer.sign(&url, &frame.bytes).await {
+            match signer.sign(&url, &request.frame.bytes).await {
                 Ok(signature) => headers.extend(signature),
                 Err(message) => return DeliveryVerdict::Unready { message },
             }
         }
-        let mut request = http::Request::new(Full::new(frame.bytes));
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = url;
-        *request.headers_mut() = headers;
-        match self.client.send(request, self.timeout).await {
-            Ok(answer) => classify::http(signal, answer.status, &answer.headers, &answer.body),
-            Err(fault) => DeliveryVerdict::no_response(&fault),
-        }
+        let mut post = http::Request::new(Full::new(request.frame.bytes.clone()));
+        *post.method_mut() = Method::POST;
+        *post.uri_mut() = url.clone();
+        *post.headers_mut() = headers;
+        let exchange = pin!(async move {
+            // The uplink enforces the timeout.
+            match self.client.send(post, Duration::MAX).await {
+                Ok(response) => UplinkResponse {
+                    verdict: classify::http(
+                        signal,
+                        response.status,
+                        &response.headers,
+                        &response.body,
+                    ),
+                    features: ReceiverFeatures::parse(&response.headers),
+                },
+                Err(error) => UplinkResponse {
+                    verdict: DeliveryVerdict::no_response(&error),
+                    features: None,
+                },
+            }
+        });
+        let verdict = self.uplink.send(&request, exchange).await;
+        verdict.unwrap_or_else(|| {
+            DeliveryVerdict::no_response(&NoResponseError::timeout(&url, self.timeout))
+        })
     }
 }
 
 impl Destination for OtlpHttpBackend {
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
+    }
+
+    fn uplink(&self) -> Option<&Uplink> {
+        Some(&self.uplink)
     }
 
     fn timeout(&self) -> Option<Duration> {
@@ -354,6 +382,15 @@ impl Destination for OtlpHttpBackend {
 }
 
 impl BodyFormat {
+    /// The codec in which the sender should supply bodies: none, if they are converted here anyway.
+    fn input_codec(self) -> Codec {
+        if self.is_passthrough() {
+            self.codec
+        } else {
+            Codec::Identity
+        }
+    }
+
     /// Whether queued bodies are sent unchanged.
     fn is_passthrough(self) -> bool {
         self.encoding == RequestEncoding::Proto && self.level.is_none()

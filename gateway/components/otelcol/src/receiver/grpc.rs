@@ -9,6 +9,7 @@ use engine::{
     graph::{ComponentError, ErrorContext},
     net::{
         Listener, ServerConfig,
+        forwarding::{REQUEST_ID_HEADER, ReceiverFeatures},
         grpc::{self, GrpcMessage, GrpcResponseBody, encoding, is_grpc},
         grpc_health::GrpcHealthService,
         grpc_reflection::GrpcReflection,
@@ -195,21 +196,28 @@ impl GrpcMethodService for GrpcService {
             let message = format!("unknown service {}: {reason}", service_of(path));
             return grpc::refuse(Status::unimplemented(message));
         }
-        let timeout = grpc::timeout(&head.headers);
-        // Pinned in place, so that it is not stored twice in this future, which is moved for every
-        // call.
-        let taken = pin!(self.ingest(method, call));
-        let result = match timeout {
-            Ok(None) => taken.await,
-            Ok(Some(timeout)) => match tokio::time::timeout(timeout, taken).await {
-                Ok(result) => result,
-                Err(_) => Err(Status::deadline_exceeded(
-                    "the data was not written to the WAL before the call's deadline",
-                )),
-            },
-            Err(error) => Err(grpc::invalid(&error.to_string())),
+        // A Corten extends its timeout while the upload makes progress, and cancels the call itself.
+        let timeout = if head.headers.contains_key(&REQUEST_ID_HEADER) {
+            Ok(None)
+        } else {
+            grpc::timeout(&head.headers)
         };
-        match result {
+        let result = {
+            // Pinned in place, so that it is not stored twice in this future, which is moved for
+            // every call.
+            let taken = pin!(self.ingest(method, call));
+            match timeout {
+                Ok(None) => taken.await,
+                Ok(Some(timeout)) => match tokio::time::timeout(timeout, taken).await {
+                    Ok(result) => result,
+                    Err(_) => Err(Status::deadline_exceeded(
+                        "the data was not written to the WAL before the call's deadline",
+                    )),
+                },
+                Err(error) => Err(grpc::invalid(&error.to_string())),
+            }
+        };
+        let mut response = match result {
             Ok(response) => response,
             Err(status) => {
                 let mut response = grpc::refuse(status);
@@ -218,7 +226,9 @@ impl GrpcMethodService for GrpcService {
                     .insert(grpc::ACCEPT_ENCODING, ENCODINGS);
                 response
             }
-        }
+        };
+        ReceiverFeatures { zstd: true }.advertise(&call.head.headers, response.headers_mut());
+        response
     }
 }
 

@@ -10,6 +10,7 @@ use engine::{
     graph::{ComponentContext, ComponentError},
     net::{
         body::PacedBodyReader,
+        forwarding::ReceiverFeatures,
         reservation::RequestReservation,
         response::{HttpResponse, plain},
     },
@@ -239,6 +240,13 @@ impl HttpIngest {
             headers.insert(ACCEPT_ENCODING, self.accept_encoding.clone());
             Box::new(answer)
         })
+    }
+
+    /// The features that an OTLP server advertises to a Corten.
+    pub(super) fn features(&self) -> ReceiverFeatures {
+        ReceiverFeatures {
+            zstd: self.codecs.contains(&Codec::Zstd),
+        }
     }
 
     fn find_codec(&self, headers: &HeaderMap) -> Option<Codec> {

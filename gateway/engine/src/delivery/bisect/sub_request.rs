@@ -27,6 +27,8 @@ pub(crate) struct SubRequest {
     pub(super) group: u64,
     /// Consecutive attempts that failed, for any reason.
     pub(crate) retries: u32,
+    /// Errors after which it was resent unchanged, so that the receiver could deduplicate it.
+    pub(crate) unchanged_retries: u32,
     pub(crate) failures: PoisonFailures,
     pub(crate) isolation: IsolationState,
 }

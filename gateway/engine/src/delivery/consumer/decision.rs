@@ -47,8 +47,8 @@ pub(super) struct DecisionInput {
     /// rejections.
     pub(super) has_several_origins: bool,
     pub(super) finest_split: SplitBoundary,
-    /// Whether the attempt timed out and a smaller request might not.
-    pub(super) is_oversized: bool,
+    /// Whether the failure is attributed to the link, so that the data is not suspected.
+    pub(super) is_link_failure: bool,
     /// Failures that these items may have caused, including the current one.
     pub(super) failures: u32,
     /// The time since the first attempt of the request.
@@ -150,7 +150,7 @@ fn decide_failure(verdict: &DeliveryVerdict, situation: &DecisionInput) -> SubRe
     };
     let keeps_failing = failures >= isolate_after;
     let is_poison = verdict.may_be_poison()
-        && !situation.is_oversized
+        && !situation.is_link_failure
         && (backend.has_poison || keeps_failing && situation.others_succeeded);
     match verdict {
         DeliveryVerdict::Pause { .. } if !is_poison => SubRequestAction::Pause,
@@ -232,7 +232,7 @@ mod tests {
         has_series: true,
         has_several_origins: true,
         finest_split: SplitBoundary::Item,
-        is_oversized: false,
+        is_link_failure: false,
         failures: 1,
         age: Duration::ZERO,
         others_succeeded: false,
@@ -359,7 +359,7 @@ mod tests {
             (&failed, failing(99, false), Backoff, MaybeStored),
             (&forbidden, poisoned(NEW), SearchPoison, Unsent),
             (&unanswered, poisoned(NEW), SearchPoison, MaybeStored),
-            (&unanswered, with(poisoned(NEW), |s| s.is_oversized = true), Backoff, MaybeStored),
+            (&unanswered, with(poisoned(NEW), |s| s.is_link_failure = true), Backoff, MaybeStored),
             (&failed, poisoned(failing(2, true)), SearchPoison, MaybeStored),
             (&failed, failing(3, true), Isolate, MaybeStored),
             (&failed, poisoned(failing(99, false)), Isolate, MaybeStored),

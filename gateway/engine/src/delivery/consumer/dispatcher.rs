@@ -152,7 +152,7 @@ impl<'a> RequestDispatcher<'a> {
         let limit = &self.consumer.context.limit;
         limit.in_use(self.in_flight.len());
         self.ready.is_none()
-            && self.in_flight.len() < self.consumer.slot.share(limit.window())
+            && self.in_flight.len() < self.consumer.concurrency()
             && self.bisections.has_room()
     }
 
@@ -164,7 +164,8 @@ impl<'a> RequestDispatcher<'a> {
         self.is_blocked = false;
         let may_start = |(outgoing, _): &mut (OutgoingRequest, RequestPermit)| {
             let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();
-            if is_serial || !self.in_flight.is_empty() && bytes > sender.link.bytes().min(bytes_max)
+            if is_serial
+                || !self.in_flight.is_empty() && bytes > sender.in_flight_bytes_max().min(bytes_max)
             {
                 return false;
             }

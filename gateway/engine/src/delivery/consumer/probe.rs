@@ -226,6 +226,7 @@ impl QueueConsumer {
             preceding: Vec::new(),
             frame: request.frame_with(&[item], sender.codec).await.ok()?,
             items: 1,
+            id: None,
         };
         let verdict = sender.transmit(&request, body, (false, 0)).await.verdict;
         if !verdict.reached_storage() {

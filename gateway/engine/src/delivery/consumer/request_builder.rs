@@ -15,10 +15,6 @@ use crate::{
     },
 };
 
-/// The minimum interval between requests that are not full. At hundreds of small requests per
-/// second, merging a few saves most of the cost on both sides.
-const MERGE_INTERVAL: Duration = Duration::from_millis(10);
-
 /// The number of pending records from which an ordered queue counts as behind.
 const BEHIND_RECORDS: u64 = 32;
 
@@ -105,7 +101,7 @@ impl RequestBuilder {
         self.fill(consumer, state).await?;
         self.reader.persist_watermark().await;
         let permit = consumer.context.permits.acquire().await;
-        self.due = Instant::now() + MERGE_INTERVAL;
+        self.due = Instant::now() + consumer.merge_interval();
         let PartialRequest { request, saved, .. } =
             self.partial.take().ok_or(wal::Error::Closed)?;
         let progress = match saved {
@@ -117,7 +113,7 @@ impl RequestBuilder {
             _ => {
                 let initial = state.initial_state(request.first_position());
                 let mut progress = RequestProgress::new(request.items(), initial);
-                let limit = consumer.context.link.split_bytes();
+                let limit = consumer.context.split_bytes();
                 let limit = limit.filter(|limit| request.plain_bytes() > *limit);
                 progress.bytes_max = limit.and_then(NonZeroU64::new);
                 progress
@@ -153,7 +149,7 @@ impl RequestBuilder {
         consumer: &QueueConsumer,
         state: &RetryState,
     ) -> Result<(), ReadError> {
-        let (merging, codec) = (consumer.settings.merging, consumer.context.codec);
+        let (merging, codec) = (consumer.settings.merging, consumer.context.body_codec());
         let shutdown = consumer.ctx.services().shutdown();
         while let Some(partial) = &mut self.partial
             && self.next.is_none()
@@ -217,7 +213,7 @@ impl QueueConsumer {
         let bytes_max = self
             .settings
             .merge_bytes_max
-            .min(self.context.link.merge_bytes());
+            .min(self.context.merge_bytes());
         MergedRequest::new(self.context.payload_format, bytes_max, first)
             .map_err(ReadError::NewerVersion)
     }

@@ -3,6 +3,7 @@
 use std::{
     num::NonZeroU64,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use super::{
 use crate::{
     batch::{Codec, CodecError, OtlpFrame, QueueKey},
     delivery::{
-        Destination, ExportRequest,
+        Destination, ExportRequest, Uplink,
         bisect::{
             item_order::{ItemOrder, SplitBoundary},
             progress::RequestProgress,
@@ -29,6 +30,7 @@ use crate::{
             recently_rejected::RecentlyRejected,
             sub_request::SubRequest,
         },
+        dedup,
         payload_format::PayloadFormat,
         permits::QueuePermits,
         settings::RetryPolicy,
@@ -99,6 +101,8 @@ pub(super) struct RequestBody {
     pub(super) preceding: Vec<Bytes>,
     pub(super) frame: OtlpFrame,
     pub(super) items: u64,
+    /// The ID by which a Corten receiver recognises a retry.
+    pub(super) id: Option<u64>,
 }
 
 impl AttemptOptions {
@@ -129,7 +133,13 @@ impl RequestSender {
             if let AttemptResult::Sent(response) = &attempt
                 && response.verdict.has_response()
             {
-                self.limit.answered(response.latency);
+                // The wait for a turn on the uplink is no sign of an overloaded backend.
+                let is_scheduled = self.uplink_is(Uplink::is_scheduled);
+                self.limit.answered(if is_scheduled {
+                    Duration::ZERO
+                } else {
+                    response.latency
+                });
             }
             if let NextStep::Failed(failure) | NextStep::Escalate(failure) =
                 self.apply(attempt, request, progress, sub)
@@ -255,7 +265,7 @@ impl RequestSender {
             preceding: body.preceding,
             items: body.items,
             tenant: self.key.tenant.clone(),
-            metadata,
+            metadata: dedup::with_request_id(metadata, body.id),
             accepted_at: first.accepted_at,
             again,
             attempt,
@@ -283,11 +293,16 @@ impl RequestSender {
         options: &AttemptOptions,
         sub: &SubRequest,
     ) -> Result<Result<RequestBody, Vec<u64>>, CodecError> {
+        let codec = self.body_codec();
+        let id = self
+            .uplink_is(Uplink::may_be_corten)
+            .then(|| dedup::request_id(&self.component, request.first_position(), &sub.range));
         let body = |preceding, frame, items| {
             Ok(Ok(RequestBody {
                 preceding,
                 frame,
                 items,
+                id,
             }))
         };
         let Some(order) = &options.order else {
@@ -300,13 +315,13 @@ impl RequestSender {
                     }
                 }
             } else if sub.items() == request.items()
-                && self.codec == Codec::Identity
+                && codec == Codec::Identity
                 && self.destination.takes_parts()
                 && let Some((preceding, last)) = request.parts()
             {
                 return body(preceding, last, sub.items());
             }
-            let frame = request.frame_of(&sub.range, self.codec).await?;
+            let frame = request.frame_of(&sub.range, codec).await?;
             return body(Vec::new(), frame, sub.items());
         };
         // A backend accepts a repeat of a series' newest sample and rejects all older ones.
@@ -316,7 +331,7 @@ impl RequestSender {
         } else {
             order.items(&sub.range)
         };
-        let frame = request.frame_with(&items, self.codec).await?;
+        let frame = request.frame_with(&items, codec).await?;
         let is_too_large = |bytes_max: NonZeroU64| frame.plain_length > bytes_max.get();
         if options.bytes_max.is_some_and(is_too_large)
             && let Some(middle) = order.middle(&sub.range, SplitBoundary::Item)

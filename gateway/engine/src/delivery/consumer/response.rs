@@ -10,7 +10,7 @@ use super::{
     retry::RetryableFailure,
 };
 use crate::delivery::{
-    DeliveryVerdict, Rejection,
+    DeliveryVerdict, Rejection, Uplink,
     bisect::{
         error_parser::split_by_reason,
         item_order::SplitBoundary,
@@ -28,6 +28,10 @@ const RETRIES_BEFORE_SHRINKING: u32 = 4;
 
 /// Failures of a sub-request after which a bisection lets the consumer back off and probe.
 const FAILURES_BEFORE_PROBING: u32 = 2;
+
+/// Errors after which a request to a Corten may be split although it may have been stored. With the
+/// default backoff, they take about as long as the receiver keeps the request's ID.
+const UNCHANGED_RETRIES_MAX: u32 = 20;
 
 /// The outcome of one attempt.
 pub(super) struct AttemptResponse {
@@ -68,7 +72,9 @@ impl RequestSender {
         let (component, verdict) = (&self.component, &response.verdict);
         let is_oversized =
             response.timed_out && response.plain_bytes > link::BYTES_MIN && sub.items() > 1;
-        let may_be_poison = verdict.may_be_poison() && !is_oversized;
+        let stays_whole = self.must_stay_whole(&response, &mut sub);
+        let is_link_failure = is_oversized || stays_whole;
+        let may_be_poison = verdict.may_be_poison() && !is_link_failure;
         let accepted = self.health.accepted();
         progress.reached_backend |= verdict.may_have_stored();
         if may_be_poison {
@@ -76,7 +82,7 @@ impl RequestSender {
         } else if verdict.reached_storage() {
             self.health.record_accepted(sub.failures.own > 0);
         }
-        let situation = self.situation(verdict, is_oversized, request, progress, &sub);
+        let situation = self.situation(verdict, is_link_failure, request, progress, &sub);
         let (action, state) = decide(verdict, &situation);
         sub.state = state;
         let message = verdict.message();
@@ -167,7 +173,10 @@ impl RequestSender {
             SubRequestAction::Backoff => {
                 self.health.record_failure(message);
                 let is_stuck = (sub.retries + 1).is_multiple_of(RETRIES_BEFORE_SHRINKING);
-                if (is_oversized || is_stuck) && response.plain_bytes > link::BYTES_MIN {
+                if (is_oversized || is_stuck)
+                    && !stays_whole
+                    && response.plain_bytes > link::BYTES_MIN
+                {
                     shrink(progress, response.plain_bytes);
                 }
                 let needs_probe = may_be_poison && sub.failures.own >= FAILURES_BEFORE_PROBING;
@@ -202,10 +211,24 @@ impl RequestSender {
         NextStep::Advanced
     }
 
+    /// Whether a failed sub-request must be retried unchanged. A Corten receiver that has stored it
+    /// recognises the whole, but not its parts.
+    fn must_stay_whole(&self, response: &AttemptResponse, sub: &mut SubRequest) -> bool {
+        let verdict = &response.verdict;
+        let may_be_stored = sub.state.is_retry() || verdict.may_have_stored();
+        if verdict.has_response() || !may_be_stored || !self.uplink_is(Uplink::is_corten) {
+            return false;
+        }
+        if !response.timed_out && !verdict.is_unreachable() {
+            sub.unchanged_retries = sub.unchanged_retries.saturating_add(1);
+        }
+        sub.unchanged_retries <= UNCHANGED_RETRIES_MAX
+    }
+
     fn situation(
         &self,
         verdict: &DeliveryVerdict,
-        is_oversized: bool,
+        is_link_failure: bool,
         request: &MergedRequest,
         progress: &mut RequestProgress,
         sub: &SubRequest,
@@ -229,7 +252,7 @@ impl RequestSender {
             has_series: self.payload_format.has_series(),
             has_several_origins,
             finest_split: sub.finest_split(),
-            is_oversized,
+            is_link_failure,
             failures: sub.failures.own,
             age: progress
                 .since

@@ -188,7 +188,7 @@ impl QueueConsumer {
         progress.since.get_or_insert_with(Instant::now);
         match kind {
             TaskKind::Send(_permit) => {
-                let bytes = request.decompressed_bytes(sender.codec);
+                let bytes = request.decompressed_bytes(sender.body_codec());
                 let _large = sender.permits.acquire_decompressed(bytes).await;
                 sender.send(request, progress).boxed().await?;
             }

@@ -6,12 +6,14 @@ use syntax::ByteSize;
 
 mod compression;
 mod headers;
+mod link;
 mod queue;
 mod retry;
 mod tls;
 
 pub use compression::{Compression, CompressionError};
 pub use headers::{HeaderError, header_map};
+pub use link::LinkBlock;
 pub use queue::SendingQueue;
 pub use retry::RetryOnFailure;
 pub use tls::{ClientTlsBlock, ready};

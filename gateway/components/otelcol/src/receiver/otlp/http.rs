@@ -72,7 +72,13 @@ impl HttpService {
     }
 
     async fn respond<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> HttpResponse {
-        let route = async |head: &Parts, body| self.route(head, body).await;
+        let route = async |head: &Parts, body| {
+            let mut response = self.route(head, body).await;
+            self.ingest
+                .features()
+                .advertise(&head.headers, response.headers_mut());
+            response
+        };
         self.ingest.respond(request, route).await
     }
 

@@ -1,0 +1,97 @@
+//! The size, number and codec of a queue's requests. They follow the destination's
+//! [`Uplink`] if that schedules the requests, and otherwise the queue's own window.
+
+use std::time::Duration;
+
+use super::{QueueConsumer, link::BYTES_MIN, request_sender::RequestSender};
+use crate::{
+    batch::Codec,
+    delivery::{QueueSettings, QueueSize, Uplink},
+};
+
+/// The minimum interval between requests that are not full. At hundreds of small requests per
+/// second, merging a few saves most of the cost on both sides.
+const MERGE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The same towards a Corten, where larger requests save bandwidth.
+const ZSTD_MERGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Queues with smaller limits than these could fill up during that interval.
+const SMALL_QUEUE_BYTES: u64 = 16 << 20;
+const SMALL_QUEUE_AGE: Duration = Duration::from_secs(60);
+
+/// The factor on the default concurrency for a link with high latency.
+const LONG_LINK_FACTOR: usize = 4;
+
+impl RequestSender {
+    /// Whether the destination has an uplink that meets the condition.
+    pub(super) fn uplink_is(&self, condition: fn(&Uplink) -> bool) -> bool {
+        self.destination.uplink().is_some_and(condition)
+    }
+
+    fn uplink_window(&self) -> Option<u64> {
+        let uplink = self.destination.uplink()?;
+        uplink
+            .is_scheduled()
+            .then(|| uplink.window().max(3 * BYTES_MIN))
+    }
+
+    /// The codec in which the destination currently takes bodies.
+    pub(super) fn body_codec(&self) -> Codec {
+        if self.uplink_is(Uplink::uses_zstd) {
+            Codec::Identity
+        } else {
+            self.codec
+        }
+    }
+
+    /// The uncompressed bytes that may be in flight, or waiting for their turn on the uplink.
+    pub(super) fn in_flight_bytes_max(&self) -> u64 {
+        self.uplink_window()
+            .map_or_else(|| self.link.bytes(), |window| window.saturating_mul(2))
+    }
+
+    /// The size up to which records are merged.
+    pub(super) fn merge_bytes(&self) -> u64 {
+        self.uplink_window()
+            .map_or_else(|| self.link.merge_bytes(), |window| window / 2)
+    }
+
+    /// The size above which a single record is split.
+    pub(super) fn split_bytes(&self) -> Option<u64> {
+        let limit = self.uplink_window().map(|window| window.saturating_mul(2));
+        limit.or_else(|| self.link.split_bytes())
+    }
+}
+
+impl QueueConsumer {
+    /// The minimum interval between requests that are not full.
+    pub(super) fn merge_interval(&self) -> Duration {
+        let QueueSettings { size, budget, .. } = &self.settings;
+        let is_large = *size == QueueSize::Unbounded
+            && budget.bytes.is_none_or(|bytes| bytes >= SMALL_QUEUE_BYTES)
+            && budget.age.is_none_or(|age| age >= SMALL_QUEUE_AGE);
+        if is_large && self.context.uplink_is(Uplink::uses_zstd) {
+            ZSTD_MERGE_INTERVAL
+        } else {
+            MERGE_INTERVAL
+        }
+    }
+
+    /// The number of requests that may be in flight.
+    pub(super) fn concurrency(&self) -> usize {
+        let (sender, consumers) = (&self.context, self.settings.consumers);
+        let window = sender.limit.window();
+        // A window of one tests a receiver that has failed.
+        if window > 1
+            && consumers == QueueSettings::default().consumers
+            && sender.uplink_is(Uplink::is_long)
+        {
+            sender
+                .permits
+                .extend_once((LONG_LINK_FACTOR - 1) * consumers);
+            return self.slot.share(LONG_LINK_FACTOR * window);
+        }
+        self.slot.share(window)
+    }
+}

@@ -1,0 +1,306 @@
+//! The link from an OTLP exporter to its receiver, which all queues of the exporter share.
+//!
+//! If the receiver is another Corten, requests are merged, compressed with zstd, given an ID for
+//! deduplication, and scheduled by priority. Requests to other receivers bypass all of that, unless
+//! a bandwidth limit or priorities are configured.
+
+mod estimate;
+mod scheduler;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    num::NonZeroU64,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use http::{HeaderMap, HeaderValue};
+use tokio::time::{Instant, timeout};
+
+use self::scheduler::{LinkScheduler, LinkTurn};
+use super::{DeliveryVerdict, ExportRequest, RetryCause, consumer::merged_request::interrupted};
+use crate::{
+    batch::{Codec, OtlpFrame, Signal, Tenant, offload},
+    net::{
+        forwarding::{REQUEST_ID, REQUEST_ID_HEADER, ReceiverFeatures},
+        upload::UploadProgress,
+    },
+};
+
+const DEFAULT_PRIORITIES: [Signal; 3] = [Signal::Metrics, Signal::Traces, Signal::Logs];
+
+/// Progress extends an attempt to at most this many timeouts, because it may be that of other
+/// requests.
+const TIMEOUTS_MAX: u32 = 24;
+
+/// Retries double the timeout up to this many times. A proxy with large buffers hides progress.
+const TIMEOUT_DOUBLINGS: u32 = 3;
+
+/// The zstd level for links below each capacity. A slower link leaves more CPU time per byte.
+const ZSTD_LEVELS: [(f64, i32); 2] = [(1e6, 9), (4e6, 6)];
+const ZSTD_LEVEL_FAST: i32 = 3;
+
+/// The latency from which the default number of concurrent requests cannot fill a fast link.
+const LONG_LATENCY: Duration = Duration::from_millis(50);
+
+/// The configuration of an [`Uplink`].
+#[derive(Clone, Debug, Default)]
+pub struct UplinkSettings {
+    /// Whether to detect a Corten receiver.
+    pub negotiate: bool,
+    /// The limit on compressed request bodies.
+    pub bytes_per_second: Option<NonZeroU64>,
+    /// Signals, with the highest priority first.
+    pub priorities: Option<Vec<Signal>>,
+    /// Tenants whose data precedes that of all others.
+    pub priority_tenants: Vec<Tenant>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReceiverKind {
+    Unknown,
+    Corten(ReceiverFeatures),
+    Other,
+}
+
+/// The result of an exchange with the receiver.
+#[derive(Debug)]
+pub struct UplinkResponse {
+    /// The meaning of the response.
+    pub verdict: DeliveryVerdict,
+    /// The features in the response's headers.
+    pub features: Option<ReceiverFeatures>,
+}
+
+/// The link to one destination.
+#[derive(Debug)]
+pub struct Uplink {
+    settings: UplinkSettings,
+    /// The codec in which the exporter takes bodies.
+    codec: Codec,
+    timeout: Duration,
+    receiver: Mutex<ReceiverKind>,
+    scheduler: LinkScheduler,
+    progress: Arc<UploadProgress>,
+}
+
+impl Uplink {
+    /// Creates the link of an exporter with this input codec and timeout.
+    pub fn new(settings: UplinkSettings, codec: Codec, timeout: Duration) -> Self {
+        let receiver = if settings.negotiate {
+            ReceiverKind::Unknown
+        } else {
+            ReceiverKind::Other
+        };
+        Self {
+            scheduler: LinkScheduler::new(settings.bytes_per_second),
+            settings,
+            codec,
+            timeout,
+            receiver: Mutex::new(receiver),
+            progress: Arc::default(),
+        }
+    }
+
+    /// The monitor for the exporter's connections.
+    pub fn progress(&self) -> Arc<UploadProgress> {
+        self.progress.clone()
+    }
+
+    /// The longest time that an attempt can take.
+    pub fn deadline(&self) -> Duration {
+        if self.is_corten() {
+            self.timeout.saturating_mul(TIMEOUTS_MAX)
+        } else {
+            self.timeout
+        }
+    }
+
+    /// Adds the request's ID to its headers, and compresses a body that the queue left uncompressed.
+    pub async fn prepare(&self, request: &mut ExportRequest, headers: &mut HeaderMap) {
+        let id = request.metadata.values(REQUEST_ID).next();
+        if let Some(id) = id.and_then(|id| HeaderValue::from_str(id).ok()) {
+            headers.insert(&REQUEST_ID_HEADER, id);
+        }
+        let was_corten = self.progress.is_enabled();
+        if request.frame.codec != Codec::Identity || !was_corten || !self.may_use_zstd() {
+            return;
+        }
+        let mut parts = std::mem::take(&mut request.preceding);
+        parts.push(std::mem::take(&mut request.frame.bytes));
+        let length: usize = parts.iter().map(bytes::Bytes::len).sum();
+        // The receiver may have changed since the queue built the body.
+        let level = self.uses_zstd().then(|| self.zstd_level());
+        let codec = level.map_or(self.codec, |_| Codec::Zstd);
+        let compress = move || match level {
+            Some(level) => codec.compress_at(&protos::merge(&parts), level),
+            None => codec.compress(&protos::merge(&parts)),
+        };
+        let bytes = match offload(length, compress).await {
+            Ok(bytes) => bytes,
+            Err(error) => interrupted(error).await,
+        };
+        request.frame = OtlpFrame {
+            codec,
+            bytes,
+            plain_length: length as u64,
+        };
+    }
+
+    /// Waits for the request's turn, and then runs `exchange`. Returns `None` on a timeout.
+    pub async fn send(
+        &self,
+        request: &ExportRequest,
+        exchange: Pin<&mut impl Future<Output = UplinkResponse>>,
+    ) -> Option<DeliveryVerdict> {
+        let preceding: usize = request.preceding.iter().map(bytes::Bytes::len).sum();
+        let bytes = (preceding + request.frame.bytes.len()) as u64;
+        let turn = if self.is_scheduled() {
+            self.scheduler
+                .wait_for_turn(self.rank(request), bytes)
+                .await
+        } else if self.may_be_corten() {
+            self.scheduler.start(bytes)
+        } else {
+            let response = timeout(self.timeout, exchange).await.ok()?;
+            return Some(self.negotiate(request, response));
+        };
+        let Some(response) = self.until_stalled(&turn, request.attempt, exchange).await else {
+            turn.timed_out();
+            return None;
+        };
+        if response.verdict.has_response() {
+            turn.completed(preceding as u64 + request.frame.plain_length);
+        }
+        Some(self.negotiate(request, response))
+    }
+
+    /// Runs an exchange. With a Corten receiver, the timeout counts from the last progress.
+    async fn until_stalled(
+        &self,
+        turn: &LinkTurn<'_>,
+        attempt: u32,
+        mut exchange: Pin<&mut impl Future<Output = UplinkResponse>>,
+    ) -> Option<UplinkResponse> {
+        let stall_max = self
+            .timeout
+            .saturating_mul(1 << attempt.min(TIMEOUT_DOUBLINGS));
+        let (start, mut remaining) = (Instant::now(), self.timeout);
+        while !remaining.is_zero() {
+            if let Ok(response) = timeout(remaining, exchange.as_mut()).await {
+                return Some(response);
+            }
+            let progress = turn
+                .last_progress()
+                .max(self.progress.last().unwrap_or(start));
+            remaining = stall_max
+                .saturating_sub(progress.elapsed())
+                .min(self.deadline().saturating_sub(start.elapsed()));
+        }
+        None
+    }
+
+    /// Updates the kind of receiver from a response, and returns the request's verdict.
+    fn negotiate(&self, request: &ExportRequest, response: UplinkResponse) -> DeliveryVerdict {
+        let UplinkResponse { verdict, features } = response;
+        if !self.settings.negotiate {
+            return verdict;
+        }
+        let is_rejection = matches!(
+            verdict,
+            DeliveryVerdict::Refused(_)
+                | DeliveryVerdict::Pause { .. }
+                | DeliveryVerdict::Failed { .. }
+        );
+        let mut receiver = self.receiver();
+        match (features, *receiver) {
+            (Some(features), _) => {
+                self.progress.enable();
+                *receiver = ReceiverKind::Corten(features);
+            }
+            // The error may come from a proxy in front of the Corten, so retries keep their IDs.
+            (None, ReceiverKind::Corten(_)) if is_rejection => {
+                *receiver = ReceiverKind::Corten(ReceiverFeatures { zstd: false });
+            }
+            (None, _) if verdict.has_response() => *receiver = ReceiverKind::Other,
+            (None, _) => {}
+        }
+        let was_upgraded = self.codec == Codec::Gzip && request.frame.codec == Codec::Zstd;
+        if was_upgraded
+            && !features.is_some_and(|features| features.zstd)
+            && matches!(
+                verdict,
+                DeliveryVerdict::Refused(_) | DeliveryVerdict::Pause { .. }
+            )
+        {
+            let message = format!(
+                "receiver rejected a zstd request; retrying with gzip: {}",
+                verdict.message()
+            );
+            return DeliveryVerdict::retry(RetryCause::Busy, None, message);
+        }
+        verdict
+    }
+
+    fn rank(&self, request: &ExportRequest) -> usize {
+        let signals = self
+            .settings
+            .priorities
+            .as_deref()
+            .unwrap_or(&DEFAULT_PRIORITIES);
+        let rank = signals.iter().position(|signal| *signal == request.signal);
+        let is_ordinary = !self.settings.priority_tenants.contains(&request.tenant);
+        rank.unwrap_or(signals.len()) + usize::from(is_ordinary) * (signals.len() + 1)
+    }
+
+    fn zstd_level(&self) -> i32 {
+        let capacity = self.scheduler.estimate().capacity;
+        let level = ZSTD_LEVELS.iter().find(|(below, _)| capacity < *below);
+        level.map_or(ZSTD_LEVEL_FAST, |(_, level)| *level)
+    }
+
+    /// Other codecs are chosen to save CPU time, so they are kept.
+    fn may_use_zstd(&self) -> bool {
+        matches!(self.codec, Codec::Gzip | Codec::Zstd)
+    }
+
+    /// Whether bodies are compressed by [`Uplink::prepare`].
+    pub(super) fn uses_zstd(&self) -> bool {
+        self.may_use_zstd()
+            && *self.receiver() == ReceiverKind::Corten(ReceiverFeatures { zstd: true })
+    }
+
+    pub(super) fn is_corten(&self) -> bool {
+        matches!(*self.receiver(), ReceiverKind::Corten(_))
+    }
+
+    /// Whether requests need an ID. The first ones do, because their responses can be lost too.
+    pub(super) fn may_be_corten(&self) -> bool {
+        *self.receiver() != ReceiverKind::Other
+    }
+
+    /// Whether requests wait for their turn.
+    pub(super) fn is_scheduled(&self) -> bool {
+        self.settings.bytes_per_second.is_some()
+            || self.settings.priorities.is_some()
+            || !self.settings.priority_tenants.is_empty()
+            || self.is_corten()
+    }
+
+    /// The uncompressed bytes that fill the link.
+    pub(super) fn window(&self) -> u64 {
+        let estimate = self.scheduler.estimate();
+        (estimate.window * estimate.ratio) as u64
+    }
+
+    /// Whether the receiver is a Corten behind a link with high latency.
+    pub(super) fn is_long(&self) -> bool {
+        self.is_corten() && self.scheduler.estimate().baseline >= Some(LONG_LATENCY)
+    }
+
+    fn receiver(&self) -> MutexGuard<'_, ReceiverKind> {
+        self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,123 @@
+use std::{pin::pin, time::SystemTime};
+
+use bytes::Bytes;
+use tokio::time::sleep;
+
+use super::*;
+use crate::batch::RequestMetadata;
+
+const CORTEN: Option<ReceiverFeatures> = Some(ReceiverFeatures { zstd: true });
+
+fn uplink(negotiate: bool, codec: Codec) -> Uplink {
+    let settings = UplinkSettings {
+        negotiate,
+        ..UplinkSettings::default()
+    };
+    Uplink::new(settings, codec, Duration::from_secs(5))
+}
+
+fn request(signal: Signal, tenant: &str) -> ExportRequest {
+    ExportRequest {
+        signal,
+        frame: OtlpFrame {
+            codec: Codec::Identity,
+            bytes: Bytes::from_static(b"body"),
+            plain_length: 4,
+        },
+        preceding: Vec::new(),
+        items: 1,
+        tenant: Tenant::new(tenant).unwrap(),
+        metadata: RequestMetadata::default(),
+        accepted_at: SystemTime::now(),
+        again: false,
+        attempt: 0,
+    }
+}
+
+/// Sends a request that gets this response, and returns its codec and verdict.
+async fn exchange(
+    uplink: &Uplink,
+    verdict: DeliveryVerdict,
+    features: Option<ReceiverFeatures>,
+) -> (Codec, DeliveryVerdict) {
+    let mut request = request(Signal::Logs, "a");
+    uplink.prepare(&mut request, &mut HeaderMap::new()).await;
+    let response = pin!(async { UplinkResponse { verdict, features } });
+    (
+        request.frame.codec,
+        uplink.send(&request, response).await.unwrap(),
+    )
+}
+
+#[tokio::test]
+async fn zstd_replaces_only_gzip_to_a_corten() {
+    for (negotiate, codec, features, expected) in [
+        (true, Codec::Gzip, CORTEN, Codec::Zstd),
+        (true, Codec::Gzip, None, Codec::Identity),
+        (false, Codec::Gzip, CORTEN, Codec::Identity),
+        (true, Codec::Identity, CORTEN, Codec::Identity),
+    ] {
+        let uplink = uplink(negotiate, codec);
+        exchange(&uplink, DeliveryVerdict::Delivered, features).await;
+        let (sent, _) = exchange(&uplink, DeliveryVerdict::Delivered, features).await;
+        assert_eq!(sent, expected);
+        assert_eq!(uplink.may_be_corten(), negotiate && features.is_some());
+    }
+}
+
+#[tokio::test]
+async fn rejection_of_negotiated_zstd_is_retried_with_gzip() {
+    let uplink = uplink(true, Codec::Gzip);
+    let rejection = || DeliveryVerdict::refused("invalid", "400");
+    exchange(&uplink, DeliveryVerdict::Delivered, CORTEN).await;
+    assert_eq!(
+        exchange(&uplink, rejection(), CORTEN).await,
+        (Codec::Zstd, rejection())
+    );
+    let (_, verdict) = exchange(&uplink, rejection(), None).await;
+    assert!(
+        matches!(verdict, DeliveryVerdict::Retry { .. }),
+        "{verdict:?}"
+    );
+    assert_eq!(
+        exchange(&uplink, rejection(), None).await,
+        (Codec::Gzip, rejection())
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_counts_from_the_last_progress_only_for_a_corten() {
+    for (features, progress_seconds, expected) in [
+        (CORTEN, 0, 5),
+        (CORTEN, 20, 25),
+        (CORTEN, 999, 120),
+        (None, 20, 5),
+    ] {
+        let uplink = uplink(true, Codec::Gzip);
+        exchange(&uplink, DeliveryVerdict::Delivered, features).await;
+        let start = Instant::now();
+        let upload = pin!(async {
+            for _ in 0..progress_seconds {
+                sleep(Duration::from_secs(1)).await;
+                uplink.progress.record();
+            }
+            std::future::pending::<UplinkResponse>().await
+        });
+        assert_eq!(uplink.send(&request(Signal::Logs, "a"), upload).await, None);
+        assert_eq!(start.elapsed().as_secs(), expected);
+    }
+}
+
+#[test]
+fn priority_tenants_precede_signals() {
+    let mut uplink = uplink(true, Codec::Gzip);
+    uplink.settings.priority_tenants = vec![Tenant::new("alerts").unwrap()];
+    let order = [
+        (Signal::Logs, "alerts"),
+        (Signal::Metrics, "a"),
+        (Signal::Traces, "a"),
+        (Signal::Logs, "a"),
+    ];
+    let ranks = order.map(|(signal, tenant)| uplink.rank(&request(signal, tenant)));
+    assert!(ranks.is_sorted_by(|one, next| one < next), "{ranks:?}");
+}
