@@ -2,9 +2,11 @@
 //! joins and one backend has an outage. At the end, all items are counted.
 //!
 //! The traffic has all three signals from two tenants, over gRPC and HTTP, uncompressed and with
-//! gzip and zstd. Both backends must store every acknowledged item.
+//! gzip and zstd. Both backends must store every acknowledged item. One client sends through an
+//! edge node, whose gateway is among the killed nodes.
 
 pub(crate) mod config;
+mod edge;
 
 use std::{io::Write, path::PathBuf, time::Duration};
 
@@ -117,7 +119,15 @@ pub async fn run(
         let command = prepare(&wiring)?;
         test_bed.add_peer(wiring, command, number < NODES).await?;
     }
-    let addresses = test_bed.addresses();
+    // Clients are assigned to the running nodes in order, so the last one uses the edge node.
+    let wiring = test_bed.wiring().another("data-edge")?;
+    let (edge, gateway) = (wiring.admin, test_bed.wiring().grpc);
+    let command = edge::prepare(&options.gateway, &wiring, gateway)?;
+    test_bed.add_peer(wiring, command, true).await?;
+    let addresses = format!(
+        "{}\nedge      the node at http://{edge}/ forwards to {gateway}",
+        test_bed.addresses()
+    );
     print_progress(progress, &format!("{addresses}\n"))?;
     let report = match scenario(options).play(&mut test_bed, progress).await {
         Ok(report) => report,
