@@ -1,4 +1,4 @@
-# make demo          three nodes under load with mock backends: two are killed, one joins; prints the ledger
+# make demo          three nodes and an edge node under load: two are killed, one joins; prints the ledger
 # make test          all Rust tests
 # make check         formatting, lints, rustdoc and the dependency policy
 # make build         the optimised binary, target/release/corten
@@ -26,6 +26,7 @@
 # make bench-pipelines  CPU of common pipelines relative to forwarding; ARGS="--alloy PATH" compares with Alloy
 # make tenants       isolation between tenants, and the cost of 10,000 tenants; ARGS=--rows=flood selects rows
 # make tenant-faults one tenant misbehaves in every way at once, with kills
+# make edge          an edge node over a slow, lossy link: throughput, wire size, priorities; ARGS="--rows size" selects rows
 # make scaling       reports components whose CPU time grows faster than their input
 # make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
 #                    long fault scenarios that print their seed; see docs/contributing/failure-tests.md
@@ -131,6 +132,10 @@ tenants: build
 
 tenant-faults: build
 	$(CARGO_TARGET_DIR)/release/loadtest faults tenants --gateway $(CORTEN) $(ARGS)
+
+.PHONY: edge
+edge: build
+	PYTHONPATH=gateway/tests python3 -B gateway/tests/edge/measure.py $(CORTEN) $(ARGS)
 
 scaling: build
 	PYTHONPATH=gateway/tests python3 -B gateway/tests/scaling/measure.py $(CORTEN) $(ARGS)

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod dead_letters;
+mod forwarding;
 mod modules;
 mod queues;
 mod wal;
