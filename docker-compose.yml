@@ -1,6 +1,7 @@
 # A three-node Corten cluster, its backends and a load generator.
 #
 #   docker compose up --build
+#   docker compose --profile kafka up --build    # adds a gateway that queues its data in Kafka
 #
 # Grafana is at http://127.0.0.1:3000. The web UIs of the gateways are on ports 12345 to 12347 (user admin,
 # password corten). The first gateway receives OTLP on 4317 and 4318. See docs/install/docker.md.
@@ -113,6 +114,47 @@ services:
       - --items=5
       - --rate=5
 
+  # The load generator's spans have no callers, so they do not appear in the service graph.
+  load-service-graph:
+    <<: *load
+    init: true
+    entrypoint: ["bash", "/traces.sh", "corten-1", "4318"]
+    volumes:
+      - ./examples/compose/traces.sh:/traces.sh:ro
+
+  kafka:
+    profiles: [kafka]
+    image: apache/kafka:4.2.0
+    restart: unless-stopped
+    environment:
+      KAFKA_NODE_ID: 1
+      KAFKA_PROCESS_ROLES: broker,controller
+      KAFKA_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka:9092
+      KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+      KAFKA_CONTROLLER_QUORUM_VOTERS: 1@localhost:9093
+      KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
+      KAFKA_LOG_DIRS: /var/lib/kafka/data
+    volumes:
+      - kafka:/var/lib/kafka/data
+
+  # It needs no named volume, because its backlog is in Kafka.
+  corten-kafka:
+    <<: *gateway
+    profiles: [kafka]
+    hostname: corten-kafka
+    command: [run, /etc/corten/config.alloy, --storage.path=/var/lib/corten, "--server.http.listen-addr=0.0.0.0:12345"]
+    ports:
+      - "127.0.0.1:12348:12345"
+    volumes:
+      - ./examples/compose/kafka.alloy:/etc/corten/config.alloy:ro
+
+  load-kafka:
+    <<: *load
+    profiles: [kafka]
+    depends_on: [corten-kafka]
+    command: [send, "--grpc=corten-kafka:4317", --signals=logs, --seed=2, --rate=100]
+
   mimir:
     image: grafana/mimir:3.1.1
     restart: unless-stopped
@@ -167,6 +209,7 @@ services:
 
 volumes:
   key:
+  kafka:
   corten-1:
   corten-2:
   corten-3:
