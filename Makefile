@@ -17,6 +17,7 @@
 #                    CHART=DIR runs the examples of Grafana's k8s-monitoring or alloy chart instead; needs root
 # make ui            every page of the web UI in Debian's Chromium; PICTURES=DIR saves screenshots
 # make chart         lints and renders the Helm chart; builds helm with Go if it is missing
+# make chart-install  installs the chart into a kube-apiserver and runs its pods as processes; needs micromamba
 # make compare PROGRAMS=DIR  runs Alloy and Corten on the same input against real backends that you have built
 #
 # make package       builds .deb, .rpm, tarball, image, SBOM and checksums in target/package; CORTEN=PATH packages that binary
@@ -94,6 +95,13 @@ ui: tested
 chart: tools
 	helm=$$(.ci/gotool $(CARGO_TARGET_DIR)/tools helm helm.sh/helm/v3/cmd/helm@v3.19.0); \
 	HELM=$$helm $(CARGO) test $(WORKSPACE) --test chart
+
+.PHONY: chart-install
+KUBERNETES := $(CARGO_TARGET_DIR)/tools/kubernetes
+chart-install: tested
+	test -d $(KUBERNETES) || micromamba create --quiet --yes --prefix $(KUBERNETES) --channel conda-forge \
+	  etcd kubernetes-client kubernetes-helm kubernetes-server
+	PATH=$(KUBERNETES)/bin:$$PATH python3 -B gateway/tests/kubernetes/install_chart.py $(TESTED)
 
 # Packages are of a program that runs on older systems, unless CORTEN names one.
 PACKAGED = $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))

@@ -277,21 +277,46 @@ fn daemonset_keeps_a_limited_wal_on_the_host() {
 }
 
 #[test]
-fn grace_period_covers_the_drain_timeout() {
+fn grace_period_covers_the_drain_and_the_handoff() {
     if !has_helm() {
         return;
     }
     for (values, seconds) in [
-        (json!({}), 60),
-        (json!({"terminationGracePeriodSeconds": 10}), 35),
-        (json!({"drainTimeout": "0s"}), 60),
-        (json!({"drainTimeout": "1h2m30s"}), 3765),
-        (json!({"drainTimeout": "1.5m500ms"}), 106),
+        (json!({}), 305),
+        (json!({"handoffTimeout": "0s"}), 60),
+        (json!({"mode": "daemonset"}), 60),
+        (json!({"terminationGracePeriodSeconds": 900}), 900),
+        (json!({"drainTimeout": "1h2m30s"}), 4035),
+        (json!({"drainTimeout": "1.5m500ms"}), 376),
     ] {
         let release = HelmRelease::render(&values);
         assert_eq!(
             release.pod()["terminationGracePeriodSeconds"],
             seconds,
+            "{values}"
+        );
+    }
+}
+
+#[test]
+fn handoff_uses_either_the_hook_or_the_flag() {
+    if !has_helm() {
+        return;
+    }
+    for (values, expected) in [
+        (json!({}), (true, false)),
+        (json!({"config": "http { }"}), (false, true)),
+        (json!({"handoffTimeout": "0s"}), (false, false)),
+        (json!({"mode": "daemonset"}), (false, false)),
+    ] {
+        let release = HelmRelease::render(&values);
+        let hook = release.pod()["containers"][0]["lifecycle"].to_string();
+        let has_flag = release
+            .arguments()
+            .contains(&"--cluster.handoff-timeout=4m");
+        assert_eq!(
+            (hook.contains("decommission"), has_flag),
+            expected,
             "{values}"
         );
     }

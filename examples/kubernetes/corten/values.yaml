@@ -24,14 +24,6 @@ config: |
   	grpc {
   		endpoint         = sys.env("LISTEN_HOST") + ":4317"
   		include_metadata = true
-
-  		// Clients reconnect periodically, so new pods get their share of the load.
-  		keepalive {
-  			server_parameters {
-  				max_connection_age       = "2m"
-  				max_connection_age_grace = "30s"
-  			}
-  		}
   	}
 
   	http {
@@ -132,11 +124,14 @@ resources:
   limits:
     memory: 1Gi
 
-# How long a terminating pod keeps delivering queued data. The rest stays on its volume. Empty uses Corten's default.
-# Raise it before you scale down permanently.
+# How long a terminating pod keeps delivering queued data. Empty uses Corten's default.
 drainTimeout: ""
 
-# The minimum grace period. The chart extends it if necessary to drainTimeout plus 15 seconds.
+# How long a clustered pod then hands the remaining data to other pods. The rest stays on its volume.
+# 0s disables the hand-off.
+handoffTimeout: 4m
+
+# The minimum grace period. The chart extends it if necessary to cover drainTimeout and handoffTimeout.
 terminationGracePeriodSeconds: 60
 
 # A HorizontalPodAutoscaler, for statefulset mode.
@@ -145,10 +140,12 @@ autoscaling:
   minReplicas: 3
   maxReplicas: 10
   targetCPUUtilizationPercentage: 60
+  # Also scale on corten_utilization_ratio, for example 600m. This needs an adapter for the custom metrics API.
+  targetUtilization: ""
   extraMetrics: []
   behavior:
-    # A pod that is removed during a backend outage leaves its backlog on its volume. To allow automatic
-    # scale-down anyway, set selectPolicy to Max and raise drainTimeout.
+    # A backlog that cannot be handed off within handoffTimeout stays on the removed pod's volume. To allow
+    # automatic scale-down, set selectPolicy to Max.
     scaleDown:
       selectPolicy: Disabled
       stabilizationWindowSeconds: 900

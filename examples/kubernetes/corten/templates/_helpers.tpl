@@ -56,13 +56,29 @@ http {
 {{- end -}}
 
 {{/*
+When a pod hands off its data: "preStop", "sigterm" or empty. The hook reports a failure as an event, but it needs
+plain HTTP and a token that is valid in a URL.
+*/}}
+{{- define "corten.handoff" -}}
+{{- if and (include "corten.clustered" .) (regexMatch "[1-9]" (.Values.handoffTimeout | default "")) -}}
+{{- if and (include "corten.adminAuth" .) (eq .Values.admin.scheme "HTTP") (not .Values.admin.auth.existingSecret) -}}
+preStop
+{{- else -}}
+sigterm
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
 The grace period covers the drain (20 seconds by default), plus 15 seconds for the preStop delay, leaving the
-cluster and closing the write-ahead log.
+cluster and closing the write-ahead log. A hand-off adds its timeout and a margin.
 */}}
 {{- define "corten.gracePeriod" -}}
 {{- $units := dict "h" 3600 "m" 60 "s" 1 "ms" 0.001 -}}
 {{- $seconds := 15.0 -}}
-{{- range regexFindAll "[0-9.]+[a-z]+" (.Values.drainTimeout | default "20s") -1 -}}
+{{- $durations := .Values.drainTimeout | default "20s" -}}
+{{- if include "corten.handoff" . }}{{ $durations = print $durations .Values.handoffTimeout "30s" }}{{ end -}}
+{{- range regexFindAll "[0-9.]+[a-z]+" $durations -1 -}}
 {{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" .) (get $units (regexFind "[a-z]+" .))) -}}
 {{- end -}}
 {{- max .Values.terminationGracePeriodSeconds (ceil $seconds) -}}

@@ -21,6 +21,15 @@ spec:
         target:
           type: Utilization
           averageUtilization: {{ .Values.autoscaling.targetCPUUtilizationPercentage }}
+    {{- with .Values.autoscaling.targetUtilization }}
+    - type: Pods
+      pods:
+        metric:
+          name: corten_utilization_ratio
+        target:
+          type: AverageValue
+          averageValue: {{ . }}
+    {{- end }}
     {{- with .Values.autoscaling.extraMetrics }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -104,6 +104,9 @@ spec:
             - --cluster.advertise-address=$(POD_IP)
             - --cluster.join-addresses={{ $name }}-cluster
             - --cluster.key-file=/etc/corten/cluster/key
+            {{- if eq (include "corten.handoff" .) "sigterm" }}
+            - --cluster.handoff-timeout={{ .Values.handoffTimeout }}
+            {{- end }}
             {{- if .Values.waitForSize }}
             - --cluster.wait-for-size={{ .Values.waitForSize }}
             - --cluster.wait-timeout={{ .Values.waitTimeout }}
@@ -169,11 +172,20 @@ spec:
           {{- with .Values.startupProbe }}
           startupProbe: {{- toYaml . | nindent 12 }}
           {{- end }}
-          # Gives load balancers time to remove the pod before SIGTERM closes its listeners.
+          # The delay gives load balancers time to remove the pod before its listeners close.
           lifecycle:
             preStop:
               exec:
+                {{- if eq (include "corten.handoff" .) "preStop" }}
+                command:
+                  - sh
+                  - -c
+                  - >-
+                    sleep 5; exec corten cluster decommission --timeout={{ .Values.handoffTimeout }}
+                    --server="http://admin:$CORTEN_ADMIN_TOKEN@{{ ternary "[::1]" "127.0.0.1" .Values.ipv6 }}:12345"
+                {{- else }}
                 command: ["sleep", "5"]
+                {{- end }}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:

@@ -1,0 +1,199 @@
+"""Installs the Helm chart into a kube-apiserver, in a new network namespace.
+
+The controller manager creates the pods. There is no kubelet, so two of them run as processes for the preStop hook.
+Usage: install_chart.py PATH_OF_CORTEN
+"""
+
+import base64
+import contextlib
+import json
+import os
+import re
+import secrets
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+CHART = Path(__file__).resolve().parents[3] / "examples/kubernetes/corten"
+HOST = "192.0.2.1"
+PROCESSES = contextlib.ExitStack()
+BACKEND_DOWN = """
+otelcol.receiver.otlp "in" {
+  http { endpoint = "0.0.0.0:4318" }
+  output { logs = [otelcol.exporter.otlphttp.down.input] }
+}
+otelcol.exporter.otlphttp "down" {
+  client { endpoint = "http://127.0.0.1:1" }
+}
+"""
+ALL_FEATURES = {
+    "admin": {"auth": {"existingSecret": "mine"}},
+    "autoscaling": {"enabled": True, "targetUtilization": "600m"},
+    "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
+    "extraVolumeMounts": [{"name": "tls", "mountPath": "/etc/corten/tls"}],
+    "ipv6": True,
+    "networkPolicy": {"enabled": True},
+    "podSecurityContext": {"runAsUser": None, "fsGroup": None},
+    "rbac": {
+        "extraRules": [{"apiGroups": ["batch"], "resources": ["cronjobs"], "verbs": ["get"]}],
+        "namespaces": ["default"],
+        "secretNamespaces": ["features"],
+    },
+    "service": {"ipFamilyPolicy": "PreferDualStack"},
+}
+
+
+def run(command: str, *more: str, text: str = "") -> str:
+    result = subprocess.run([*command.split(), *more], input=text, capture_output=True, text=True, check=False)
+    if result.returncode:
+        raise OSError(f"{command} failed: {result.stdout}{result.stderr}")
+    return result.stdout
+
+
+def start(command: list[str]) -> subprocess.Popen[bytes]:
+    with open("processes.log", "ab") as log:
+        process = PROCESSES.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
+    PROCESSES.callback(process.kill)
+    return process
+
+
+def expect(description: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 120
+    while time.monotonic() < deadline:
+        with contextlib.suppress(OSError):
+            if condition():
+                print(f"ok: {description}", flush=True)
+                return
+        time.sleep(1)
+    sys.exit(f"{Path('processes.log').read_text()[-4000:]}\nFAILED: {description}")
+
+
+def get(namespace: str, name: str) -> Any:
+    return json.loads(run(f"kubectl -n {namespace} get {name} -o json"))
+
+
+def start_control_plane() -> None:
+    for command in ("link set lo up", "link add pods type bridge", f"addr add {HOST}/24 dev pods", "link set pods up"):
+        run(f"ip {command}")
+    token = secrets.token_hex()
+    Path("tokens").write_text(f"{token},admin,1,system:masters\n")
+    run("openssl genrsa -out accounts.key 2048")
+    start(["etcd", "--unsafe-no-fsync"])
+    start([
+        "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=.", f"--advertise-address={HOST}",
+        "--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/24,fd00::/112",
+        "--service-account-issuer=test", "--service-account-key-file=accounts.key",
+        "--service-account-signing-key-file=accounts.key",
+    ])
+    run(f"kubectl config set-cluster test --server=https://{HOST}:6443 --certificate-authority=apiserver.crt")
+    run(f"kubectl config set-credentials admin --token={token}")
+    run("kubectl config set-context test --cluster=test --user=admin")
+    run("kubectl config use-context test")
+    expect(run("kube-apiserver --version").strip() + " is ready", lambda: run("kubectl get --raw /readyz"))
+    start([
+        "kube-controller-manager", "--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0",
+        "--controllers=statefulset,daemonset,horizontalpodautoscaling",
+    ])
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node"}}
+    run("kubectl create -f -", text=json.dumps(node))
+
+
+def install(namespace: str, level: str, pods: int, values: dict[str, Any]) -> None:
+    run(f"kubectl create namespace {namespace}")
+    run(f"kubectl label namespace {namespace} pod-security.kubernetes.io/enforce={level}")
+    run(f"helm -n {namespace} install -f - corten", str(CHART), text=json.dumps(values))
+    expect(f"{namespace}: {pods} pods pass the {level} level", lambda: len(get(namespace, "pods")["items"]) == pods)
+    run(f"helm -n {namespace} upgrade -f - corten", str(CHART), text=json.dumps(values))
+
+
+def check_permissions() -> None:
+    for namespace, request, expected in [
+        ("tier", "get nodes --subresource=metrics", "yes"),
+        ("tier", "watch pods -A", "yes"),
+        ("tier", "get secrets -n tier", "no"),
+        ("features", "watch pods -A", "no"),
+        ("features", "get cronjobs -n default", "yes"),
+        ("features", "get secrets -n features", "yes"),
+    ]:
+        command = f"kubectl auth can-i {request} --as=system:serviceaccount:{namespace}:corten"
+        found = subprocess.run(command.split(), capture_output=True, text=True, check=False).stdout.strip()
+        assert found == expected, f"{command}: {found}"
+    print("ok: RBAC")
+
+
+def start_pod(number: int, token: str) -> Callable[[], object]:
+    """Runs a pod's command line in a network namespace, and returns a function that runs its preStop hook."""
+    name, address = f"corten-{number}", f"192.0.2.1{number}"
+    container = get("tier", f"pod/{name}")["spec"]["containers"][0]
+    pid = start(["unshare", "--net", "sleep", "900"]).pid
+    expect(f"{name} has a network", lambda: os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"))
+    enter = f"nsenter --target {pid} --net"
+    run(f"ip link add name {name} up master pods type veth peer name eth0 netns {pid}")
+    for command in ("link set lo up", f"addr add {address}/24 dev eth0", "link set eth0 up"):
+        run(f"{enter} ip {command}")
+    arguments = " ".join(container["args"])
+    for old, new in {
+        "$(POD_NAME)": name, "$(POD_IP)": address, "/var/lib/corten": name, "/etc/corten/cluster/": "",
+        "/etc/corten/": "", "=corten-cluster": "=192.0.2.10,192.0.2.11",
+    }.items():
+        arguments = arguments.replace(old, new)
+    enter += f" env CORTEN_ADMIN_TOKEN={token}"
+    start(f"{enter} corten {arguments}".split())
+    return lambda: run(enter, *container["lifecycle"]["preStop"]["exec"]["command"])
+
+
+def check_handoff() -> None:
+    secret = get("tier", "secret/corten-admin")["data"]
+    values = {"config": BACKEND_DOWN, "drainTimeout": "1s"}
+    run("helm -n tier upgrade -f - corten", str(CHART), text=json.dumps(values))
+    assert get("tier", "secret/corten-admin")["data"] == secret, "the upgrade changed the admin token"
+    Path("config.alloy").write_text(get("tier", "configmap/corten")["data"]["config.alloy"])
+    Path("key").write_text(run("corten cluster key"))
+    token = base64.b64decode(secret["token"]).decode()
+    login = base64.b64encode(f"admin:{token}".encode()).decode()
+
+    def fetch(url: str, body: bytes | None = None) -> str:
+        headers = {"Content-Type": "application/json", "Authorization": f"Basic {login}"}
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(urllib.request.Request(f"http://{url}", body, headers), timeout=30) as response:
+            return response.read().decode()
+
+    def states() -> list[str]:
+        return [peer["state"] for peer in json.loads(fetch("192.0.2.11:12345/api/v0/cluster"))["peers"]]
+
+    start_pod(0, token)
+    pre_stop = start_pod(1, token)
+    expect("the pods form a cluster", lambda: states() == ["participant"] * 2)
+    logs = {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": {"stringValue": "line"}}] * 7}]}]}
+    expect("a pod accepts data", lambda: fetch("192.0.2.11:4318/v1/logs", json.dumps(logs).encode()))
+    pre_stop()
+    queued = re.compile(r"^corten_queue_items\{.*\} 7(\.0)?$", re.MULTILINE)
+    expect("preStop moves the backlog to the other pod", lambda: queued.search(fetch("192.0.2.10:12345/metrics")))
+
+
+def main() -> None:
+    if sys.argv[-1] != "--in-namespace":
+        os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, "-B", *sys.argv, "--in-namespace"])
+    corten = Path(sys.argv[1]).resolve()
+    with tempfile.TemporaryDirectory() as work, PROCESSES:
+        os.chdir(work)
+        Path("corten").symlink_to(corten)
+        os.environ.update(HOME=work, KUBECONFIG=f"{work}/kubeconfig", PATH=f"{work}:{os.environ['PATH']}", NO_PROXY="*")
+        start_control_plane()
+        install("tier", "restricted", 3, {})
+        install("features", "restricted", 3, ALL_FEATURES)
+        assert get("features", "statefulset/corten")["spec"]["replicas"] == 3, "the upgrade overrode the autoscaler"
+        host = {"mountHost": True, "hostNetwork": True, "hostPID": True}
+        agents = {"mode": "daemonset", "daemonSet": host, "ports": None, "tolerations": [{"operator": "Exists"}]}
+        install("agents", "privileged", 1, agents)
+        check_permissions()
+        check_handoff()
+
+
+if __name__ == "__main__":
+    main()
