@@ -6,6 +6,7 @@
 
 mod budget;
 mod codec;
+pub mod columns;
 mod consumer;
 mod effects;
 mod labels;

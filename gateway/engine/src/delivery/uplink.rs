@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use self::scheduler::{LinkScheduler, LinkTurn};
 use super::{DeliveryVerdict, ExportRequest, RetryCause, consumer::merged_request::interrupted};
 use crate::{
-    batch::{Codec, OtlpFrame, Signal, Tenant, offload},
+    batch::{Codec, OtlpFrame, Signal, Tenant, columns, offload},
     net::{
         forwarding::{REQUEST_ID, REQUEST_ID_HEADER, ReceiverFeatures},
         upload::UploadProgress,
@@ -38,9 +38,13 @@ const TIMEOUTS_MAX: u32 = 24;
 /// Retries double the timeout up to this many times. A proxy with large buffers hides progress.
 const TIMEOUT_DOUBLINGS: u32 = 3;
 
-/// The zstd level for links below each capacity. A slower link leaves more CPU time per byte.
-const ZSTD_LEVELS: [(f64, i32); 2] = [(1e6, 9), (4e6, 6)];
-const ZSTD_LEVEL_FAST: i32 = 3;
+/// The zstd level of columnar bodies for links below each capacity. A slower link leaves more CPU
+/// time per byte. Faster links get ordinary bodies at the fastest level.
+const COLUMNAR_LEVELS: [(f64, i32); 2] = [(5e5, 15), (4e6, 9)];
+
+/// How long the configured codec is used after another receiver got a negotiated body. During an
+/// upgrade, one address leads to both kinds of receiver.
+const FALLBACK_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// The latency from which the default number of concurrent requests cannot fill a fast link.
 const LONG_LATENCY: Duration = Duration::from_millis(50);
@@ -65,6 +69,15 @@ enum ReceiverKind {
     Other,
 }
 
+/// How a request's body is encoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UplinkEncoding {
+    /// As the exporter's arguments specify.
+    Configured,
+    /// In a way that only a Corten is known to accept.
+    Negotiated,
+}
+
 /// The result of an exchange with the receiver.
 #[derive(Debug)]
 pub struct UplinkResponse {
@@ -83,6 +96,7 @@ pub struct Uplink {
     timeout: Duration,
     receiver: Mutex<ReceiverKind>,
     scheduler: LinkScheduler,
+    fallback_until: Mutex<Option<Instant>>,
     progress: Arc<UploadProgress>,
 }
 
@@ -100,6 +114,7 @@ impl Uplink {
             codec,
             timeout,
             receiver: Mutex::new(receiver),
+            fallback_until: Mutex::default(),
             progress: Arc::default(),
         }
     }
@@ -119,24 +134,36 @@ impl Uplink {
     }
 
     /// Adds the request's ID to its headers, and compresses a body that the queue left uncompressed.
-    pub async fn prepare(&self, request: &mut ExportRequest, headers: &mut HeaderMap) {
+    pub async fn prepare(
+        &self,
+        request: &mut ExportRequest,
+        headers: &mut HeaderMap,
+    ) -> UplinkEncoding {
         let id = request.metadata.values(REQUEST_ID).next();
         if let Some(id) = id.and_then(|id| HeaderValue::from_str(id).ok()) {
             headers.insert(&REQUEST_ID_HEADER, id);
         }
         let was_corten = self.progress.is_enabled();
         if request.frame.codec != Codec::Identity || !was_corten || !self.may_use_zstd() {
-            return;
+            return UplinkEncoding::Configured;
         }
         let mut parts = std::mem::take(&mut request.preceding);
         parts.push(std::mem::take(&mut request.frame.bytes));
         let length: usize = parts.iter().map(bytes::Bytes::len).sum();
         // The receiver may have changed since the queue built the body.
-        let level = self.uses_zstd().then(|| self.zstd_level());
-        let codec = level.map_or(self.codec, |_| Codec::Zstd);
-        let compress = move || match level {
-            Some(level) => codec.compress_at(&protos::merge(&parts), level),
-            None => codec.compress(&protos::merge(&parts)),
+        let (encoding, codec, level) = if self.uses_zstd() {
+            (
+                UplinkEncoding::Negotiated,
+                Codec::Zstd,
+                self.columnar_level(),
+            )
+        } else {
+            (UplinkEncoding::Configured, self.codec, None)
+        };
+        let compress = move || {
+            let plain = protos::merge(&parts);
+            let columnar = level.and_then(|level| columns::compress(&plain, level));
+            columnar.unwrap_or_else(|| codec.compress(&plain))
         };
         let bytes = match offload(length, compress).await {
             Ok(bytes) => bytes,
@@ -147,12 +174,14 @@ impl Uplink {
             bytes,
             plain_length: length as u64,
         };
+        encoding
     }
 
     /// Waits for the request's turn, and then runs `exchange`. Returns `None` on a timeout.
     pub async fn send(
         &self,
         request: &ExportRequest,
+        encoding: UplinkEncoding,
         exchange: Pin<&mut impl Future<Output = UplinkResponse>>,
     ) -> Option<DeliveryVerdict> {
         let preceding: usize = request.preceding.iter().map(bytes::Bytes::len).sum();
@@ -165,7 +194,7 @@ impl Uplink {
             self.scheduler.start(bytes)
         } else {
             let response = timeout(self.timeout, exchange).await.ok()?;
-            return Some(self.negotiate(request, response));
+            return Some(self.negotiate(encoding, response));
         };
         let Some(response) = self.until_stalled(&turn, request.attempt, exchange).await else {
             turn.timed_out();
@@ -174,7 +203,7 @@ impl Uplink {
         if response.verdict.has_response() {
             turn.completed(preceding as u64 + request.frame.plain_length);
         }
-        Some(self.negotiate(request, response))
+        Some(self.negotiate(encoding, response))
     }
 
     /// Runs an exchange. With a Corten receiver, the timeout counts from the last progress.
@@ -203,45 +232,37 @@ impl Uplink {
     }
 
     /// Updates the kind of receiver from a response, and returns the request's verdict.
-    fn negotiate(&self, request: &ExportRequest, response: UplinkResponse) -> DeliveryVerdict {
+    fn negotiate(&self, encoding: UplinkEncoding, response: UplinkResponse) -> DeliveryVerdict {
         let UplinkResponse { verdict, features } = response;
         if !self.settings.negotiate {
             return verdict;
         }
-        let is_rejection = matches!(
-            verdict,
-            DeliveryVerdict::Refused(_)
-                | DeliveryVerdict::Pause { .. }
-                | DeliveryVerdict::Failed { .. }
-        );
-        let mut receiver = self.receiver();
-        match (features, *receiver) {
-            (Some(features), _) => {
+        match features {
+            Some(features) => {
                 self.progress.enable();
-                *receiver = ReceiverKind::Corten(features);
+                *self.receiver() = ReceiverKind::Corten(features);
             }
-            // The error may come from a proxy in front of the Corten, so retries keep their IDs.
-            (None, ReceiverKind::Corten(_)) if is_rejection => {
-                *receiver = ReceiverKind::Corten(ReceiverFeatures { zstd: false });
-            }
-            (None, _) if verdict.has_response() => *receiver = ReceiverKind::Other,
-            (None, _) => {}
+            // An error may come from a proxy in front of a Corten, so only a success is evidence.
+            None if verdict.reached_storage() => *self.receiver() = ReceiverKind::Other,
+            None => {}
         }
-        let was_upgraded = self.codec == Codec::Gzip && request.frame.codec == Codec::Zstd;
-        if was_upgraded
-            && !features.is_some_and(|features| features.zstd)
-            && matches!(
-                verdict,
-                DeliveryVerdict::Refused(_) | DeliveryVerdict::Pause { .. }
-            )
+        let is_unread = matches!(
+            verdict,
+            DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. }
+        );
+        if encoding == UplinkEncoding::Configured
+            || is_unread
+            || features.is_some_and(|features| features.zstd)
         {
-            let message = format!(
-                "receiver rejected a zstd request; retrying with gzip: {}",
-                verdict.message()
-            );
-            return DeliveryVerdict::retry(RetryCause::Busy, None, message);
+            return verdict;
         }
-        verdict
+        // Even a success is not trusted, because a lenient receiver may skip what it cannot parse.
+        *lock(&self.fallback_until) = Some(Instant::now() + FALLBACK_PERIOD);
+        let message = format!(
+            "receiver no longer advertises Corten's compression; falling back to {}",
+            self.codec
+        );
+        DeliveryVerdict::retry(RetryCause::Busy, None, message)
     }
 
     fn rank(&self, request: &ExportRequest) -> usize {
@@ -255,10 +276,10 @@ impl Uplink {
         rank.unwrap_or(signals.len()) + usize::from(is_ordinary) * (signals.len() + 1)
     }
 
-    fn zstd_level(&self) -> i32 {
+    fn columnar_level(&self) -> Option<i32> {
         let capacity = self.scheduler.estimate().capacity;
-        let level = ZSTD_LEVELS.iter().find(|(below, _)| capacity < *below);
-        level.map_or(ZSTD_LEVEL_FAST, |(_, level)| *level)
+        let level = COLUMNAR_LEVELS.iter().find(|(below, _)| capacity < *below);
+        level.map(|(_, level)| *level)
     }
 
     /// Other codecs are chosen to save CPU time, so they are kept.
@@ -270,6 +291,7 @@ impl Uplink {
     pub(super) fn uses_zstd(&self) -> bool {
         self.may_use_zstd()
             && *self.receiver() == ReceiverKind::Corten(ReceiverFeatures { zstd: true })
+            && lock(&self.fallback_until).is_none_or(|until| until <= Instant::now())
     }
 
     pub(super) fn is_corten(&self) -> bool {
@@ -301,6 +323,10 @@ impl Uplink {
     }
 
     fn receiver(&self) -> MutexGuard<'_, ReceiverKind> {
-        self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.receiver)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -15,7 +15,7 @@ static FEATURES_HEADER: HeaderName = HeaderName::from_static("corten-features");
 /// The features of a Corten receiver. All of them deduplicate by [`REQUEST_ID`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReceiverFeatures {
-    /// Whether it accepts zstd.
+    /// Whether it accepts zstd, including [columnar](crate::batch::columns) bodies.
     pub zstd: bool,
 }
 
@@ -24,7 +24,9 @@ impl ReceiverFeatures {
     pub fn parse(response: &HeaderMap) -> Option<Self> {
         let list = response.get(&FEATURES_HEADER)?.to_str().ok()?;
         let has = |feature: &str| list.split(',').any(|name| name.trim() == feature);
-        has("dedup").then(|| Self { zstd: has("zstd") })
+        has("dedup").then(|| Self {
+            zstd: has("zstd-columns"),
+        })
     }
 
     /// Adds the features to the response, if the request came from a Corten.
@@ -33,7 +35,11 @@ impl ReceiverFeatures {
         if agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Corten/"))
             || request.contains_key(&REQUEST_ID_HEADER)
         {
-            let list = if self.zstd { "dedup,zstd" } else { "dedup" };
+            let list = if self.zstd {
+                "dedup,zstd-columns"
+            } else {
+                "dedup"
+            };
             response.insert(&FEATURES_HEADER, HeaderValue::from_static(list));
         }
     }

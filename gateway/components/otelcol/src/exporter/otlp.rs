@@ -346,7 +346,7 @@ impl GrpcBackend {
                 };
             }
         };
-        self.uplink.prepare(&mut request, &mut headers).await;
+        let encoding = self.uplink.prepare(&mut request, &mut headers).await;
         let parts = request.preceding.iter().chain([&request.frame.bytes]);
         let call = OutgoingCall {
             path: path(signal),
@@ -364,7 +364,7 @@ impl GrpcBackend {
             };
             UplinkResponse { verdict, features }
         });
-        let verdict = self.uplink.send(&request, exchange).await;
+        let verdict = self.uplink.send(&request, encoding, exchange).await;
         verdict.unwrap_or_else(|| {
             DeliveryVerdict::no_response(&self.channel.timeout_error(self.timeout))
         })

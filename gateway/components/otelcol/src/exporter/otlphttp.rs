@@ -322,7 +322,7 @@ impl OtlpHttpBackend {
         {
             headers.insert(AUTHORIZATION, user.clone());
         }
-        self.uplink.prepare(&mut request, &mut headers).await;
+        let encoding = self.uplink.prepare(&mut request, &mut headers).await;
         request.frame = match self.form.of(signal, request.frame).await {
             Ok(frame) => frame,
             Err(verdict) => return verdict,
@@ -356,7 +356,7 @@ impl OtlpHttpBackend {
                 },
             }
         });
-        let verdict = self.uplink.send(&request, exchange).await;
+        let verdict = self.uplink.send(&request, encoding, exchange).await;
         verdict.unwrap_or_else(|| {
             DeliveryVerdict::no_response(&NoResponseError::timeout(&url, self.timeout))
         })

@@ -8,7 +8,7 @@ use common::tenant_admission;
 use engine::{
     batch::{
         Batch, BatchContext, Codec, CodecError, Consumer, MemoryBudget, OtlpFrame, OtlpPayload,
-        Payload, Refusal, Tenant,
+        Payload, Refusal, Tenant, columns,
     },
     delivery::{AcceptedBatch, Intake, in_own_buffer},
     graph::ComponentContext,
@@ -180,6 +180,11 @@ impl IncomingRequest {
             .map_err(|error| share.undo(&error))?;
         let mut plain = inflated.bytes;
         let translated = match form {
+            BodyFormat::Protobuf if codec == Codec::Zstd && columns::is_columnar(&plain) => {
+                let restored =
+                    columns::restore(&plain, plain_max, &mut |bytes| share.try_grow(bytes));
+                Some(complete(restored.map_err(|error| share.undo(&error))?))
+            }
             BodyFormat::Protobuf => None,
             BodyFormat::Json => Some(share.translate(plain.len(), |budget| {
                 Ok(json::translate(signal, &plain, budget)?)

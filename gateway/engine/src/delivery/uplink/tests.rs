@@ -41,11 +41,11 @@ async fn exchange(
     features: Option<ReceiverFeatures>,
 ) -> (Codec, DeliveryVerdict) {
     let mut request = request(Signal::Logs, "a");
-    uplink.prepare(&mut request, &mut HeaderMap::new()).await;
+    let encoding = uplink.prepare(&mut request, &mut HeaderMap::new()).await;
     let response = pin!(async { UplinkResponse { verdict, features } });
     (
         request.frame.codec,
-        uplink.send(&request, response).await.unwrap(),
+        uplink.send(&request, encoding, response).await.unwrap(),
     )
 }
 
@@ -103,7 +103,16 @@ async fn timeout_counts_from_the_last_progress_only_for_a_corten() {
             }
             std::future::pending::<UplinkResponse>().await
         });
-        assert_eq!(uplink.send(&request(Signal::Logs, "a"), upload).await, None);
+        assert_eq!(
+            uplink
+                .send(
+                    &request(Signal::Logs, "a"),
+                    UplinkEncoding::Configured,
+                    upload
+                )
+                .await,
+            None
+        );
         assert_eq!(start.elapsed().as_secs(), expected);
     }
 }
