@@ -41,12 +41,6 @@ const EXEMPT: &[&str] = &[
     "redaction/summary.rs SummaryLevel.Info",
     // It only describes the block.
     "process/matcher.rs MatchStage.pipeline_name",
-    // Every value gives the same data, because the client adapts to each broker.
-    "exporter/kafka.rs Arguments.allow_concurrency",
-    "exporter/kafka.rs Arguments.kafka_version",
-    "exporter/kafka.rs Arguments.protocol_version",
-    "receiver/kafka.rs Arguments.protocol_version",
-    "source/kafka.rs Arguments.version",
 ];
 
 /// An argument or a keyword.

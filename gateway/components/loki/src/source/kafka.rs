@@ -100,9 +100,11 @@ pub struct Arguments {
     /// Whether to use the record's timestamp instead of the time at which it is read.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
-    /// Kafka protocol version. There is no need to set it: the version is negotiated with each
-    /// broker.
-    #[attr(default = "2.2.1")]
+    /// Kafka protocol version.
+    #[attr(
+        default = "2.2.1",
+        unused = "the protocol version is negotiated with each broker"
+    )]
     version: String,
     /// Configures authentication with the brokers.
     #[block(default)]

@@ -6,8 +6,7 @@
 //!
 //! ```alloy
 //! otelcol.exporter.kafka "default" {
-//!     brokers          = ["localhost:9092"]
-//!     protocol_version = "2.1.0"
+//!     brokers = ["localhost:9092"]
 //! }
 //! ```
 
@@ -48,9 +47,11 @@ use super::{
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Required for compatibility with Alloy, but ignored: the protocol version is negotiated with
-    /// each broker.
-    #[attr]
+    /// Kafka protocol version.
+    #[attr(
+        default = "2.1.0",
+        unused = "the protocol version is negotiated with each broker"
+    )]
     protocol_version: String,
     /// Bootstrap brokers, as `host:port`.
     #[attr(default = vec!["localhost:9092".to_owned()])]

@@ -7,8 +7,7 @@
 //!
 //! ```alloy
 //! otelcol.receiver.kafka "default" {
-//!     brokers          = ["localhost:9092"]
-//!     protocol_version = "2.1.0"
+//!     brokers = ["localhost:9092"]
 //!
 //!     output {
 //!         logs    = [otelcol.exporter.otlphttp.default.input]
@@ -83,8 +82,11 @@ pub struct Arguments {
     /// Bootstrap brokers, as `host:port`. The other brokers are discovered through them.
     #[attr]
     brokers: Vec<String>,
-    /// Required for compatibility with Alloy. The protocol version is negotiated with each broker.
-    #[attr]
+    /// Kafka protocol version.
+    #[attr(
+        default = "2.1.0",
+        unused = "the protocol version is negotiated with each broker"
+    )]
     protocol_version: String,
     /// The client ID, which brokers use in logs and for quotas.
     #[attr(default = "otel-collector")]

@@ -55,8 +55,11 @@ pub struct Arguments {
         unused = "only existing topics are requested, so none is created"
     )]
     allow_auto_topic_creation: bool,
-    /// Has no effect: concurrent scrapes share one collection.
-    #[attr(default = true)]
+    /// Whether each concurrent scrape queries the brokers separately.
+    #[attr(
+        default = true,
+        unused = "concurrent scrapes always share one collection"
+    )]
     allow_concurrency: bool,
     /// Path to the CA certificates to verify brokers with. Defaults to the system's CAs.
     #[attr(file, default)]
@@ -98,8 +101,11 @@ pub struct Arguments {
     /// Bootstrap brokers, as `host:port`. The other brokers are discovered from them.
     #[attr(default)]
     kafka_uris: Vec<String>,
-    /// Has no effect: protocol versions are negotiated with each broker.
-    #[attr(default = "2.0.0")]
+    /// Kafka protocol version.
+    #[attr(
+        default = "2.0.0",
+        unused = "the protocol version is negotiated with each broker"
+    )]
     kafka_version: String,
     /// Path to the private key of the client certificate.
     #[attr(file, default)]
