@@ -413,3 +413,12 @@ fn try_a_change_compares_before_and_after() {
     assert_eq!(answer["found"][0]["line"], 3, "{answer}");
     assert!(answer["after"].is_null(), "{answer}");
 }
+
+#[cfg(feature = "kafka")]
+#[test]
+fn kafka_log_is_not_used() {
+    let (passing, _) = LEVELS.split_once("test \"bad\"").unwrap();
+    let text = format!("kafka_log {{ brokers = [\"127.0.0.1:1\"] }}\n{passing}");
+    let (code, output) = test_text(&text, &[]);
+    assert_eq!(code, Some(0), "{output}");
+}

@@ -2,7 +2,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use arc_swap::ArcSwapOption;
@@ -23,13 +26,21 @@ pub trait SharedLog: Send + Sync {
 #[derive(Debug, Default)]
 pub struct SharedLogSlot {
     log: ArcSwapOption<Weak<dyn SharedLog>>,
+    is_disabled: AtomicBool,
     shared_names: Mutex<HashMap<Arc<str>, Arc<str>>>,
 }
 
 impl SharedLogSlot {
     /// Uses a log until it is dropped or replaced.
     pub fn install(&self, log: Weak<dyn SharedLog>) {
-        self.log.store(Some(Arc::new(log)));
+        if !self.is_disabled.load(Ordering::Relaxed) {
+            self.log.store(Some(Arc::new(log)));
+        }
+    }
+
+    /// Ignores all logs, so that `corten test` cannot write to the log of a running tier.
+    pub(crate) fn disable(&self) {
+        self.is_disabled.store(true, Ordering::Relaxed);
     }
 
     /// The installed log.

@@ -141,6 +141,7 @@ impl Engine {
     #[must_use]
     pub fn with_test_mode(mut self, test_mode: TestMode) -> Self {
         self.rules.library = test_mode.library.clone();
+        self.services.shared_log().disable();
         self.test_mode = Some(test_mode);
         self
     }
