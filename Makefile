@@ -13,6 +13,7 @@
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make exporters     compares the embedded exporters with the originals; needs Go
 # make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
+# make lost-node     deletes the disks of gateways that use kafka_log, and kills brokers; also needs Prometheus
 # make kubernetes    a Kubernetes API server with RBAC; needs Go and Debian's etcd-server.
 #                    CHART=DIR runs the examples of Grafana's k8s-monitoring or alloy chart instead; needs root
 # make ui            every page of the web UI in Debian's Chromium; PICTURES=DIR saves screenshots
@@ -52,7 +53,7 @@ ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
 
-.PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
+.PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
 demo: tested
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
@@ -85,6 +86,9 @@ exporters: tested
 
 kafka: tested
 	gateway/tests/kafka/run $(TESTED)
+
+lost-node: tested
+	gateway/tests/kafka/run-log lost_node $(TESTED)
 
 kubernetes: tested
 	gateway/tests/kubernetes/run $(TESTED) $(CHART)

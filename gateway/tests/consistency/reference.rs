@@ -154,7 +154,7 @@ fn monitoring_page_and_mixin_match_the_metrics() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |path: &str| fs::read_to_string(root.join("..").join(path)).unwrap();
     let mut named = BTreeSet::new();
-    for folder in ["src", "engine/src", "components"] {
+    for folder in ["src", "engine/src", "kafka_log/src", "components"] {
         literals(&root.join(folder), &mut named);
     }
     let page = read("docs/operate/monitoring.md");

@@ -10,6 +10,8 @@ mod invalid_items;
 mod k8sattributes;
 #[cfg(feature = "kafka")]
 mod kafka;
+#[cfg(feature = "kafka")]
+mod kafka_log;
 mod kubernetes;
 mod process;
 mod pushed;

@@ -1,0 +1,109 @@
+//! Kafka as the log, on librdkafka's mock cluster. `make lost-node` covers all families on real
+//! brokers.
+
+use rdkafka::mocking::MockCluster;
+use serde_json::json;
+use test_support::{
+    ReceiverGateway, free_port,
+    loki::{Loki, ResponseMode},
+};
+
+fn config(address: &str, brokers: &str, settings: &str) -> String {
+    format!(
+        r#"kafka_log {{
+            brokers = ["{brokers}"]
+            topics = {{ "loki.write.out#main" = "lines" }}
+            manage_topics = false
+            max_message_size = "16KiB"
+            session_timeout = "6s"
+            window_size = "1KiB"
+            write_timeout = "30s"
+            {settings}
+        }}
+        loki.source.api "in" {{
+            http {{
+                listen_address = "127.0.0.1"
+                listen_port = PORT
+            }}
+            forward_to = [loki.write.out.receiver]
+        }}
+        loki.write "out" {{
+            endpoint {{
+                name = "main"
+                url = "http://{address}/loki/api/v1/push"
+                batch_wait = "20ms"
+                min_backoff_period = "50ms"
+                max_backoff_period = "100ms"
+            }}
+        }}"#
+    )
+}
+
+const JOBS: [&str; 4] = ["a", "b", "c", "d"];
+
+/// Pushes a line to each stream, and returns the status.
+async fn push(gateway: &ReceiverGateway, line: &str) -> u16 {
+    let streams = JOBS.map(|job| json!({ "stream": { "job": job }, "values": [["1", line]] }));
+    let headers = [
+        ("content-type", "application/json"),
+        ("x-scope-orgid", "team"),
+    ];
+    let body = json!({ "streams": streams }).to_string();
+    gateway
+        .post("/loki/api/v1/push", &headers, body)
+        .await
+        .0
+        .as_u16()
+}
+
+#[tokio::test]
+async fn backlog_survives_the_loss_of_the_disk() {
+    let (loki, address) = Loki::start().await;
+    let mock = MockCluster::new(2).unwrap();
+    mock.create_topic("lines", 3, 2).unwrap();
+    let config = config(&address, &mock.bootstrap_servers(), "");
+    let disks = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let lines = [
+        "first".to_owned(),
+        "large".repeat(10_000),
+        "last".to_owned(),
+    ];
+
+    loki.set(ResponseMode::Down);
+    let gateway = ReceiverGateway::start(disks[0].path(), &config, free_port()).await;
+    for line in &lines {
+        assert_eq!(push(&gateway, line).await, 204);
+    }
+    // The mock has received a request, so the node has copied lines to its WAL.
+    loki.until(|loki| !loki.lock().answers.is_empty()).await;
+    // Stopping commits every offset that the node considers safe.
+    gateway.end().await;
+
+    loki.set(ResponseMode::Well);
+    let _gateway = ReceiverGateway::start(disks[1].path(), &config, free_port()).await;
+    loki.until_lines(JOBS.len() * lines.len()).await;
+    for job in JOBS {
+        let entries = loki.stream("team", &format!("{{job={job:?}}}"));
+        assert!(entries.iter().map(|(_, line, _)| line).eq(&lines), "{job}");
+    }
+}
+
+#[tokio::test]
+async fn unreplicated_topic_causes_backpressure_or_fallback() {
+    let (loki, address) = Loki::start().await;
+    let mock = MockCluster::new(1).unwrap();
+    mock.create_topic("lines", 1, 1).unwrap();
+    for (settings, status, lines) in [("", 503, 0), ("on_unavailable = \"local_wal\"", 204, 4)] {
+        let disk = tempfile::tempdir().unwrap();
+        let config = config(&address, &mock.bootstrap_servers(), settings);
+        let gateway = ReceiverGateway::start(disk.path(), &config, free_port()).await;
+        let error = "the replication factor is 1, but must be at least 2";
+        assert!(
+            gateway
+                .says("/api/v0/web/components/kafka_log", error)
+                .await
+        );
+        assert_eq!(push(&gateway, "line").await, status);
+        loki.until_lines(lines).await;
+    }
+}
