@@ -38,3 +38,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="CortenQueueBehind", component="down"}', value: 1 }
           - { labels: '{alertname="CortenQueueFillingUp", component="paused"}', value: 1 }
+
+  - name: an old Kafka backlog fires one alert for the tier, and a leader election fires none
+    interval: 1m
+    input_series:
+      - { series: 'corten_kafka_log_expiring_messages{instance="a", topic="old"}', values: 7x10 }
+      - { series: 'corten_kafka_log_expiring_messages{instance="b", topic="old"}', values: 7x10 }
+      - { series: 'corten_kafka_log_expiring_messages{instance="a", topic="fresh"}', values: 0x10 }
+      - { series: 'corten_kafka_log_failed_items_total{instance="a", topic="down"}', values: 0+9x10 }
+      - { series: 'corten_kafka_log_failed_items_total{instance="a", topic="fresh"}', values: 0x3 9x6 }
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="CortenKafkaLogNearRetention", topic="old"}', value: 1 }
+          - { labels: '{alertname="CortenKafkaLogWritesFailing", topic="down"}', value: 1 }

@@ -111,3 +111,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has peers with a different configuration."
           runbook_url: docs/troubleshoot/runbooks.md#cortenclusterconfigmismatch
+      - alert: CortenKafkaLogNearRetention
+        expr: max without (instance, pod) (corten_kafka_log_expiring_messages) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Undelivered data in the Kafka topic {{ $labels.topic }} is older than half of its retention."
+          runbook_url: docs/troubleshoot/runbooks.md#cortenkafkalognearretention
+      - alert: CortenKafkaLogWritesFailing
+        expr: rate(corten_kafka_log_failed_items_total[2m]) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to the Kafka topic {{ $labels.topic }}."
+          runbook_url: docs/troubleshoot/runbooks.md#cortenkafkalogwritesfailing
