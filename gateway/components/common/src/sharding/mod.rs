@@ -99,7 +99,7 @@ impl LocalShard {
     /// of a cluster, so a target keeps its schedule when it moves.
     pub fn seed(&self) -> Vec<u8> {
         match &self.clustered {
-            Some((tier, _)) if tier.is_clustered() => tier.cluster().as_bytes().to_vec(),
+            Some((tier, _)) if tier.is_clustered() => tier.cluster_name().as_bytes().to_vec(),
             _ => hostname::get().unwrap_or_default().into_encoded_bytes(),
         }
     }
