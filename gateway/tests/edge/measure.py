@@ -48,7 +48,8 @@ def total(port: int, name: str, **labels: str) -> int:
 
 
 def received(outcome: str = "accepted", **labels: str) -> int:
-    return total(GATEWAY, "corten_ledger_items_total", component="otelcol.receiver.otlp.edges", outcome=outcome, **labels)
+    labels.update(component="otelcol.receiver.otlp.edges", outcome=outcome)
+    return sum(total(GATEWAY, "corten_ledger_items_total", tenant=tenant, **labels) for tenant in TENANTS)
 
 
 def compressed(signal: str, items: int) -> bytes:
@@ -95,12 +96,16 @@ def site(options: argparse.Namespace, kbits: int, loss: float = 0.01, block: str
         subprocess.run([EXAMPLE / "certificates.sh", f"IP:{REMOTE}"], cwd=work, check=True, capture_output=True)
         for name, port, extra in (("gateway", GATEWAY, ""), ("edge", EDGE, block)):
             config = (EXAMPLE / f"{name}.alloy").read_text().replace("\tclient {", extra + "\nclient {")
-            (work / f"{name}.alloy").write_text(config + 'logging { level = "warn" }\n')
+            (work / f"{name}.alloy").write_text(config + 'logging { level = "error" }\n')
             flags = [f"--storage.path={name}", f"--server.http.listen-addr=127.0.0.1:{port}"]
             command = [options.corten, "run", f"{name}.alloy", *flags]
             process = subprocess.Popen(command, cwd=work, env={"GATEWAY_ENDPOINT": f"{REMOTE}:{PORT}"})
             stack.callback(stack.enter_context(process).kill)
             wait(f"the {name} node to start", lambda port=port: call(port, "/-/ready"), 60)
+        # A destination can be paused only once it has a queue.
+        send("logs", compressed("logs", 1), "first")
+        drain()
+        link.packet_bytes.value = link.payload_bytes.value = 0
         call(GATEWAY, "/api/v0/queues/pause?component=otelcol.exporter.otlphttp.backend", b"")
         yield link
 
@@ -114,7 +119,7 @@ def measure_drain(options: argparse.Namespace) -> Results:
             items = queue_backlog(link.rate * options.seconds, options.signals)
             seconds = drain()
             used, resent = link.packet_bytes.value / link.rate / seconds, received("repeated") / items
-            stored = sum(received(tenant=tenant) for tenant in TENANTS)
+            stored = received()
             text = f"{used:.0%} of the link for {seconds:.0f} s, {resent:.1%} resent, {stored} of {items} items stored"
             yield used >= 0.85 and resent < 0.01 and stored == items, f"{kbits} kbit/s: {text}"
 
@@ -122,8 +127,6 @@ def measure_drain(options: argparse.Namespace) -> Results:
 def measure_size(options: argparse.Namespace) -> Results:
     """Compares TCP payload, including TLS and HTTP/2, with the gzipped bodies alone."""
     with site(options, 2000, loss=0) as link:
-        send("logs", compressed("logs", 1))
-        drain()
         # Items per request, requests, and the seconds between them. Without an interval they are a backlog.
         shapes = [(5, 100, 0.03), (5, 300, 0), (50, 100, 0), (512, 24, 0)]
         for signal, (items, requests, interval) in itertools.product(["logs", "traces", "metrics"], shapes):
@@ -183,7 +186,7 @@ def main() -> None:
     parser.add_argument("corten", type=os.path.abspath)
     parser.add_argument("--rows", nargs="+", choices=MEASUREMENTS, default=list(MEASUREMENTS))
     parser.add_argument("--kbits", nargs="+", type=int, default=[256, 2000, 100_000], help="link rates for drain")
-    parser.add_argument("--seconds", type=int, default=60, help="size of the backlog for drain, in time on the link")
+    parser.add_argument("--seconds", type=int, default=90, help="gzipped size of the backlog, in time on the link")
     parser.add_argument("--signals", nargs="+", choices=["logs", "traces", "metrics"], default=["logs", "traces"])
     parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()

@@ -1,6 +1,7 @@
 //! Sends telemetry to a backend with OTLP over gRPC.
 //!
 //! If the incoming and outgoing compression match, a request is forwarded without recompression.
+//! Requests to another Corten are merged and recompressed; see the `link` block.
 //!
 //! ```alloy
 //! otelcol.exporter.otlp "tempo" {

@@ -2,6 +2,7 @@
 //!
 //! If the incoming and outgoing compression match, a request is forwarded without recompression,
 //! unless `compression_params` sets a level.
+//! Requests to another Corten are merged and recompressed; see the `link` block.
 //!
 //! ```alloy
 //! otelcol.exporter.otlphttp "loki" {

@@ -32,7 +32,7 @@ pub struct SendingQueue {
     #[attr(default = true)]
     pub enabled: bool,
     /// Maximum number of concurrent requests. The actual concurrency adapts to the backend's
-    /// responses.
+    /// responses. With the default value, a distant Corten receiver gets up to 40.
     #[attr(default = 10)]
     pub num_consumers: u64,
     /// Capacity of the queue per signal and tenant, in the unit set by `sizer`. When the queue is
