@@ -1,0 +1,368 @@
+//! Sends data to the first priority level whose exporters are delivering.
+//!
+//! An exporter has failed when it has queued data and delivers none for `failure_timeout`. This is
+//! decided for each signal and tenant. See
+//! [Routing and failover](../process/routing-and-failover.md).
+//!
+//! ```alloy
+//! otelcol.connector.failover "default" {
+//!     backlog = "move"
+//!
+//!     priority_level {
+//!         traces = [otelcol.exporter.otlp.primary.input]
+//!     }
+//!
+//!     priority_level {
+//!         traces = [otelcol.exporter.otlp.secondary.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "primary" {
+//!     client {
+//!         endpoint = "tempo-a:4317"
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "secondary" {
+//!     client {
+//!         endpoint = "tempo-b:4317"
+//!     }
+//! }
+//! ```
+
+mod progress;
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use common::{ArgumentError, component_metrics};
+use engine::{
+    batch::{Batch, ConsumeFuture, Consumer, QueueKey, Refusal, StagedWrites},
+    delivery::{QueueAdmin, QueueContents, QueueOperation, QueueSelector, exporter_type},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
+};
+use otelcol::{OutputBlock, output::SignalRouter};
+use protos::Signal;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::progress::QueueProgress;
+use crate::queued::Exports;
+
+/// Queues are checked four times per `failure_timeout`, and at least this often.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
+
+const FAILURE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+/// The exporters that have no single queue of OTLP.
+const IMMOVABLE: [&str; 5] = [
+    "debug",
+    "loadbalancing",
+    "loki",
+    "prometheus",
+    "prometheus_pull",
+];
+
+/// Arguments of `otelcol.connector.failover`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub(crate) struct Arguments {
+    /// What happens to the queue of a failed exporter: `wait` keeps it until the backend recovers,
+    /// and `move` transfers it to the active level.
+    #[attr(default = "wait")]
+    backlog: BacklogPolicy,
+    /// How long an exporter may deliver nothing before it has failed. It must be longer than the
+    /// exporter's batch timeout.
+    #[attr(default = "30s")]
+    failure_timeout: Duration,
+    /// How often a failed exporter without queued data gets one request, to test its backend.
+    #[attr(default = "10m")]
+    retry_interval: Duration,
+    /// The levels, with the preferred one first. A level applies to the signals that it lists.
+    #[block(name = "priority_level", min = 1)]
+    levels: Vec<OutputBlock>,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum BacklogPolicy {
+    Wait,
+    Move,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.failure_timeout < FAILURE_TIMEOUT_MIN {
+            return Err(ArgumentError::new(
+                "failure_timeout",
+                "must be at least \"100ms\"",
+            ));
+        }
+        if self.retry_interval.is_zero() {
+            return Err(ArgumentError::new(
+                "retry_interval",
+                "must be greater than 0",
+            ));
+        }
+        let is_movable = |handle: &ConsumerHandle| {
+            let name = handle.0.id().rsplit('/').next().unwrap_or_default();
+            let kind = name
+                .strip_prefix("otelcol.exporter.")
+                .and_then(|rest| rest.split('.').next());
+            kind.is_some_and(|kind| !IMMOVABLE.contains(&kind))
+        };
+        let mut outputs = Signal::ALL
+            .into_iter()
+            .flat_map(|signal| self.outputs(signal));
+        if self.backlog == BacklogPolicy::Move
+            && !outputs.all(|handles| handles.len() <= 1 && handles.iter().all(is_movable))
+        {
+            let message = "can be \"move\" only if each priority_level sends each signal directly to one otelcol.exporter with its own queue; put processors before this component";
+            return Err(ArgumentError::new("backlog", message));
+        }
+        Ok(())
+    }
+
+    /// The consumers of a signal at each level.
+    fn outputs(&self, signal: Signal) -> impl Iterator<Item = &Vec<ConsumerHandle>> {
+        self.levels.iter().map(move |level| match signal {
+            Signal::Logs => &level.logs,
+            Signal::Metrics => &level.metrics,
+            Signal::Traces => &level.traces,
+        })
+    }
+}
+
+#[derive(Default)]
+struct FailoverState {
+    /// The destinations that the levels lead to. Those behind processors are learned from the data.
+    destinations: HashSet<String>,
+    /// The queues that have data or have failed, by destination.
+    queues: HashMap<(String, QueueKey), QueueProgress>,
+    /// When an exporter without a queue last failed, by level.
+    refusals: HashMap<(usize, QueueKey), Instant>,
+}
+
+/// The `otelcol.connector.failover` component.
+pub(crate) struct Component {
+    arguments: Arguments,
+    levels: Vec<SignalRouter>,
+    state: Mutex<FailoverState>,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let handles = Signal::ALL
+            .into_iter()
+            .flat_map(|signal| arguments.outputs(signal))
+            .flatten();
+        let ids = handles.map(|handle| handle.0.id().to_string());
+        let state = FailoverState {
+            destinations: ids.filter(|id| exporter_type(id).is_some()).collect(),
+            ..FailoverState::default()
+        };
+        Ok(Self {
+            levels: arguments
+                .levels
+                .iter()
+                .map(|level| level.outputs(&ctx))
+                .collect(),
+            state: Mutex::new(state),
+            arguments,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {
+            input: ConsumerHandle(self.ctx.input()),
+        }
+    }
+
+    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
+        Some(self.clone())
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        stop.run_until_cancelled(self.monitor()).await;
+        Ok(())
+    }
+}
+
+impl Consumer for Component {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(self.route(batch))
+    }
+}
+
+impl Component {
+    fn state(&self) -> MutexGuard<'_, FailoverState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stages the batch at each level in turn. Staged writes name the queues that a level leads to,
+    /// and have no effect unless they are returned.
+    async fn route(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+        let signal = batch.payload.otlp()?.signal();
+        let key = QueueKey {
+            signal: batch.signal(),
+            tenant: batch.context.tenant.clone(),
+        };
+        let (mut first_queued, mut refusal, mut skipped) = (None, None, Vec::new());
+        for (index, level) in self.levels.iter().enumerate() {
+            if level.of(signal).is_empty() {
+                continue;
+            }
+            let slot = (index, key.clone());
+            if self.state().refusals.contains_key(&slot) {
+                skipped.push(slot);
+                continue;
+            }
+            match level.consume(batch.clone()).await {
+                Ok(staged) if self.admits(&staged) => return Ok(staged),
+                Ok(_) => first_queued = first_queued.or(Some(level)),
+                Err(error) if error.reason == "backend_unavailable" => {
+                    tracing::warn!(component = %self.ctx.id(), level = index, %signal, "failing over: {error}");
+                    self.state().refusals.insert(slot, Instant::now());
+                    refusal = Some(error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // Every level has failed. A queue still keeps the data safe.
+        if let Some(level) = first_queued {
+            return level.consume(batch).await;
+        }
+        for slot in skipped {
+            match self.levels[slot.0].consume(batch.clone()).await {
+                Ok(staged) => {
+                    self.state().refusals.remove(&slot);
+                    return Ok(staged);
+                }
+                Err(error) => refusal = Some(error),
+            }
+        }
+        match refusal {
+            Some(refusal) => Err(refusal),
+            // No level lists the signal, so this counts the items as `no_output`.
+            None => self.levels[0].consume(batch).await,
+        }
+    }
+
+    /// Whether every queue of these writes works or is due for a test.
+    fn admits(&self, staged: &StagedWrites) -> bool {
+        let (mut state, now) = (self.state(), Instant::now());
+        let queues = staged
+            .appends
+            .iter()
+            .filter_map(|(queue, _)| QueueKey::parse(queue.name()));
+        let queues: Vec<_> = queues
+            .filter(|(destination, _)| exporter_type(destination).is_some())
+            .map(|(destination, key)| (destination.to_owned(), key))
+            .collect();
+        let mut known = queues.iter().filter_map(|queue| state.queues.get(queue));
+        if !known.all(|progress| progress.admits(now, self.arguments.retry_interval)) {
+            return false;
+        }
+        for queue in queues {
+            if let Some(progress) = state.queues.get_mut(&queue) {
+                progress.record_request(now);
+            }
+            state.destinations.insert(queue.0);
+        }
+        true
+    }
+
+    async fn monitor(&self) {
+        let help = "Number of failed combinations of exporter, signal and tenant";
+        let failed = component_metrics::gauge(&self.ctx, "corten_failover_failed_outputs", help);
+        let admin = QueueAdmin::new(self.ctx.services());
+        loop {
+            let stalled = self.observe(admin.list(&QueueSelector::default()));
+            failed.set(self.failed_outputs() as i64);
+            let mut health = Health::healthy("monitoring exporters");
+            for queue in stalled {
+                let Some(to) = self.move_target(&queue) else {
+                    continue;
+                };
+                let selector = QueueSelector {
+                    component: Some(queue.destination.clone()),
+                    signal: Some(queue.key.signal),
+                    tenant: Some(queue.key.tenant.to_string()),
+                };
+                if let Err(error) = admin.apply(&selector, &QueueOperation::Move { to }).await {
+                    health = Health::unhealthy(format!(
+                        "failed to move the backlog of {}: {error}",
+                        queue.destination
+                    ));
+                }
+            }
+            self.ctx.report(health);
+            sleep(CHECK_INTERVAL_MAX.min(self.arguments.failure_timeout / 4)).await;
+        }
+    }
+
+    fn failed_outputs(&self) -> usize {
+        let state = self.state();
+        state.refusals.len()
+            + state
+                .queues
+                .values()
+                .filter(|queue| queue.has_failed())
+                .count()
+    }
+
+    /// Updates the state from the node's queues, and returns those whose data is stalled.
+    fn observe(&self, mut queues: Vec<QueueContents>) -> Vec<QueueContents> {
+        let (mut state, now) = (self.state(), Instant::now());
+        state
+            .refusals
+            .retain(|_, since| now - *since < self.arguments.retry_interval);
+        let mut previous = std::mem::take(&mut state.queues);
+        queues.retain(|queue| state.destinations.contains(&queue.destination));
+        queues.retain(|QueueContents { destination, key, stats, .. }| {
+            let id = (destination.clone(), key.clone());
+            let mut progress = previous.remove(&id).unwrap_or_default();
+            let had_failed = progress.has_failed();
+            let is_stalled = progress.observe(stats.items, stats.delivered, now, self.arguments.failure_timeout);
+            let (component, QueueKey { signal, tenant }) = (self.ctx.id(), key);
+            match (had_failed, progress.has_failed()) {
+                (false, true) => tracing::warn!(%component, %destination, %signal, %tenant, "exporter is not delivering; failing over"),
+                (true, false) => tracing::info!(%component, %destination, %signal, %tenant, "exporter recovered; failing back"),
+                _ => {}
+            }
+            if stats.items > 0 || progress.has_failed() {
+                state.queues.insert(id, progress);
+            }
+            is_stalled
+        });
+        queues
+    }
+
+    /// The exporter that receives the backlog of a stalled queue.
+    fn move_target(&self, queue: &QueueContents) -> Option<String> {
+        let handles = self.arguments.outputs(queue.key.signal.otlp()?).flatten();
+        let exporters: Vec<String> = handles.map(|handle| handle.0.id().to_string()).collect();
+        if self.arguments.backlog == BacklogPolicy::Wait || !exporters.contains(&queue.destination)
+        {
+            return None;
+        }
+        let (state, now) = (self.state(), Instant::now());
+        // If all others have failed too, the backlog itself tests them, because no request may arrive.
+        [Duration::MAX, self.arguments.retry_interval]
+            .into_iter()
+            .find_map(|interval| {
+                let admits = |exporter: &&String| {
+                    let progress = state.queues.get(&((*exporter).clone(), queue.key.clone()));
+                    progress.is_none_or(|progress| progress.admits(now, interval))
+                };
+                exporters.iter().find(admits).cloned()
+            })
+    }
+}

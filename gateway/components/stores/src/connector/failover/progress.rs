@@ -1,0 +1,88 @@
+//! Decides from a queue's counters whether its exporter has failed.
+//!
+//! Counters cover every cause, including a backend that hangs and a missing certificate file.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+#[derive(Default)]
+pub(super) struct QueueProgress {
+    delivered: u64,
+    /// Since when the queue has had data without delivering any.
+    waiting_since: Option<Instant>,
+    /// When the exporter was last seen stalled or was last tested, unless it has delivered since.
+    failed_at: Option<Instant>,
+}
+
+impl QueueProgress {
+    /// Records the counters, and returns whether the pending items have been stalled for `timeout`.
+    pub(super) fn observe(
+        &mut self,
+        pending: u64,
+        delivered: u64,
+        now: Instant,
+        timeout: Duration,
+    ) -> bool {
+        if std::mem::replace(&mut self.delivered, delivered) < delivered {
+            (self.waiting_since, self.failed_at) = (None, None);
+        }
+        self.waiting_since = (pending > 0).then_some(self.waiting_since.unwrap_or(now));
+        let is_stalled = self
+            .waiting_since
+            .is_some_and(|since| now - since >= timeout);
+        if is_stalled {
+            self.failed_at = Some(now);
+        }
+        is_stalled
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failed_at.is_some()
+    }
+
+    /// Whether the queue may get a request. A failed exporter with queued data needs no test,
+    /// because it retries that data.
+    pub(super) fn admits(&self, now: Instant, retry_interval: Duration) -> bool {
+        self.failed_at
+            .is_none_or(|since| self.waiting_since.is_none() && now - since >= retry_interval)
+    }
+
+    pub(super) fn record_request(&mut self, now: Instant) {
+        self.failed_at = self.failed_at.and(Some(now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    const RETRY: Duration = Duration::from_secs(600);
+
+    #[test]
+    fn slow_or_idle_exporter_has_not_failed() {
+        let (mut progress, start) = (QueueProgress::default(), Instant::now());
+        for (step, (pending, delivered)) in
+            (0_u32..).zip([(900, 0), (950, 1), (0, 951), (0, 951), (5, 951)])
+        {
+            assert!(!progress.observe(pending, delivered, start + TIMEOUT * step, TIMEOUT));
+        }
+    }
+
+    #[test]
+    fn failed_exporter_gets_one_test_request_once_its_queue_is_empty() {
+        let (mut progress, start) = (QueueProgress::default(), Instant::now());
+        let (failed, due) = (start + TIMEOUT, start + TIMEOUT + RETRY);
+        assert!(!progress.observe(5, 7, start, TIMEOUT));
+        assert!(progress.observe(5, 7, failed, TIMEOUT));
+        assert!(!progress.admits(due, RETRY));
+        progress.observe(0, 7, failed, TIMEOUT);
+        assert!(!progress.admits(failed, RETRY) && progress.admits(due, RETRY));
+        progress.record_request(due);
+        assert!(!progress.admits(due, RETRY));
+        assert!(!progress.observe(1, 7, due, TIMEOUT) && progress.has_failed());
+        progress.observe(0, 8, due, TIMEOUT);
+        assert!(!progress.has_failed());
+    }
+}

@@ -1,0 +1,3 @@
+//! The `otelcol.connector.*` components.
+
+pub(crate) mod failover;

@@ -1,0 +1,353 @@
+//! Archives telemetry as objects in Amazon S3 or a compatible service.
+//!
+//! Each batch becomes the object `PREFIX/PARTITION/SIGNAL_ID.FORMAT`. The partition is the time at
+//! which Corten accepted the batch's oldest data, so an outage does not change it. By default, a
+//! batch waits up to 5 seconds for more data. Credentials are looked up as in the AWS SDKs.
+//!
+//! This component is tested against moto, but not against Amazon S3.
+//!
+//! ```alloy
+//! otelcol.exporter.awss3 "default" {
+//!     s3_uploader {
+//!         region      = "eu-west-1"
+//!         s3_bucket   = "telemetry"
+//!         s3_prefix   = "archive"
+//!         compression = "gzip"
+//!     }
+//! }
+//! ```
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::clock;
+use engine::{
+    batch::{Codec, MemoryBudget, MergeSettings, offload},
+    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture},
+    graph::{ComponentContext, ComponentError},
+};
+use http::{HeaderMap, HeaderValue, Method, Uri, header::CONTENT_ENCODING};
+use jiff::Timestamp;
+use otelcol::exporter::blocks::limit;
+use protos::{LogRecord, Signal};
+use uuid::Uuid;
+
+use crate::{
+    http_client::{check_request_status, header_value, http_request},
+    item::working_memory,
+    outcomes::{AttemptOutcomes, busy},
+    partition::{by_resource, otlp_json, string_attribute},
+    queued::{DeliveryBlocks, ExporterArguments},
+    s3::{ArchiveArguments, S3Archive, is_bucket_name},
+};
+
+/// S3's limit.
+const KEY_BYTES_MAX: usize = 1024;
+
+/// Arguments of `otelcol.exporter.awss3`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(crate) struct Arguments {
+    /// Timeout of each upload; `"0s"` disables it.
+    #[attr(default = "5s")]
+    timeout: Duration,
+    /// The bucket and the names of objects.
+    #[block]
+    s3_uploader: UploaderBlock,
+    /// The format of objects.
+    #[block(default)]
+    marshaler: MarshalerBlock,
+    /// Resource attributes that select the bucket and the prefix.
+    #[block(default)]
+    resource_attrs_to_s3: LocationAttributes,
+    #[squash]
+    delivery: DeliveryBlocks,
+}
+
+/// The bucket and the names of objects.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+struct UploaderBlock {
+    #[squash]
+    archive: ArchiveArguments,
+    /// A directory that precedes the prefix, even if an attribute selects that.
+    #[attr(default)]
+    s3_base_prefix: String,
+    /// The canned ACL of objects.
+    #[attr(default = "private")]
+    acl: String,
+    /// The storage class of objects.
+    #[attr(default = "STANDARD")]
+    storage_class: String,
+    /// Compression of objects: `none`, `gzip` or `zstd`.
+    #[attr(default = "none")]
+    compression: ObjectCompression,
+    /// Whether to use HTTP instead of HTTPS, unless `endpoint` has a scheme.
+    #[attr(default = false)]
+    disable_ssl: bool,
+    /// The ID in object names: `uuidv7`, or empty for a random number.
+    #[attr(default = "")]
+    unique_key_func_name: ObjectIdFormat,
+    /// The retry strategy of the AWS SDK.
+    #[attr(default = "standard", unused = "retry_on_failure configures retries")]
+    retry_mode: String,
+    /// Maximum number of attempts in the AWS SDK.
+    #[attr(default = 3, unused = "retry_on_failure configures retries")]
+    retry_max_attempts: u64,
+    /// Maximum backoff in the AWS SDK.
+    #[attr(default = "20s", unused = "retry_on_failure configures retries")]
+    retry_max_backoff: Duration,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum ObjectCompression {
+    None,
+    Gzip,
+    Zstd,
+}
+
+impl ObjectCompression {
+    fn codec_and_extension(self) -> (Codec, &'static str) {
+        match self {
+            Self::None => (Codec::Identity, ""),
+            Self::Gzip => (Codec::Gzip, ".gz"),
+            Self::Zstd => (Codec::Zstd, ".zst"),
+        }
+    }
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum ObjectIdFormat {
+    #[keyword("")]
+    Number,
+    #[keyword("uuidv7")]
+    Uuid,
+}
+
+/// The format of objects.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+struct MarshalerBlock {
+    /// `otlp_json`, `otlp_proto`, or `body` for the body of each log record on its own line.
+    #[attr(name = "type", default = "otlp_json")]
+    format: ObjectFormat,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum ObjectFormat {
+    OtlpJson,
+    OtlpProto,
+    Body,
+}
+
+impl ObjectFormat {
+    fn extension(self) -> &'static str {
+        match self {
+            Self::OtlpJson => "json",
+            Self::OtlpProto => "binpb",
+            Self::Body => "txt",
+        }
+    }
+
+    fn encode(self, signal: Signal, request: Vec<u8>) -> Result<Vec<u8>, DeliveryVerdict> {
+        match self {
+            Self::OtlpJson => otlp_json(signal, &request),
+            Self::OtlpProto => Ok(request),
+            Self::Body if signal == Signal::Logs => {
+                let mut lines = Vec::new();
+                let scopes = protos::resources(&request).flat_map(|resource| resource.scopes());
+                for record in scopes.flat_map(|scope| scope.entries()) {
+                    lines.extend_from_slice(LogRecord::new(record).body().to_text().as_bytes());
+                    lines.push(b'\n');
+                }
+                Ok(lines)
+            }
+            Self::Body => Err(DeliveryVerdict::refused(
+                "unsupported",
+                "marshaler \"body\" supports only logs",
+            )),
+        }
+    }
+}
+
+/// Resource attributes that override the location in `s3_uploader`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+struct LocationAttributes {
+    /// The attribute with the bucket.
+    #[attr(default)]
+    s3_bucket: String,
+    /// The attribute with the prefix.
+    #[attr(default)]
+    s3_prefix: String,
+}
+
+impl ExporterArguments for Arguments {
+    type Backend = S3Backend;
+
+    const COLLECTOR_TYPE: &'static str = "awss3";
+
+    /// S3 charges for each upload.
+    const BATCHING: Option<MergeSettings> = Some(MergeSettings {
+        items: u64::MAX,
+        items_max: 0,
+        wait_milliseconds: 5000,
+    });
+
+    fn delivery(&self) -> &DeliveryBlocks {
+        &self.delivery
+    }
+
+    fn signals(&self) -> &'static [Signal] {
+        if self.marshaler.format == ObjectFormat::Body {
+            &[Signal::Logs]
+        } else {
+            &Signal::ALL
+        }
+    }
+
+    fn backend(&self, ctx: &ComponentContext) -> Result<S3Backend, ComponentError> {
+        let (uploader, mut headers) = (&self.s3_uploader, HeaderMap::new());
+        // Sending a default would need more permissions, and not every service supports these.
+        for (header, argument, value, default) in [
+            ("x-amz-acl", "acl", &uploader.acl, "private"),
+            (
+                "x-amz-storage-class",
+                "storage_class",
+                &uploader.storage_class,
+                "STANDARD",
+            ),
+        ] {
+            if !value.is_empty() && value != default {
+                headers.insert(header, header_value(argument, value)?);
+            }
+        }
+        if let Some(name) = uploader
+            .compression
+            .codec_and_extension()
+            .0
+            .content_encoding()
+        {
+            headers.insert(CONTENT_ENCODING, HeaderValue::from_static(name));
+        }
+        Ok(S3Backend {
+            archive: S3Archive::new(&uploader.archive, uploader.disable_ssl)?,
+            arguments: self.clone(),
+            budget: ctx.services().memory().clone(),
+            headers,
+        })
+    }
+}
+
+pub(crate) struct S3Backend {
+    arguments: Arguments,
+    archive: S3Archive,
+    headers: HeaderMap,
+    budget: MemoryBudget,
+}
+
+impl S3Backend {
+    async fn attempt(&self, request: ExportRequest) -> Result<DeliveryVerdict, DeliveryVerdict> {
+        let (signal, keys) = (request.otlp()?, &self.arguments.resource_attrs_to_s3);
+        let mut memory = working_memory(&self.budget, &request);
+        let groups = by_resource(signal, &request.frame.bytes, &mut memory, |resource| {
+            (
+                string_attribute(resource, &keys.s3_bucket),
+                string_attribute(resource, &keys.s3_prefix),
+            )
+        })?;
+        let time = Timestamp::try_from(request.accepted_at).unwrap_or_else(|_| clock::timestamp());
+        let (mut outcomes, mut groups) = (AttemptOutcomes::default(), groups.into_iter());
+        while let Some(((bucket, prefix), group)) = groups.next() {
+            let Some(url) = self.new_object(bucket.as_ref(), prefix.as_ref(), signal, time) else {
+                for item in group.items {
+                    outcomes.reject(
+                        item,
+                        "invalid",
+                        Some("the bucket name is invalid, or the key is longer than 1024 bytes"),
+                    );
+                }
+                continue;
+            };
+            if let Err(verdict) = self.upload(url, signal, group.body).await {
+                let unsent = groups.flat_map(|(_, group)| group.items);
+                outcomes.fail(group.items.into_iter().chain(unsent), verdict);
+                break;
+            }
+        }
+        Ok(outcomes.into_verdict(request.items))
+    }
+
+    fn new_object(
+        &self,
+        bucket: Option<&String>,
+        prefix: Option<&String>,
+        signal: Signal,
+        time: Timestamp,
+    ) -> Option<Uri> {
+        let uploader = &self.arguments.s3_uploader;
+        let bucket = bucket.unwrap_or(&uploader.archive.s3_bucket);
+        let directory = format!(
+            "{}/{}",
+            uploader.s3_base_prefix,
+            prefix.unwrap_or(&uploader.archive.s3_prefix)
+        );
+        let id = match uploader.unique_key_func_name {
+            ObjectIdFormat::Number => Uuid::new_v4().as_u64_pair().1.to_string(),
+            ObjectIdFormat::Uuid => Uuid::now_v7().to_string(),
+        };
+        let (format, (_, compression)) = (
+            self.arguments.marshaler.format.extension(),
+            uploader.compression.codec_and_extension(),
+        );
+        let key = format!(
+            "{}{signal}_{id}.{format}{compression}",
+            self.archive.key_prefix(&directory, time)
+        );
+        let is_valid = is_bucket_name(bucket) && key.len() <= KEY_BYTES_MAX;
+        self.archive
+            .url(bucket, &key, &[])
+            .ok()
+            .filter(|_| is_valid)
+    }
+
+    async fn upload(
+        &self,
+        url: Uri,
+        signal: Signal,
+        request: Vec<u8>,
+    ) -> Result<(), DeliveryVerdict> {
+        let format = self.arguments.marshaler.format;
+        let (codec, _) = self.arguments.s3_uploader.compression.codec_and_extension();
+        let encoded = offload(request.len(), move || {
+            format
+                .encode(signal, request)
+                .map(|plain| codec.compress(&plain))
+        });
+        let body: Bytes = encoded.await.map_err(busy)??;
+        let mut covered = Vec::new();
+        for (name, value) in &self.headers {
+            covered.push((name.as_str(), value.to_str().unwrap_or_default()));
+        }
+        let signature = self.archive.signer.sign_put(&url, &covered, &body).await;
+        let mut headers = signature.map_err(|message| DeliveryVerdict::Unready { message })?;
+        headers.extend(self.headers.clone());
+        let request = http_request(Method::PUT, url, headers, body);
+        let response = self
+            .archive
+            .client
+            .send(request, limit(self.arguments.timeout))
+            .await;
+        check_request_status(&response.map_err(|error| DeliveryVerdict::no_response(&error))?)
+    }
+}
+
+impl Destination for S3Backend {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
+        Box::pin(async move {
+            self.attempt(request)
+                .await
+                .unwrap_or_else(|verdict| verdict)
+        })
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        Some(limit(self.arguments.timeout))
+    }
+}

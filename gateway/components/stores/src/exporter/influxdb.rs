@@ -1,0 +1,216 @@
+//! Writes metrics, logs and traces to InfluxDB with the line protocol.
+//!
+//! Logs and span events go to the measurement `logs`, spans to `spans`, and links to `span-links`.
+//! InfluxDB keeps one point for each set of tags and timestamp. Retries therefore create no
+//! duplicates, but log records with the same tags and timestamp overwrite each other.
+//!
+//! Exponential histograms become dead letters, NaN and infinite values are dropped as `no_value`, and
+//! exemplars are not written.
+//!
+//! The v1 API is tested against InfluxDB 1.6, and the v2 API only against Corten's receiver.
+//!
+//! ```alloy
+//! otelcol.exporter.influxdb "default" {
+//!     org    = "example"
+//!     bucket = "telemetry"
+//!     token  = sys.env("TOKEN")
+//!
+//!     client {
+//!         endpoint = "http://influxdb:8086"
+//!     }
+//! }
+//! ```
+
+mod line;
+mod schema;
+
+use std::time::Duration;
+
+use common::ArgumentError;
+use engine::{
+    delivery::DeliveryVerdict,
+    graph::{ComponentContext, ComponentError},
+};
+use otelcol::exporter::otlphttp::HttpClientBlock;
+use protos::Signal;
+use syntax::Secret;
+
+use crate::{
+    http_client::{PostClient, check_status, context_keys, parse_url},
+    item::{ItemContext, OtlpItem},
+    outcomes::AttemptOutcomes,
+    queued::{DeliveryBlocks, ExporterArguments},
+    records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+};
+
+/// Arguments of `otelcol.exporter.influxdb`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub(crate) struct Arguments {
+    /// The organisation that owns the bucket.
+    #[attr(default)]
+    org: String,
+    /// The bucket to write to.
+    #[attr(default)]
+    bucket: String,
+    /// The API token.
+    #[attr]
+    token: Option<Secret>,
+    /// `telegraf-prometheus-v1` has a measurement for each metric. `telegraf-prometheus-v2` has a
+    /// field for each metric in the measurement `prometheus`.
+    #[attr(default = "telegraf-prometheus-v1")]
+    metrics_schema: MetricsSchema,
+    /// The attributes that become tags of log records.
+    #[attr(default = ["service.name"])]
+    log_record_dimensions: Vec<String>,
+    /// The attributes that become tags of spans.
+    #[attr(default = ["service.name", "span.name"])]
+    span_dimensions: Vec<String>,
+    /// Maximum uncompressed bytes of a request.
+    #[attr(default = 10000000)]
+    payload_max_bytes: u32,
+    /// Maximum number of lines in a request.
+    #[attr(default = 10000)]
+    payload_max_lines: u32,
+    /// The connection to InfluxDB. The path of its `endpoint` defaults to that of the write API.
+    #[block]
+    client: HttpClientBlock,
+    /// The API of InfluxDB 1.
+    #[block(default)]
+    v1_compatibility: V1Block,
+    #[squash]
+    delivery: DeliveryBlocks,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum MetricsSchema {
+    #[keyword("telegraf-prometheus-v1")]
+    MeasurementPerMetric,
+    #[keyword("telegraf-prometheus-v2")]
+    FieldPerMetric,
+}
+
+/// The API of InfluxDB 1.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+struct V1Block {
+    /// Whether to use this API, with `db` instead of `org` and `bucket`.
+    #[attr(default = false)]
+    enabled: bool,
+    /// The database to write to.
+    #[attr(default)]
+    db: String,
+    /// The user name for basic authentication.
+    #[attr(default)]
+    username: String,
+    /// The password for basic authentication.
+    #[attr]
+    password: Option<Secret>,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.v1_compatibility.enabled && self.v1_compatibility.db.is_empty() {
+            return Err(ArgumentError::new("v1_compatibility", "requires db"));
+        }
+        for (argument, value) in [
+            ("payload_max_bytes", self.payload_max_bytes),
+            ("payload_max_lines", self.payload_max_lines),
+        ] {
+            if value == 0 {
+                return Err(ArgumentError::new(argument, "must be greater than 0"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ExporterArguments for Arguments {
+    type Backend = RecordBackend<InfluxStore>;
+
+    const COLLECTOR_TYPE: &'static str = "influxdb";
+
+    fn delivery(&self) -> &DeliveryBlocks {
+        &self.delivery
+    }
+
+    fn context_keys(&self) -> Vec<String> {
+        context_keys(&self.client)
+    }
+
+    fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
+        let v1 = &self.v1_compatibility;
+        let (path, query) = if v1.enabled {
+            ("/write", vec![("db", &v1.db)])
+        } else {
+            (
+                "/api/v2/write",
+                vec![("org", &self.org), ("bucket", &self.bucket)],
+            )
+        };
+        let mut url = parse_url("client.endpoint", &self.client.endpoint, path)?;
+        url.query_pairs_mut().extend_pairs(query);
+        let mut client = PostClient::new(&self.client, &[url], "text/plain; charset=utf-8")?;
+        client.authorize("token", "Token", self.token.as_ref())?;
+        if v1.enabled {
+            client.authorize_user(&v1.username, v1.password.as_ref())?;
+        }
+        let store = InfluxStore {
+            client,
+            metrics_schema: self.metrics_schema,
+            log_dimensions: self.log_record_dimensions.clone(),
+            span_dimensions: self.span_dimensions.clone(),
+            limits: (
+                self.payload_max_bytes as usize,
+                self.payload_max_lines as usize,
+            ),
+        };
+        Ok(RecordBackend::new(store, ctx))
+    }
+}
+
+pub(crate) struct InfluxStore {
+    client: PostClient,
+    metrics_schema: MetricsSchema,
+    log_dimensions: Vec<String>,
+    span_dimensions: Vec<String>,
+    limits: (usize, usize),
+}
+
+impl RecordStore for InfluxStore {
+    fn encode(
+        &self,
+        context: &ItemContext<'_>,
+        item: OtlpItem<'_>,
+        out: &mut RecordWriter<'_>,
+    ) -> Result<(), EncodeError> {
+        match item {
+            OtlpItem::Log(record) => schema::log(record, context, &self.log_dimensions, out),
+            OtlpItem::Span(span) => schema::span(span, context, &self.span_dimensions, out),
+            OtlpItem::Point(metric, point) => {
+                schema::point(metric, point, context, self.metrics_schema, out)
+            }
+        }
+    }
+
+    fn chunk_limits(&self, _: Signal) -> (usize, usize) {
+        self.limits
+    }
+
+    async fn write(
+        &self,
+        chunk: RecordChunk<'_>,
+        _: &mut AttemptOutcomes,
+    ) -> Result<usize, DeliveryVerdict> {
+        // Writes are idempotent, so bisection can find rejected points by resending the others.
+        check_status(&self.client.post(chunk.request, chunk.body).await?)?;
+        Ok(chunk.records.len())
+    }
+
+    fn ready(&self) -> Result<(), ComponentError> {
+        self.client.ready()
+    }
+
+    fn timeout(&self) -> Duration {
+        self.client.timeout
+    }
+}

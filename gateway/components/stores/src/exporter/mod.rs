@@ -1,0 +1,10 @@
+//! The `otelcol.exporter.*` components.
+
+pub(crate) mod awss3;
+pub(crate) mod elasticsearch;
+pub(crate) mod file;
+pub(crate) mod influxdb;
+pub(crate) mod opensearch;
+pub(crate) mod splunkhec;
+pub(crate) mod syslog;
+pub(crate) mod zipkin;

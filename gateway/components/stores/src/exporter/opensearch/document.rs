@@ -1,0 +1,91 @@
+//! Documents in the Simple Schema for Observability.
+
+use protos::otlp::{
+    logs::v1::LogRecord,
+    trace::v1::{
+        Span,
+        span::{Event, Link},
+    },
+};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    item::ItemContext,
+    value::{
+        JsonMap, hex_id, rfc3339, span_kind, span_status, text, to_json, to_map, without_empty,
+    },
+};
+
+pub(super) fn log(record: &LogRecord, attributes: &JsonMap, context: &ItemContext<'_>) -> Json {
+    let severity = json!({ "text": record.severity_text, "number": record.severity_number });
+    without_empty(json!({
+        "@timestamp": rfc3339(context.log_time(record)),
+        "observedTimestamp": rfc3339(context.time(record.observed_time_unix_nano)),
+        "body": text(&to_json(record.body.as_ref())),
+        "severity": without_empty(severity),
+        "traceId": hex_id(&record.trace_id),
+        "spanId": hex_id(&record.span_id),
+        "eventName": record.event_name,
+        "attributes": attributes,
+        "resource": resource(context),
+        "instrumentationScope": scope(context),
+        "schemaUrl": context.scope_schema_url,
+    }))
+}
+
+pub(super) fn span(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>) -> Json {
+    let event = |event: &Event| {
+        json!({
+            "@timestamp": rfc3339(context.time(event.time_unix_nano)),
+            "name": event.name,
+            "attributes": to_map(&event.attributes),
+            "droppedAttributesCount": event.dropped_attributes_count,
+        })
+    };
+    let link = |link: &Link| {
+        without_empty(json!({
+            "traceId": hex_id(&link.trace_id),
+            "spanId": hex_id(&link.span_id),
+            "traceState": link.trace_state,
+            "attributes": to_map(&link.attributes),
+            "droppedAttributesCount": link.dropped_attributes_count,
+        }))
+    };
+    let (code, message) = span_status(span);
+    json!({
+        "@timestamp": rfc3339(context.time(span.start_time_unix_nano)),
+        "startTime": rfc3339(span.start_time_unix_nano),
+        "endTime": rfc3339(span.end_time_unix_nano),
+        "traceId": hex_id(&span.trace_id),
+        "spanId": hex_id(&span.span_id),
+        "parentSpanId": hex_id(&span.parent_span_id),
+        "traceState": span.trace_state,
+        "name": span.name,
+        "kind": span_kind(span),
+        "status": { "code": code, "message": message },
+        "attributes": attributes,
+        "events": Json::from_iter(span.events.iter().map(event)),
+        "links": Json::from_iter(span.links.iter().map(link)),
+        "droppedAttributesCount": span.dropped_attributes_count,
+        "droppedEventsCount": span.dropped_events_count,
+        "droppedLinksCount": span.dropped_links_count,
+        "resource": resource(context),
+        "instrumentationScope": scope(context),
+    })
+}
+
+fn resource(context: &ItemContext<'_>) -> JsonMap {
+    let attributes = context.resource.iter();
+    attributes
+        .map(|(key, value)| (key.clone(), Json::from(text(value))))
+        .collect()
+}
+
+fn scope(context: &ItemContext<'_>) -> Json {
+    without_empty(json!({
+        "name": context.scope.name,
+        "version": context.scope.version,
+        "schemaUrl": context.scope_schema_url,
+        "attributes": context.scope_attributes,
+    }))
+}

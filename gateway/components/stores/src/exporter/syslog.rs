@@ -1,0 +1,262 @@
+//! Sends logs to a syslog server over TLS, TCP or UDP.
+//!
+//! A message consists of the record's timestamp and its attributes `priority`, `version`,
+//! `hostname`, `appname`, `proc_id`, `msg_id`, `structured_data` and `message`. Without a `message`
+//! attribute, the body is sent. Over TCP without octet counting, a line break is sent as `#012`.
+//!
+//! Syslog has no acknowledgements. Over TCP, each batch has its own connection, and is retried if the
+//! server resets it. Over UDP, lost packets are not detected.
+//!
+//! ```alloy
+//! otelcol.exporter.syslog "default" {
+//!     endpoint = "syslog.example.com"
+//!     port     = 6514
+//! }
+//! ```
+
+mod message;
+
+use std::{io, sync::Arc, time::Duration};
+
+use common::ArgumentError;
+use engine::{
+    batch::MergeSettings,
+    delivery::{DeliveryVerdict, RetryCause},
+    graph::{ComponentContext, ComponentError},
+    net::{
+        dial::{DialSettings, Dialer},
+        tls::ClientTls,
+    },
+};
+use http::Uri;
+use otelcol::exporter::blocks::{ClientTlsBlock, limit, ready};
+use protos::Signal;
+use tokio::{
+    io::AsyncWriteExt,
+    net::{UdpSocket, lookup_host},
+    time::timeout,
+};
+
+use crate::{
+    item::{ItemContext, OtlpItem},
+    outcomes::AttemptOutcomes,
+    queued::{DeliveryBlocks, ExporterArguments},
+    records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+};
+
+/// The maximum payload of a UDP packet over IPv4.
+const PACKET_BYTES_MAX: usize = 65_507;
+
+/// Limits the data that a failed connection duplicates.
+const CONNECTION_BYTES_MAX: usize = 1 << 20;
+
+/// Arguments of `otelcol.exporter.syslog`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub(crate) struct Arguments {
+    /// The server's host name or IP address.
+    #[attr]
+    endpoint: String,
+    /// The server's port.
+    #[attr(default = 514)]
+    port: u16,
+    /// The transport: `tcp` or `udp`. TCP uses TLS unless `tls.insecure` is set.
+    #[attr(default = "tcp")]
+    network: SyslogNetwork,
+    /// The message format: `rfc5424` or `rfc3164`.
+    #[attr(default = "rfc5424")]
+    protocol: SyslogProtocol,
+    /// Whether each message follows its length, as in RFC 6587.
+    #[attr(default = false)]
+    enable_octet_counting: bool,
+    /// Timeout for sending a batch; `"0s"` disables it.
+    #[attr(default = "5s")]
+    timeout: Duration,
+    /// TLS settings for TCP.
+    #[block(default)]
+    tls: ClientTlsBlock,
+    #[squash]
+    delivery: DeliveryBlocks,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum SyslogNetwork {
+    Tcp,
+    Udp,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum SyslogProtocol {
+    #[keyword("rfc5424")]
+    Rfc5424,
+    #[keyword("rfc3164")]
+    Rfc3164,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.port == 0 {
+            return Err(ArgumentError::new("port", "must be between 1 and 65535"));
+        }
+        self.address().map(drop)
+    }
+
+    fn address(&self) -> Result<String, ArgumentError> {
+        let host = url::Host::parse(&self.endpoint)
+            .or_else(|_| url::Host::parse(&format!("[{}]", self.endpoint)));
+        let message = "must be a host name or an IP address, without a scheme or port";
+        let host = host.map_err(|_| ArgumentError::new("endpoint", message))?;
+        Ok(format!("{host}:{}", self.port))
+    }
+}
+
+impl ExporterArguments for Arguments {
+    type Backend = RecordBackend<SyslogStore>;
+
+    const COLLECTOR_TYPE: &'static str = "syslog";
+
+    /// Limits the rate of new connections.
+    const BATCHING: Option<MergeSettings> = Some(MergeSettings {
+        items: 2000,
+        items_max: 0,
+        wait_milliseconds: 200,
+    });
+
+    fn delivery(&self) -> &DeliveryBlocks {
+        &self.delivery
+    }
+
+    fn signals(&self) -> &'static [Signal] {
+        &[Signal::Logs]
+    }
+
+    fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
+        let has_ca = !self.tls.ca_file.is_empty() || !self.tls.ca_pem.is_empty();
+        let is_encrypted = self.network == SyslogNetwork::Tcp && (has_ca || !self.tls.insecure);
+        let tls = is_encrypted.then(|| self.tls.client(&[])).transpose()?;
+        // The dialer selects TLS by the scheme.
+        let scheme = if is_encrypted { "https" } else { "http" };
+        let address = self.address()?;
+        let store = SyslogStore {
+            dialer: Dialer::new(DialSettings {
+                tls: tls.clone(),
+                server_name: self.tls.server_name(),
+                ..DialSettings::default()
+            }),
+            url: format!("{scheme}://{address}").parse()?,
+            arguments: self.clone(),
+            address,
+            tls,
+        };
+        Ok(RecordBackend::new(store, ctx))
+    }
+}
+
+pub(crate) struct SyslogStore {
+    arguments: Arguments,
+    address: String,
+    url: Uri,
+    dialer: Dialer,
+    tls: Option<Arc<ClientTls>>,
+}
+
+impl SyslogStore {
+    async fn send_stream(&self, body: &[u8]) -> io::Result<()> {
+        let sending = async {
+            let mut stream = self
+                .dialer
+                .dial(&self.url, None)
+                .await
+                .map_err(io::Error::other)?;
+            stream.write_all(body).await?;
+            stream.shutdown().await.map(|()| stream)
+        };
+        let mut stream = timeout(self.timeout(), sending).await??;
+        // A server that has read everything closes the connection, and one that exits earlier resets
+        // it. Retrying for a server that never closes would repeat the batch indefinitely.
+        let mut discarded = tokio::io::sink();
+        match timeout(self.timeout(), tokio::io::copy(&mut stream, &mut discarded)).await {
+            Ok(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    async fn send_packets(&self, chunk: &RecordChunk<'_>) -> io::Result<()> {
+        let addresses = timeout(self.timeout(), lookup_host(self.address.as_str())).await??;
+        let address = addresses
+            .min_by_key(std::net::SocketAddr::is_ipv6)
+            .ok_or(io::ErrorKind::NotFound)?;
+        let socket = UdpSocket::bind(if address.is_ipv6() {
+            "[::]:0"
+        } else {
+            "0.0.0.0:0"
+        })
+        .await?;
+        socket.connect(address).await?;
+        let mut rest = chunk.body.clone();
+        for record in chunk.records {
+            socket.send(&rest.split_to(record.bytes.len())).await?;
+        }
+        socket.take_error()?.map_or(Ok(()), Err)
+    }
+}
+
+impl RecordStore for SyslogStore {
+    fn encode(
+        &self,
+        context: &ItemContext<'_>,
+        item: OtlpItem<'_>,
+        out: &mut RecordWriter<'_>,
+    ) -> Result<(), EncodeError> {
+        let OtlpItem::Log(record) = item else {
+            return Err(EncodeError::SIGNAL);
+        };
+        let Arguments {
+            protocol,
+            network,
+            enable_octet_counting,
+            ..
+        } = self.arguments;
+        let message = message::format(protocol, record, context.log_time(record));
+        let frame = match network {
+            _ if enable_octet_counting => format!("{} {message}\n", message.len() + 1),
+            // A line break would start a new message, with a header that the client controls.
+            SyslogNetwork::Tcp => message.replace('\n', "#012") + "\n",
+            SyslogNetwork::Udp => message + "\n",
+        };
+        if network == SyslogNetwork::Udp && frame.len() > PACKET_BYTES_MAX {
+            return Err(EncodeError::TooLarge("the size of a UDP packet"));
+        }
+        out.push(frame)
+    }
+
+    fn chunk_limits(&self, _: Signal) -> (usize, usize) {
+        (CONNECTION_BYTES_MAX, usize::MAX)
+    }
+
+    async fn write(
+        &self,
+        chunk: RecordChunk<'_>,
+        _: &mut AttemptOutcomes,
+    ) -> Result<usize, DeliveryVerdict> {
+        let sent = match self.arguments.network {
+            SyslogNetwork::Tcp => self.send_stream(&chunk.body).await,
+            SyslogNetwork::Udp => self.send_packets(&chunk).await,
+        };
+        sent.map(|()| chunk.records.len()).map_err(|error| {
+            DeliveryVerdict::retry(
+                RetryCause::Unreachable,
+                None,
+                format!("failed to send to {}: {error}", self.address),
+            )
+        })
+    }
+
+    fn ready(&self) -> Result<(), ComponentError> {
+        ready(self.tls.as_ref())
+    }
+
+    fn timeout(&self) -> Duration {
+        limit(self.arguments.timeout)
+    }
+}

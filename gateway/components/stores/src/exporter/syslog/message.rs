@@ -1,0 +1,83 @@
+//! Formats log records as RFC 5424 and RFC 3164 messages.
+
+use protos::otlp::logs::v1::LogRecord;
+use serde_json::Value as Json;
+
+use super::SyslogProtocol;
+use crate::value::{text, timestamp, to_json, to_map};
+
+/// `local4.notice`, which is the Collector's default.
+const DEFAULT_PRIORITY: u8 = 165;
+
+const PRIORITY_MAX: u8 = 191;
+
+/// Formats a message without a delimiter. The length limits are those of RFC 5424.
+pub(super) fn format(protocol: SyslogProtocol, record: &LogRecord, time: u64) -> String {
+    let (attributes, time) = (Json::from(to_map(&record.attributes)), timestamp(time));
+    let number = |key: &str| text(&attributes[key]).parse::<u8>().ok();
+    let field = |key: &str, length_max: usize| token(&text(&attributes[key]), length_max);
+    let priority = number("priority")
+        .filter(|priority| *priority <= PRIORITY_MAX)
+        .unwrap_or(DEFAULT_PRIORITY);
+    let (host, app) = (field("hostname", 255), field("appname", 48));
+    let header = match protocol {
+        SyslogProtocol::Rfc5424 => {
+            let version = number("version").unwrap_or(1).max(1);
+            let (process, id) = (field("proc_id", 128), field("msg_id", 32));
+            let data = structured_data(&attributes["structured_data"]);
+            format!("<{priority}>{version} {time:.6} {host} {app} {process} {id} {data}")
+        }
+        SyslogProtocol::Rfc3164 => {
+            let tag = if app == "-" {
+                String::new()
+            } else {
+                format!(" {app}:")
+            };
+            format!(
+                "<{priority}>{} {host}{tag}",
+                time.strftime("%b %e %H:%M:%S")
+            )
+        }
+    };
+    let body = to_json(record.body.as_ref());
+    let message = text(attributes.get("message").unwrap_or(&body));
+    match message.trim_end_matches(['\r', '\n']) {
+        "" => header,
+        message => format!("{header} {message}"),
+    }
+}
+
+/// A header field, which must be printable ASCII without spaces.
+fn token(value: &str, length_max: usize) -> String {
+    let value = if value.is_empty() { "-" } else { value };
+    let printable = |character: char| {
+        if character.is_ascii_graphic() {
+            character
+        } else {
+            '_'
+        }
+    };
+    value.chars().take(length_max).map(printable).collect()
+}
+
+fn structured_data(elements: &Json) -> String {
+    let name = |name: &str| token(name, 32).replace(['=', ']', '"'], "_");
+    let mut data = String::new();
+    for (id, parameters) in elements.as_object().into_iter().flatten() {
+        data.push('[');
+        data.push_str(&name(id));
+        for (key, value) in parameters.as_object().into_iter().flatten() {
+            let value = text(value)
+                .replace('\\', "\\\\")
+                .replace('"', "\\\"")
+                .replace(']', "\\]");
+            data.push_str(&format!(" {}=\"{value}\"", name(key)));
+        }
+        data.push(']');
+    }
+    if data.is_empty() {
+        "-".to_owned()
+    } else {
+        data
+    }
+}

@@ -1,0 +1,249 @@
+//! Posts bodies with the settings of a `client` block.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use common::{ArgumentError, blocks::user};
+use data_encoding::BASE64;
+use engine::{
+    batch::{Codec, offload},
+    delivery::{DeliveryVerdict, ExportRequest, classify},
+    graph::ComponentError,
+    net::{
+        client::{BackendResponse, PooledClient, USER_AGENT},
+        tls::ClientTls,
+    },
+};
+use http::{HeaderMap, HeaderValue, Method, Uri, header};
+use http_body_util::Full;
+use otelcol::{
+    AuthHandler, ClientAuth,
+    exporter::{
+        blocks::{header_map, limit, ready},
+        otlphttp::HttpClientBlock,
+    },
+};
+use protos::Signal;
+use syntax::Secret;
+use url::Url;
+
+use crate::outcomes::busy;
+
+/// A client for one or more equivalent URLs, which it uses in turn.
+pub(crate) struct PostClient {
+    client: PooledClient,
+    tls: Option<Arc<ClientTls>>,
+    /// Each URL, with the `Authorization` header for the credentials that it contained.
+    urls: Vec<(Uri, Option<HeaderValue>)>,
+    next_url: AtomicUsize,
+    pub(crate) headers: HeaderMap,
+    auth: Option<Arc<dyn ClientAuth>>,
+    compression: (Codec, Option<i32>),
+    pub(crate) timeout: Duration,
+}
+
+impl PostClient {
+    pub(crate) fn new(
+        block: &HttpClientBlock,
+        urls: &[Url],
+        content_type: &'static str,
+    ) -> Result<Self, ComponentError> {
+        let mut parsed = Vec::new();
+        for url in urls {
+            let uri: Uri = user::split(url.as_str()).0.parse()?;
+            parsed.push((uri, user::authorization(url.as_str())));
+        }
+        let mut headers = header_map(&block.headers)?;
+        let uris: Vec<&Uri> = parsed.iter().map(|(uri, _)| uri).collect();
+        let settings = block.settings(&uris, &headers)?;
+        let codec = block.compression.for_http();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+        headers.remove(header::CONTENT_ENCODING);
+        if let Some(name) = codec.content_encoding() {
+            headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static(name));
+        }
+        headers
+            .entry(header::USER_AGENT)
+            .or_insert(HeaderValue::from_static(USER_AGENT));
+        let params = block.compression_params.as_ref();
+        let level = params.map(|params| block.compression.check_level(params.level));
+        Ok(Self {
+            tls: settings.dial.tls.clone(),
+            client: PooledClient::new(settings),
+            urls: parsed,
+            next_url: AtomicUsize::new(0),
+            headers,
+            auth: block.auth.as_ref().map(AuthHandler::client).transpose()?,
+            compression: (codec, level.transpose()?),
+            timeout: limit(block.timeout),
+        })
+    }
+
+    /// Sets the `Authorization` header from the value of `argument`, unless that is empty.
+    pub(crate) fn authorize(
+        &mut self,
+        argument: &'static str,
+        scheme: &str,
+        token: Option<&Secret>,
+    ) -> Result<(), ArgumentError> {
+        // A token that was read from a file usually ends with a line break.
+        let token = token.map_or("", Secret::expose).trim();
+        if !token.is_empty() {
+            let mut value = header_value(argument, &format!("{scheme} {token}"))?;
+            value.set_sensitive(true);
+            self.headers.insert(header::AUTHORIZATION, value);
+        }
+        Ok(())
+    }
+
+    /// Uses basic authentication, unless `user` is empty.
+    pub(crate) fn authorize_user(
+        &mut self,
+        user: &str,
+        password: Option<&Secret>,
+    ) -> Result<(), ArgumentError> {
+        let pair = format!("{user}:{}", password.map_or("", Secret::expose));
+        let token = (!user.is_empty()).then(|| Secret::new(BASE64.encode(pair.as_bytes())));
+        self.authorize("password", "Basic", token.as_ref())
+    }
+
+    pub(crate) fn ready(&self) -> Result<(), ComponentError> {
+        ready(self.tls.as_ref())
+    }
+
+    /// Posts a body to the next URL that accepts a connection.
+    pub(crate) async fn post(
+        &self,
+        request: &ExportRequest,
+        body: Bytes,
+    ) -> Result<BackendResponse, DeliveryVerdict> {
+        let compression = self.compression;
+        let compressed = offload(body.len(), move || match compression {
+            (Codec::Identity, _) => body,
+            (codec, None) => codec.compress(&body),
+            (codec, Some(level)) => codec.compress_at(&body, level),
+        });
+        let body = compressed.await.map_err(busy)?;
+        let first = self.next_url.fetch_add(1, Ordering::Relaxed) % self.urls.len();
+        let mut index = first;
+        loop {
+            let result = self.post_to(index, request, body.clone()).await;
+            index = (index + 1) % self.urls.len();
+            if index == first || !matches!(result, Err(DeliveryVerdict::Retry { .. })) {
+                return result;
+            }
+        }
+    }
+
+    async fn post_to(
+        &self,
+        index: usize,
+        request: &ExportRequest,
+        body: Bytes,
+    ) -> Result<BackendResponse, DeliveryVerdict> {
+        let ((url, user), mut headers) = (&self.urls[index], self.headers.clone());
+        let unready = |message| DeliveryVerdict::Unready { message };
+        if let Some(auth) = &self.auth {
+            auth.apply(&request.metadata, &mut headers)
+                .map_err(unready)?;
+            if let Some(signer) = auth.signer() {
+                headers.extend(signer.sign(url, &body).await.map_err(unready)?);
+            }
+        }
+        if let Some(user) = user {
+            headers
+                .entry(header::AUTHORIZATION)
+                .or_insert_with(|| user.clone());
+        }
+        let response = self.client.send(
+            http_request(Method::POST, url.clone(), headers, body),
+            self.timeout,
+        );
+        response
+            .await
+            .map_err(|error| DeliveryVerdict::no_response(&error))
+    }
+}
+
+pub(crate) fn http_request(
+    method: Method,
+    url: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> http::Request<Full<Bytes>> {
+    let mut request = http::Request::new(Full::new(body));
+    *request.method_mut() = method;
+    *request.uri_mut() = url;
+    *request.headers_mut() = headers;
+    request
+}
+
+pub(crate) fn header_value(
+    argument: &'static str,
+    text: &str,
+) -> Result<HeaderValue, ArgumentError> {
+    HeaderValue::from_str(text)
+        .map_err(|_| ArgumentError::new(argument, "is not a valid HTTP header value"))
+}
+
+/// Parses a URL, which gets `default_path` if it has no path.
+pub(crate) fn parse_url(
+    argument: &'static str,
+    text: &str,
+    default_path: &str,
+) -> Result<Url, ArgumentError> {
+    let url = Url::parse(text)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https"));
+    let message = "is not a valid URL: expected http://host:port or https://host";
+    let mut url = url.ok_or_else(|| ArgumentError::new(argument, message))?;
+    if url.path() == "/" {
+        url.set_path(default_path);
+    }
+    Ok(url)
+}
+
+/// The client headers that a block's authentication reads.
+pub(crate) fn context_keys(block: &HttpClientBlock) -> Vec<String> {
+    let auth = block.auth.as_ref().and_then(|auth| auth.client().ok());
+    auth.map_or_else(Vec::new, |auth| auth.context_keys())
+}
+
+/// Classifies a response by its status.
+pub(crate) fn check_status(response: &BackendResponse) -> Result<(), DeliveryVerdict> {
+    match classify::http(
+        Signal::Logs,
+        response.status,
+        &response.headers,
+        &response.body,
+    ) {
+        DeliveryVerdict::Delivered => Ok(()),
+        // The phrases that the classifier recognises are those of other backends.
+        DeliveryVerdict::Refused(rejection) => {
+            Err(DeliveryVerdict::refused("invalid", rejection.message))
+        }
+        DeliveryVerdict::Pause { .. } if response.status.is_success() => {
+            Err(DeliveryVerdict::Pause {
+                message: "the endpoint responded with a web page; check its port and path"
+                    .to_owned(),
+            })
+        }
+        verdict => Err(verdict),
+    }
+}
+
+/// Like [`check_status`], for an API whose client errors concern the request and never its data.
+pub(crate) fn check_request_status(response: &BackendResponse) -> Result<(), DeliveryVerdict> {
+    check_status(response).map_err(|verdict| match verdict {
+        DeliveryVerdict::Refused(rejection) => DeliveryVerdict::Pause {
+            message: rejection.message,
+        },
+        verdict => verdict,
+    })
+}

@@ -1,0 +1,139 @@
+//! The component that puts a queue in front of each backend.
+
+use std::{marker::PhantomData, path::PathBuf, sync::Arc};
+
+use engine::{
+    batch::{Batch, Codec, ConsumeFuture, Consumer, MergeSettings, Refusal},
+    delivery::{DeliverySettings, Destination, QueueSender, admit},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle},
+};
+use otelcol::{
+    DebugMetrics,
+    exporter::blocks::{RetryOnFailure, SendingQueue},
+    storage::queue_import::QueueImporter,
+};
+use protos::Signal;
+use tokio_util::sync::CancellationToken;
+
+/// The blocks that every exporter has.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(crate) struct DeliveryBlocks {
+    /// Retries of failed requests.
+    #[block(default)]
+    retry_on_failure: RetryOnFailure,
+    /// The queue in the WAL.
+    #[block(default)]
+    sending_queue: SendingQueue,
+    /// The exporter's own metrics.
+    #[block(default)]
+    debug_metrics: DebugMetrics,
+}
+
+/// The arguments of an exporter.
+pub(crate) trait ExporterArguments:
+    syntax::Arguments + Clone + PartialEq + Send + Sync + 'static
+{
+    type Backend: Destination;
+
+    /// The exporter's type in the Collector, which is part of the name of its persistent queue.
+    const COLLECTOR_TYPE: &'static str;
+
+    /// The batching that applies if none is configured.
+    const BATCHING: Option<MergeSettings> = None;
+
+    fn delivery(&self) -> &DeliveryBlocks;
+
+    /// The signals that the backend can store.
+    fn signals(&self) -> &'static [Signal] {
+        &Signal::ALL
+    }
+
+    /// The client headers that the backend's authentication needs.
+    fn context_keys(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Creates the backend without contacting it.
+    fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError>;
+}
+
+/// Exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub(crate) struct Exports {
+    /// Accepts OTLP data.
+    #[attr]
+    pub(crate) input: ConsumerHandle,
+}
+
+/// An exporter with the arguments `A`.
+pub(crate) struct QueuedExporter<A> {
+    ctx: ComponentContext,
+    sender: Arc<QueueSender>,
+    signals: &'static [Signal],
+    /// The directory in which a Collector may have left a persistent queue.
+    import_from: Option<PathBuf>,
+    arguments: PhantomData<A>,
+}
+
+impl<A: ExporterArguments> graph::Component for QueuedExporter<A> {
+    type Arguments = A;
+    type Exports = Exports;
+
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let (backend, blocks) = (arguments.backend(&ctx)?, arguments.delivery());
+        admit(&ctx, &backend)?;
+        let mut queue = blocks.sending_queue.settings();
+        if let Some(queue) = &mut queue {
+            queue.merging = queue.merging.or(A::BATCHING);
+        }
+        let settings = DeliverySettings {
+            queue,
+            retry: blocks.retry_on_failure.settings(),
+            codec: Codec::Identity,
+            context_keys: arguments.context_keys(),
+        };
+        Ok(Self {
+            sender: Arc::new(QueueSender::new(ctx.clone(), settings, Arc::new(backend))),
+            signals: arguments.signals(),
+            import_from: blocks.sending_queue.left_in(),
+            arguments: PhantomData,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {
+            input: ConsumerHandle(self.ctx.input()),
+        }
+    }
+
+    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
+        Some(self.clone())
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let kinds = [A::COLLECTOR_TYPE];
+        let importer = QueueImporter {
+            ctx: &self.ctx,
+            to: &*self.sender,
+            folder: self.import_from.as_deref(),
+            kinds: &kinds,
+        };
+        Ok(importer.run_alongside(self.sender.run(stop)).await?)
+    }
+}
+
+impl<A: ExporterArguments> Consumer for QueuedExporter<A> {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let signal = batch.payload.otlp()?.signal();
+            if !self.signals.contains(&signal) {
+                let id = self.ctx.id();
+                let message =
+                    format!("{id} does not support {signal}; remove it from the {signal} output");
+                return Err(Refusal::invalid("unsupported", message));
+            }
+            self.sender.consume(batch).await
+        })
+    }
+}

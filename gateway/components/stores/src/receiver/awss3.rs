@@ -1,0 +1,249 @@
+//! Replays a time range of an archive that `otelcol.exporter.awss3` or a Collector wrote to S3.
+//!
+//! It reads the `.json` and `.binpb` objects of each partition once, including those compressed with
+//! gzip or zstd. Its position is committed with the data, so a restart continues at the next object.
+//! Changing the range, the location or the signals starts a new replay. Each node of a cluster reads
+//! the whole range, so run it on one node.
+//!
+//! An object that is corrupt, in archival storage or larger than 128 MiB is logged and skipped, and
+//! makes the component unhealthy. Alloy's `sqs` block is not supported.
+//!
+//! This component is tested against moto, but not against Amazon S3.
+//!
+//! ```alloy
+//! otelcol.receiver.awss3 "default" {
+//!     start_time = "2026-01-01 01:00"
+//!     end_time   = "2026-01-02"
+//!
+//!     s3downloader {
+//!         region    = "eu-west-1"
+//!         s3_bucket = "telemetry"
+//!         s3_prefix = "archive"
+//!     }
+//!
+//!     output {
+//!         logs = [otelcol.exporter.debug.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.debug "default" { }
+//! ```
+
+mod download;
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use common::{
+    ArgumentError,
+    positions::{PositionStore, TargetPosition},
+    source_output::{AttachedState, SourceOutput},
+};
+use engine::graph::{self, ComponentContext, ComponentError, Health};
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use otelcol::{OutputBlock, output::SignalRouter};
+use protos::Signal;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64;
+
+use self::download::DownloadError;
+use crate::s3::{ArchiveArguments, S3Archive};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Arguments of `otelcol.receiver.awss3`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(crate) struct Arguments {
+    /// A time in the first partition to read: RFC 3339, or `YYYY-MM-DD HH:MM` or `YYYY-MM-DD` in UTC.
+    #[attr]
+    start_time: String,
+    /// The end of the range, which is excluded.
+    #[attr]
+    end_time: String,
+    /// The location of the archive.
+    #[block]
+    s3downloader: DownloaderBlock,
+    /// Where to send the data. Only the listed signals are read.
+    #[block]
+    output: OutputBlock,
+}
+
+/// The location of the archive.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+struct DownloaderBlock {
+    #[squash]
+    archive: ArchiveArguments,
+    /// The AWS partition of `endpoint`.
+    #[attr(default = "aws", unused = "signatures do not depend on the partition")]
+    endpoint_partition_id: String,
+}
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub(crate) struct Exports {}
+
+/// The `otelcol.receiver.awss3` component.
+pub(crate) struct Component {
+    archive: S3Archive,
+    /// In Unix seconds.
+    range: Range<u64>,
+    outputs: SignalRouter,
+    ctx: ComponentContext,
+}
+
+fn parse_time(argument: &'static str, text: &str) -> Result<u64, ArgumentError> {
+    let time = text
+        .parse::<Timestamp>()
+        .or_else(|_| TimeZone::UTC.to_timestamp(text.parse::<DateTime>()?));
+    time.ok().and_then(|time| u64::try_from(time.as_second()).ok()).ok_or_else(|| {
+        ArgumentError::new(argument, format!("is not a valid time: {text:?}; expected RFC 3339, YYYY-MM-DD HH:MM or YYYY-MM-DD"))
+    })
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let range = parse_time("start_time", &arguments.start_time)?
+            ..parse_time("end_time", &arguments.end_time)?;
+        if range.is_empty() {
+            return Err(ArgumentError::new("end_time", "must be after start_time").into());
+        }
+        Ok(Self {
+            archive: S3Archive::new(&arguments.s3downloader.archive, false)?,
+            outputs: arguments.output.outputs(&ctx),
+            range,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        stop.run_until_cancelled(Box::pin(self.replay()))
+            .await
+            .transpose()?;
+        stop.cancelled().await;
+        Ok(())
+    }
+}
+
+impl Component {
+    fn partition(&self, second: u64) -> String {
+        let time = Timestamp::from_second(second.cast_signed()).unwrap_or(Timestamp::MAX);
+        self.archive
+            .key_prefix(&self.archive.arguments.s3_prefix, time)
+    }
+
+    /// Identifies the replay to which a stored position belongs.
+    fn replay_id(&self) -> u64 {
+        let (Range { start, end }, bucket) = (&self.range, &self.archive.arguments.s3_bucket);
+        let signals = Signal::ALL.map(|signal| {
+            if self.outputs.of(signal).is_empty() {
+                "0"
+            } else {
+                "1"
+            }
+        });
+        xxh3_64(
+            format!(
+                "{start} {end} {} {bucket}/{}",
+                signals.concat(),
+                self.partition(*start)
+            )
+            .as_bytes(),
+        )
+    }
+
+    async fn replay(&self) -> Result<(), ComponentError> {
+        let (wal, id) = (self.ctx.services().wal(), self.replay_id());
+        let positions =
+            PositionStore::open(wal, self.ctx.id(), ["partition", "object", "skipped"]).await?;
+        positions.retain(|other, _| other == id);
+        let position = positions.of(id)?;
+        let mut second = position
+            .get()
+            .map_or(self.range.start, |[second, ..]| second);
+        // Partitions start on whole minutes, unless their format has seconds.
+        let step = if self.partition(0) == self.partition(1) {
+            60
+        } else {
+            1
+        };
+        let mut previous = None;
+        while second < self.range.end {
+            let prefix = self.partition(second);
+            if previous.as_ref() != Some(&prefix) {
+                while let Err(error) = self.read_partition(&prefix, second, &position).await {
+                    let message = format!("failed to read {prefix:?}; retrying: {error}");
+                    tracing::warn!(component = %self.ctx.id(), "{message}");
+                    self.ctx.report(Health::unhealthy(message));
+                    sleep(RETRY_INTERVAL).await;
+                }
+                self.ctx
+                    .report(Health::healthy(format!("replayed {prefix:?}")));
+            }
+            (previous, second) = (Some(prefix), second - second % step + step);
+            tokio::task::coop::consume_budget().await;
+        }
+        let health = match position.get() {
+            None => Health::unhealthy(format!(
+                "found no objects in the time range, which starts at {:?}",
+                self.partition(self.range.start)
+            )),
+            Some([.., 0]) => Health::healthy("replay is complete"),
+            Some([.., skipped]) => Health::unhealthy(format!(
+                "replay is complete; objects skipped: {skipped} (see the log)"
+            )),
+        };
+        tracing::info!(component = %self.ctx.id(), "{}", health.message);
+        self.ctx.report(health);
+        Ok(())
+    }
+
+    /// Forwards the objects that follow the stored position.
+    async fn read_partition(
+        &self,
+        prefix: &str,
+        second: u64,
+        position: &TargetPosition<3>,
+    ) -> Result<(), DownloadError> {
+        let budget = self.ctx.services().memory();
+        let keys = download::list(&self.archive, prefix, budget).await?;
+        let [_, last, mut skipped] = position.get().unwrap_or_default();
+        let done = keys.iter().position(|key| xxh3_64(key.as_bytes()) == last);
+        for key in &keys[done.map_or(0, |index| index + 1)..] {
+            let name = key.strip_prefix(prefix).unwrap_or_default();
+            let is_wanted = |signal: &Signal| {
+                name.starts_with(&format!("{signal}_")) && !self.outputs.of(*signal).is_empty()
+            };
+            let Some(signal) = Signal::ALL.into_iter().find(is_wanted) else {
+                continue;
+            };
+            let object = xxh3_64(key.as_bytes());
+            let error = match download::object(&self.archive, key, signal, budget).await {
+                Ok((payload, reservation)) => {
+                    let attached = AttachedState {
+                        notes: position.to([second, object, skipped]),
+                        reservation,
+                        ..AttachedState::default()
+                    };
+                    let output = SourceOutput::to(&self.ctx, self.outputs.of(signal).clone());
+                    if output.forward(payload, attached).await.is_ok() {
+                        continue;
+                    }
+                    "the pipeline refused its data".to_owned()
+                }
+                Err(DownloadError::Permanent(error)) => error,
+                Err(error) => return Err(error),
+            };
+            tracing::error!(component = %self.ctx.id(), %key, "skipping an object: {error}");
+            skipped += 1;
+            position.set([second, object, skipped]);
+        }
+        Ok(())
+    }
+}

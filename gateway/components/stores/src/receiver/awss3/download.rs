@@ -1,0 +1,207 @@
+//! Lists, downloads and decodes the objects of an archive.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use engine::batch::{
+    BatchContext, Codec, CodecError, MemoryBudget, MemoryReservation, OtlpPayload, Refusal,
+    WorkingMemory, offload,
+};
+use http::Method;
+use http_body_util::BodyExt;
+use protos::{Budget, Signal};
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use crate::{http_client::http_request, s3::S3Archive};
+
+/// The maximum size of an object, compressed or not. An object is decoded as a whole.
+const OBJECT_BYTES_MAX: usize = 128 << 20;
+
+/// The first guess at a compression ratio, and the factor by which it grows.
+const INFLATION_STEP: usize = 4;
+
+/// How long a download may make no progress.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DownloadError {
+    #[error("{0}")]
+    Retryable(String),
+    #[error("{0}")]
+    Permanent(String),
+}
+
+fn retryable(error: impl ToString) -> DownloadError {
+    DownloadError::Retryable(error.to_string())
+}
+
+fn permanent(error: impl ToString) -> DownloadError {
+    DownloadError::Permanent(error.to_string())
+}
+
+impl From<Refusal> for DownloadError {
+    fn from(refusal: Refusal) -> Self {
+        if refusal.is_retryable() {
+            retryable(refusal)
+        } else {
+            permanent(refusal)
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListingPage {
+    is_truncated: bool,
+    #[serde(default)]
+    contents: Vec<ListedObject>,
+    next_continuation_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListedObject {
+    key: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ErrorResponse {
+    code: String,
+    message: String,
+}
+
+/// Returns the sorted keys that start with `prefix`.
+pub(super) async fn list(
+    archive: &S3Archive,
+    prefix: &str,
+    budget: &MemoryBudget,
+) -> Result<Vec<String>, DownloadError> {
+    let (mut keys, mut token) = (Vec::new(), None::<String>);
+    loop {
+        let mut query = vec![("list-type", "2"), ("prefix", prefix)];
+        query.extend(token.as_deref().map(|token| ("continuation-token", token)));
+        let mut memory = WorkingMemory::new(budget, &BatchContext::default());
+        let body = get(archive, "", &query, &mut memory).await?;
+        let page: ListingPage = quick_xml::de::from_reader(&body[..])
+            .map_err(|error| retryable(format!("invalid object listing: {error}")))?;
+        keys.extend(page.contents.into_iter().map(|object| object.key));
+        if !page.is_truncated {
+            keys.sort_unstable();
+            return Ok(keys);
+        }
+        if page.next_continuation_token.is_none() || page.next_continuation_token == token {
+            return Err(retryable(
+                "the object listing is truncated, but has no new continuation token",
+            ));
+        }
+        token = page.next_continuation_token;
+    }
+}
+
+/// Returns the data of an object, with the memory that is reserved for it.
+pub(super) async fn object(
+    archive: &S3Archive,
+    key: &str,
+    signal: Signal,
+    budget: &MemoryBudget,
+) -> Result<(OtlpPayload, Option<Arc<MemoryReservation>>), DownloadError> {
+    let (name, codec) = match key.rsplit_once('.') {
+        Some((name, "gz")) => (name, Codec::Gzip),
+        Some((name, "zst")) => (name, Codec::Zstd),
+        _ => (key, Codec::Identity),
+    };
+    let is_json = name.ends_with(".json");
+    if !is_json && !name.ends_with(".binpb") {
+        return Err(permanent("unsupported format: expected .json or .binpb"));
+    }
+    let mut context = BatchContext::default();
+    let mut memory = WorkingMemory::new(budget, &context);
+    let body = get(archive, key, &[], &mut memory).await?;
+    let decoded = offload(OBJECT_BYTES_MAX, move || {
+        let mut body = decompress(codec, body, &mut memory)?;
+        let limits = Budget::for_bodies(body.len() as u64);
+        if is_json {
+            memory.reserve(body.len())?;
+            let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
+            body = protos::json::to_protobuf(signal, json, &limits)
+                .map_err(permanent)?
+                .into();
+        }
+        let items = protos::check(signal, &body, &limits)
+            .map_err(permanent)?
+            .items;
+        memory.attach(&mut context, body.len())?;
+        Ok((OtlpPayload::plain(signal, items, body), context.reservation))
+    });
+    decoded.await.map_err(retryable)?
+}
+
+/// Decompresses with a growing limit, so that the memory is reserved before it is allocated.
+fn decompress(
+    codec: Codec,
+    body: Bytes,
+    memory: &mut WorkingMemory,
+) -> Result<Bytes, DownloadError> {
+    if codec == Codec::Identity {
+        return Ok(body);
+    }
+    let mut reserved = 0;
+    loop {
+        let limit = (INFLATION_STEP * (body.len() + 1).max(reserved)).min(OBJECT_BYTES_MAX);
+        memory.reserve(limit - reserved)?;
+        match codec.decompress(&body, limit as u64) {
+            Err(CodecError::TooLarge { .. }) if limit < OBJECT_BYTES_MAX => reserved = limit,
+            result => return result.map_err(permanent),
+        }
+    }
+}
+
+async fn get(
+    archive: &S3Archive,
+    key: &str,
+    query: &[(&str, &str)],
+    memory: &mut WorkingMemory,
+) -> Result<Bytes, DownloadError> {
+    let url = archive
+        .url(&archive.arguments.s3_bucket, key, query)
+        .map_err(permanent)?;
+    let mut headers = archive.signer.sign_get(&url).await.map_err(retryable)?;
+    if key.ends_with(".gz") {
+        // Some services would otherwise decompress the object.
+        headers.insert("accept-encoding", http::HeaderValue::from_static("gzip"));
+    }
+    let timed_out = |_| retryable(format!("no data received for {READ_TIMEOUT:?}"));
+    let response = archive
+        .client
+        .open(http_request(Method::GET, url, headers, Bytes::new()));
+    let response = timeout(READ_TIMEOUT, response)
+        .await
+        .map_err(timed_out)?
+        .map_err(retryable)?;
+    let (status, mut stream, mut body) = (response.status(), response.into_body(), Vec::new());
+    while let Some(frame) = timeout(READ_TIMEOUT, stream.frame())
+        .await
+        .map_err(timed_out)?
+    {
+        let data = frame.map_err(retryable)?.into_data().unwrap_or_default();
+        if body.len() + data.len() > OBJECT_BYTES_MAX {
+            return Err(permanent(format!(
+                "the object is larger than {OBJECT_BYTES_MAX} bytes"
+            )));
+        }
+        // The buffer doubles when it grows.
+        memory.reserve(2 * data.len())?;
+        body.extend_from_slice(&data);
+    }
+    if status.is_success() {
+        return Ok(body.into());
+    }
+    let ErrorResponse { code, message } = quick_xml::de::from_reader(&body[..]).unwrap_or_default();
+    let message = format!("HTTP status {status}: {code} {message}");
+    Err(match code.as_str() {
+        "InvalidObjectState" | "NoSuchKey" => permanent(message),
+        _ => retryable(message),
+    })
+}

@@ -1,0 +1,3 @@
+//! The `otelcol.receiver.*` components.
+
+pub(crate) mod awss3;

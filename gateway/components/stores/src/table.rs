@@ -1,0 +1,37 @@
+//! The registry of this crate's components.
+
+use engine::graph::{
+    Definition,
+    Stability::{Experimental, PublicPreview},
+    component,
+};
+
+use crate::{
+    connector::failover,
+    exporter::{awss3, elasticsearch, file, influxdb, opensearch, splunkhec, syslog, zipkin},
+    queued::QueuedExporter,
+    receiver,
+};
+
+/// One definition per component.
+pub static TABLE: &[Definition] = &[
+    component::<failover::Component>("otelcol.connector.failover").runs_in_tests(),
+    Definition::component::<QueuedExporter<awss3::Arguments>>(
+        "otelcol.exporter.awss3",
+        Experimental,
+    ),
+    component::<QueuedExporter<elasticsearch::Arguments>>("otelcol.exporter.elasticsearch"),
+    Definition::component::<QueuedExporter<file::Arguments>>(
+        "otelcol.exporter.file",
+        PublicPreview,
+    ),
+    component::<QueuedExporter<influxdb::Arguments>>("otelcol.exporter.influxdb"),
+    component::<QueuedExporter<opensearch::Arguments>>("otelcol.exporter.opensearch"),
+    component::<QueuedExporter<splunkhec::Arguments>>("otelcol.exporter.splunkhec"),
+    Definition::component::<QueuedExporter<syslog::Arguments>>(
+        "otelcol.exporter.syslog",
+        PublicPreview,
+    ),
+    component::<QueuedExporter<zipkin::Arguments>>("otelcol.exporter.zipkin"),
+    Definition::component::<receiver::awss3::Component>("otelcol.receiver.awss3", Experimental),
+];

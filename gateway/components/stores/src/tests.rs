@@ -1,0 +1,356 @@
+//! The records that each exporter writes, and the verdicts for its backend's responses.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use common::testing::{decode, mock_server};
+use engine::{
+    batch::{Codec, MemoryBudget, OtlpFrame, RequestMetadata, Tenant},
+    delivery::{DeliveryVerdict, Destination, ExportRequest},
+    graph::ComponentContext,
+    services::Services,
+    telemetry::LogHandle,
+};
+use protos::{Budget, Signal};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    exporter::{elasticsearch, file, influxdb, opensearch, splunkhec, syslog, zipkin},
+    item::working_memory,
+    queued::ExporterArguments,
+    records::{RecordBackend, RecordStore, encode_request},
+};
+
+const BUDGET_BYTES: u64 = 8 << 20;
+const CLIENT: &str = "client { endpoint = \"http://127.0.0.1:1\" }";
+
+fn backend<A: ExporterArguments>(text: &str) -> Result<A::Backend, String> {
+    let services = Services::new(MemoryBudget::new(BUDGET_BYTES), LogHandle::start());
+    let ctx = ComponentContext::alone("test", services);
+    decode::<A>(text)?
+        .backend(&ctx)
+        .map_err(|error| error.to_string())
+}
+
+fn attributes(pairs: &[(&str, &str)]) -> Json {
+    pairs
+        .iter()
+        .map(|(key, value)| json!({ "key": key, "value": { "stringValue": value } }))
+        .collect()
+}
+
+fn request(signal: Signal, service: &str, items: Json) -> ExportRequest {
+    let (resources, scopes, entries) = match signal {
+        Signal::Logs => ("resourceLogs", "scopeLogs", "logRecords"),
+        Signal::Metrics => ("resourceMetrics", "scopeMetrics", "metrics"),
+        Signal::Traces => ("resourceSpans", "scopeSpans", "spans"),
+    };
+    let resource = json!({ "attributes": attributes(&[("service.name", service)]) });
+    let text =
+        json!({ resources: [{ "resource": resource, scopes: [{ entries: items }] }] }).to_string();
+    let body =
+        protos::json::to_protobuf(signal, text.as_bytes(), &Budget::for_bodies(BUDGET_BYTES))
+            .unwrap();
+    ExportRequest {
+        signal: signal.into(),
+        items: protos::count_items(signal, &body),
+        frame: OtlpFrame {
+            codec: Codec::Identity,
+            plain_length: body.len() as u64,
+            bytes: body.into(),
+        },
+        preceding: Vec::new(),
+        tenant: Tenant::default(),
+        metadata: RequestMetadata::default(),
+        accepted_at: UNIX_EPOCH + Duration::from_secs(2),
+        again: false,
+        attempt: 0,
+    }
+}
+
+fn logs(service: &str, count: usize, pairs: &[(&str, &str)]) -> ExportRequest {
+    let record = json!({ "body": { "stringValue": "a\n\"b\"" }, "attributes": attributes(pairs) });
+    request(Signal::Logs, service, vec![record; count].into())
+}
+
+fn span() -> ExportRequest {
+    let span = json!({
+        "traceId": "1".repeat(32), "spanId": "2".repeat(16), "name": "GET", "kind": 3,
+        "startTimeUnixNano": "1000", "endTimeUnixNano": "1500", "status": { "code": 2 },
+        "attributes": attributes(&[("peer.service", "db")]),
+        "events": [{ "name": "retry", "timeUnixNano": "2000" }],
+    });
+    request(Signal::Traces, "shop", json!([span]))
+}
+
+fn histogram() -> ExportRequest {
+    let point =
+        json!({ "count": "3", "sum": 4.5, "explicitBounds": [1], "bucketCounts": ["1", "2"] });
+    request(
+        Signal::Metrics,
+        "a b",
+        json!([{ "name": "h", "histogram": { "dataPoints": [point] } }]),
+    )
+}
+
+fn encoded(
+    backend: Result<RecordBackend<impl RecordStore>, String>,
+    request: &ExportRequest,
+) -> String {
+    let mut memory = working_memory(&MemoryBudget::new(BUDGET_BYTES), request);
+    let records = encode_request(
+        &*backend.unwrap().store,
+        request.otlp().unwrap(),
+        request,
+        &mut memory,
+    );
+    String::from_utf8(records.unwrap().body).unwrap()
+}
+
+fn json_lines(text: &str) -> Vec<Json> {
+    text.lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
+}
+
+/// Sends a request to a mock with these responses.
+async fn send<A: ExporterArguments>(
+    text: &str,
+    responses: &[(u16, Json)],
+    request: ExportRequest,
+) -> DeliveryVerdict {
+    let responses = responses
+        .iter()
+        .map(|(status, body)| (*status, body.to_string()));
+    let address = mock_server(responses.collect()).await;
+    let backend = backend::<A>(&format!(
+        "{text}\nclient {{ endpoint = \"http://{address}\" }}"
+    ))
+    .unwrap();
+    backend.send(request).await
+}
+
+/// The indexes of the rejected and the remaining items.
+fn itemized(verdict: DeliveryVerdict) -> (Vec<u64>, Vec<u64>) {
+    let DeliveryVerdict::Itemized(outcomes) = verdict else {
+        panic!("{verdict:?}")
+    };
+    (
+        outcomes
+            .rejected
+            .into_iter()
+            .flat_map(|group| group.indexes)
+            .collect(),
+        outcomes.remaining,
+    )
+}
+
+#[test]
+fn elasticsearch_routes_to_data_streams() {
+    let request = logs("shop", 1, &[("data_stream.dataset", "My-App"), ("a", "b")]);
+    let lines = json_lines(&encoded(
+        backend::<elasticsearch::Arguments>(CLIENT),
+        &request,
+    ));
+    assert_eq!(
+        lines[0],
+        json!({ "create": { "_index": "logs-my_app.otel-default" } })
+    );
+    let document = json!({
+        "@timestamp": "1970-01-01T00:00:02Z", "observed_timestamp": "1970-01-01T00:00:02Z",
+        "data_stream": { "type": "logs", "dataset": "my_app.otel", "namespace": "default" },
+        "body": { "text": "a\n\"b\"" }, "attributes": { "a": "b" },
+        "resource": { "attributes": { "service.name": "shop" } }, "scope": {},
+    });
+    assert_eq!(lines[1], document);
+
+    let text = format!("{CLIENT}\ntraces_index = \"t\"\nlogstash_format {{ enabled = true }}");
+    let lines = json_lines(&encoded(
+        backend::<elasticsearch::Arguments>(&text),
+        &span(),
+    ));
+    assert_eq!(lines[0]["create"]["_index"], "t-1970.01.01");
+    assert_eq!(lines[1]["duration"], 500);
+    assert_eq!(
+        lines[2]["create"]["_index"],
+        "logs-generic.otel-default-1970.01.01"
+    );
+    assert_eq!(lines[3]["event_name"], "retry");
+}
+
+#[test]
+fn opensearch_fills_in_index_names() {
+    let text = format!(
+        "{CLIENT}\nlogs_index = \"l-%{{service.name}}-%{{x}}\"\nlogs_index_time_format = \"yy.MM\""
+    );
+    for (request, index) in [
+        (logs("A/b", 1, &[]), "l-a_b-unknown-70.01"),
+        (span(), "ss4o_traces-default-namespace"),
+    ] {
+        let lines = json_lines(&encoded(backend::<opensearch::Arguments>(&text), &request));
+        assert_eq!(lines[0]["create"]["_index"], index);
+    }
+    for (argument, value) in [
+        ("logs_index", "Logs"),
+        ("logs_index", "%{a"),
+        ("traces_index_time_format", "YYYY"),
+    ] {
+        let error =
+            backend::<opensearch::Arguments>(&format!("{CLIENT}\n{argument} = {value:?}")).err();
+        assert!(error.unwrap().starts_with(argument), "{value}");
+    }
+}
+
+#[tokio::test]
+async fn bulk_response_decides_each_document() {
+    let results = [
+        (201, ""),
+        (400, "mapper_parsing_exception"),
+        (429, ""),
+        (409, ""),
+        (400, "index_closed_exception"),
+    ];
+    let items = results
+        .map(|(status, kind)| json!({ "create": { "status": status, "error": { "type": kind } } }));
+    let response = [(200, json!({ "items": items }))];
+    let verdict = send::<opensearch::Arguments>("", &response, logs("a", 5, &[])).await;
+    assert_eq!(itemized(verdict), (vec![1], vec![2, 4]));
+    let verdict = send::<opensearch::Arguments>("", &response, logs("a", 6, &[])).await;
+    assert!(
+        matches!(verdict, DeliveryVerdict::Failed { .. }),
+        "{verdict:?}"
+    );
+}
+
+#[tokio::test]
+async fn translation_stops_at_the_memory_budget() {
+    let verdict =
+        send::<opensearch::Arguments>("", &[], logs(&"x".repeat(50_000), 1000, &[])).await;
+    assert!(
+        matches!(verdict, DeliveryVerdict::TooLarge { .. }),
+        "{verdict:?}"
+    );
+}
+
+#[tokio::test]
+async fn splunk_continues_after_an_invalid_event() {
+    let invalid = json!({ "text": "Invalid data format", "code": 6, "invalid-event-number": 1 });
+    let responses = [(400, invalid), (503, json!({ "code": 9 }))];
+    let verdict =
+        send::<splunkhec::Arguments>("splunk { token = \"t\" }", &responses, logs("a", 4, &[]))
+            .await;
+    assert_eq!(itemized(verdict), (vec![1], vec![2, 3]));
+}
+
+#[tokio::test]
+async fn only_unsent_chunks_are_retried() {
+    let responses = [(200, Json::Null), (429, Json::Null)];
+    let verdict =
+        send::<influxdb::Arguments>("payload_max_lines = 2", &responses, logs("a", 5, &[])).await;
+    assert_eq!(itemized(verdict), (vec![], vec![2, 3, 4]));
+}
+
+#[test]
+fn splunk_events_have_metadata_and_no_token() {
+    let splunk =
+        || backend::<splunkhec::Arguments>(&format!("{CLIENT}\nsplunk {{ token = \"t\" }}"));
+    let request = logs(
+        "shop",
+        1,
+        &[
+            ("com.splunk.index", "i"),
+            ("com.splunk.hec.access_token", "secret"),
+        ],
+    );
+    let event = json!({ "time": 2.0, "host": "unknown", "index": "i", "fields": { "service.name": "shop" }, "event": "a\n\"b\"" });
+    assert_eq!(json_lines(&encoded(splunk(), &request)), [event]);
+    let bucket = json!({ "service.name": "a b", "metric_type": "Histogram", "le": "+Inf", "metric_name:h_bucket": 3.0 });
+    assert_eq!(
+        json_lines(&encoded(splunk(), &histogram()))[3]["fields"],
+        bucket
+    );
+}
+
+#[test]
+fn influxdb_writes_both_metric_schemas() {
+    let lines = |version: u8| {
+        let text = format!("{CLIENT}\nmetrics_schema = \"telegraf-prometheus-v{version}\"");
+        encoded(backend::<influxdb::Arguments>(&text), &histogram())
+    };
+    assert_eq!(
+        lines(1),
+        "h,service.name=a\\ b count=3.0,sum=4.5,1=1.0,+Inf=3.0 2000000000\n"
+    );
+    let expected = "prometheus,service.name=a\\ b h_count=3.0,h_sum=4.5 2000000000\n\
+                    prometheus,le=1,service.name=a\\ b h_bucket=1.0 2000000000\n\
+                    prometheus,le=+Inf,service.name=a\\ b h_bucket=3.0 2000000000\n";
+    assert_eq!(lines(2), expected);
+}
+
+#[test]
+fn syslog_frames_each_record_as_one_message() {
+    let request = logs(
+        "a",
+        1,
+        &[
+            ("hostname", "my host"),
+            ("appname", "su"),
+            ("priority", "999"),
+        ],
+    );
+    for (argument, expected) in [
+        (
+            "",
+            "<165>1 1970-01-01T00:00:02.000000Z my_host su - - - a#012\"b\"\n",
+        ),
+        (
+            "enable_octet_counting = true",
+            "58 <165>1 1970-01-01T00:00:02.000000Z my_host su - - - a\n\"b\"\n",
+        ),
+        (
+            "protocol = \"rfc3164\"",
+            "<165>Jan  1 00:00:02 my_host su: a#012\"b\"\n",
+        ),
+    ] {
+        let text = format!("endpoint = \"::1\"\ntls {{ insecure = true }}\n{argument}");
+        assert_eq!(
+            encoded(backend::<syslog::Arguments>(&text), &request),
+            expected
+        );
+    }
+}
+
+#[test]
+fn zipkin_span_has_endpoints_and_status() {
+    let expected = json!({
+        "traceId": "1".repeat(32), "id": "2".repeat(16), "kind": "CLIENT", "name": "GET",
+        "timestamp": 1, "duration": 1,
+        "localEndpoint": { "serviceName": "shop" }, "remoteEndpoint": { "serviceName": "db" },
+        "annotations": [{ "timestamp": 2, "value": "retry" }],
+        "tags": { "error": "true", "otel.status_code": "ERROR" },
+    });
+    assert_eq!(
+        json_lines(&encoded(backend::<zipkin::Arguments>(CLIENT), &span())[1..]),
+        [expected]
+    );
+}
+
+#[tokio::test]
+async fn grouped_files_stay_in_their_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("out/*.json");
+    let text = format!(
+        "path = {path:?}\ngroup_by {{\nenabled = true\nresource_attribute = \"service.name\"\n}}"
+    );
+    let backend = backend::<file::Arguments>(&text).unwrap();
+    assert_eq!(
+        backend.send(logs("a/b", 2, &[])).await,
+        DeliveryVerdict::Delivered
+    );
+    assert!(directory.path().join("out/a/b.json").is_file());
+    for value in ["../b", ""] {
+        assert_eq!(
+            itemized(backend.send(logs(value, 2, &[])).await),
+            (vec![0, 1], vec![])
+        );
+    }
+}
