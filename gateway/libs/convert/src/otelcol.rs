@@ -9,6 +9,7 @@ mod agent;
 mod connectors;
 mod exporters;
 mod extensions;
+mod failover;
 mod internal_metrics;
 mod kafka;
 mod loki;
@@ -16,6 +17,7 @@ mod processors;
 mod prometheus;
 mod receivers;
 mod routing;
+mod stores;
 mod transport;
 
 use std::cell::RefCell;
@@ -455,6 +457,9 @@ impl PipelineBuilder<'_> {
             };
             let companions = companions(converter, &source, &mut made);
             companions.into_iter().for_each(|block| blocks.push(block));
+        }
+        if component.component == failover::CONNECTOR.component {
+            made.append(self.priority_levels(converter, id, &entry.value));
         }
         if component.component == routing::CONNECTOR.component {
             made.append(self.routes(converter, id, &entry.value));

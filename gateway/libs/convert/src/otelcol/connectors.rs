@@ -1,6 +1,6 @@
 //! Converts Collector connectors.
 
-use super::{CollectorComponent, SIGNALS, agent, routing};
+use super::{CollectorComponent, SIGNALS, agent, failover, routing};
 use crate::{
     body::{BlockBody, quote},
     table::{
@@ -12,6 +12,7 @@ use crate::{
 
 pub(super) const ALL: &[CollectorComponent] = &[
     agent::SPANLOGS,
+    failover::CONNECTOR,
     routing::CONNECTOR,
     CollectorComponent {
         names: &["forward"],

@@ -1,7 +1,7 @@
 //! Converts Collector exporters.
 
 use super::{
-    CollectorComponent, agent, kafka, loki, prometheus,
+    CollectorComponent, agent, kafka, loki, prometheus, stores,
     transport::{CLIENT_TLS, GRPC_CLIENT, HTTP_CLIENT, QUEUE, READ_ONLY_SERVER, RETRY},
 };
 use crate::{
@@ -16,6 +16,12 @@ use crate::{
 pub(super) const ALL: &[CollectorComponent] = &[
     agent::METRICS,
     agent::LOGS,
+    stores::ELASTICSEARCH,
+    stores::FILE,
+    stores::INFLUXDB,
+    stores::OPENSEARCH,
+    stores::S3_EXPORTER,
+    stores::ZIPKIN,
     exporter(&["debug", "logging"], "otelcol.exporter.debug", DEBUG),
     exporter(&["kafka"], "otelcol.exporter.kafka", kafka::EXPORTER),
     exporter(
@@ -54,7 +60,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
     exporter(&["syslog"], "otelcol.exporter.syslog", SYSLOG),
 ];
 
-const fn exporter(
+pub(super) const fn exporter(
     names: &'static [&'static str],
     component: &'static str,
     fields: &'static [FieldMapping],
@@ -141,30 +147,16 @@ const SPLUNK: &[FieldMapping] = &[
             text("endpoint"),
             number("read_buffer_size"),
             number("write_buffer_size"),
-            duration("timeout").default("15s").absent("10s"),
+            duration("timeout").default("30s").absent("10s"),
             number("max_idle_conns").default("100"),
             number("max_idle_conns_per_host").absent("100"),
             number("max_conns_per_host"),
             duration("idle_conn_timeout").default("90s").absent("10s"),
             boolean("disable_keep_alives"),
             boolean("force_attempt_http2").default("true"),
-            custom("tls", |converter, exporter, body| {
-                const TLS: &[FieldMapping] = &[
-                    boolean("insecure_skip_verify"),
-                    unsupported("ca_file", TRUST_STORE),
-                    unsupported(
-                        "cert_file",
-                        "client certificates are not supported for this exporter",
-                    ),
-                    unsupported(
-                        "key_file",
-                        "client certificates are not supported for this exporter",
-                    ),
-                ];
-                if let Some(tls) = exporter.get("tls") {
-                    body.append(converter.convert(TLS, tls));
-                }
-            }),
+            map("headers"),
+            text("proxy_url"),
+            block("tls", CLIENT_TLS),
         ],
     ),
     within(
@@ -214,8 +206,6 @@ const SPLUNK: &[FieldMapping] = &[
         ],
     ),
 ];
-
-const TRUST_STORE: &str = "add the CA to the system trust store";
 
 /// Always writes `endpoint`. The Collector allows omitting it if each signal has its own.
 fn endpoint(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {

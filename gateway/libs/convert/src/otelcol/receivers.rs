@@ -12,6 +12,7 @@ use crate::table::{
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
+    super::stores::S3_RECEIVER,
     receiver(&["datadog"], "otelcol.receiver.datadog", DATADOG, SIGNALS),
     receiver(
         &["filelog", "file_log"],

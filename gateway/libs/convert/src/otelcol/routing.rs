@@ -73,7 +73,7 @@ impl PipelineBuilder<'_> {
         body
     }
 
-    fn output_to(
+    pub(super) fn output_to(
         &self,
         converter: &mut Converter,
         id: &str,
