@@ -19,7 +19,7 @@ mod log_once;
 pub mod memcached;
 #[cfg(feature = "mongodb")]
 pub mod mongodb;
-mod mounts;
+pub mod mounts;
 #[cfg(feature = "mssql")]
 pub mod mssql;
 #[cfg(feature = "mysql")]

@@ -24,11 +24,11 @@ use tokio::time::Instant;
 use crate::files::HostPaths;
 
 /// The statistics of a file system, or the error text.
-pub(crate) type Size = Result<StatVfs, StatError>;
+pub type Size = Result<StatVfs, StatError>;
 
 /// The size of a mount is unavailable. The messages are node_exporter's `device_error` values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum StatError {
+pub enum StatError {
     #[error("mountpoint timeout")]
     Timeout,
     #[error("{}", go_error_text(*.0))]
@@ -37,14 +37,14 @@ pub(crate) enum StatError {
 
 /// Mount points with a pending call, and when it started.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PendingMounts {
+pub struct PendingMounts {
     asked: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl PendingMounts {
     /// Queries each mount, with `timeout` per mount. Mounts that are already stuck come first in
     /// the result.
-    pub(crate) fn sizes(
+    pub fn sizes(
         &self,
         mounts: impl Iterator<Item = MountInfo>,
         timeout: Duration,
@@ -115,20 +115,20 @@ fn go_error_text(errno: Errno) -> String {
 
 /// A line of `/proc/1/mountinfo`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct MountInfo {
-    pub(crate) device: String,
+pub struct MountInfo {
+    pub device: String,
     /// The mount point as the host sees it.
-    pub(crate) point: String,
+    pub point: String,
     /// The mount point as this process sees it, which need not be valid UTF-8.
-    pub(crate) folder: PathBuf,
-    pub(crate) kind: String,
-    pub(crate) major: String,
-    pub(crate) minor: String,
-    pub(crate) is_read_only: bool,
+    pub folder: PathBuf,
+    pub kind: String,
+    pub major: String,
+    pub minor: String,
+    pub is_read_only: bool,
 }
 
 /// Lists the host's mounts.
-pub(crate) fn mounts(paths: &HostPaths) -> io::Result<Vec<MountInfo>> {
+pub fn mounts(paths: &HostPaths) -> io::Result<Vec<MountInfo>> {
     // Prefer PID 1, because this process may have its own mount namespace.
     let read = |process: &str| fs::read(paths.proc.join(process).join("mountinfo"));
     let text = read("1").or_else(|_| read("self"))?;

@@ -8,6 +8,7 @@ mod connection;
 mod plan;
 mod queries;
 mod relations;
+mod session;
 mod settings;
 mod source;
 mod tables;
@@ -30,6 +31,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 pub(crate) use self::connection::PostgresConnection;
+pub use self::session::{NamedRow, PostgresSession};
 pub use self::source::{DataSource, SourceError};
 use self::{
     collectors::{DEFAULT, STATEMENT_QUERIES},

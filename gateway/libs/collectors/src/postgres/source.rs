@@ -115,6 +115,16 @@ impl DataSource {
         source.config(&|_| None).map(|_| source)
     }
 
+    /// Builds a data source from libpq settings, skipping the empty ones.
+    pub fn from_settings(settings: &[(&str, &str)]) -> Result<Self, SourceError> {
+        let set = settings.iter().filter(|(_, value)| !value.is_empty());
+        let settings = set
+            .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
+        let source = Self { settings };
+        source.config(&|_| None).map(|_| source)
+    }
+
     fn get(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str)
     }

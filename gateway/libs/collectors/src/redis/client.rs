@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use crate::dial::Dialer;
+use crate::dial::{Dialer, Stream};
 
 use super::{
     address::{PasswordSource, RedisAddress, account},
@@ -32,11 +32,7 @@ impl ConnectionSettings {
         let stream = stream.map_err(|error| RespError::Broken(error.to_string()))?;
         let mut connection = RespConnection::new(stream, self.limit);
         if let Some((user, password)) = account {
-            let (user, password) = (user.as_bytes(), password.as_bytes());
-            match user {
-                b"" => connection.execute(&[b"AUTH", password]).await?,
-                user => connection.execute(&[b"AUTH", user, password]).await?,
-            };
+            authenticate(&mut connection, &user, &password).await?;
         }
         if let Some(name) = self.name {
             // Some managed services reject this command but allow the others.
@@ -49,6 +45,35 @@ impl ConnectionSettings {
         }
         Ok(connection)
     }
+}
+
+async fn authenticate(
+    connection: &mut RespConnection,
+    user: &str,
+    password: &str,
+) -> Result<RespReply, RespError> {
+    let password = password.as_bytes();
+    match user.as_bytes() {
+        b"" => connection.execute(&[b"AUTH", password]).await,
+        user => connection.execute(&[b"AUTH", user, password]).await,
+    }
+}
+
+/// Logs in if there is a password, and returns all sections of `INFO`.
+pub async fn query_info(
+    stream: Stream,
+    user: &str,
+    password: &str,
+    timeout: Duration,
+) -> Result<String, RespError> {
+    let mut connection = RespConnection::new(stream, timeout);
+    if !password.is_empty() {
+        authenticate(&mut connection, user, password).await?;
+    }
+    let reply = connection.execute(&[b"INFO", b"all"]).await?;
+    reply
+        .text()
+        .ok_or_else(|| RespError::Broken("the reply to INFO is not a string".to_owned()))
 }
 
 /// Connections to a server and to other nodes of its cluster.

@@ -18,7 +18,9 @@ mod streams;
 mod tests;
 
 pub use address::{AddressError, PasswordError, PasswordSource, RedisAddress, account};
+pub use client::query_info;
 pub use keys::{KeyListError, KeyPattern};
+pub use resp::RespError;
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -35,7 +37,7 @@ use crate::{
 use client::{ConnectionSettings, RedisClient};
 use info::InfoReply;
 use metrics::RedisMetrics;
-use resp::{RespError, RespReply};
+use resp::RespReply;
 
 /// Timeout for checking a reused connection, which a firewall or NAT may have dropped silently.
 const KEPT: Duration = Duration::from_secs(1);

@@ -68,7 +68,7 @@ impl RespReply {
 
 /// The reason a command failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum RespError {
+pub enum RespError {
     /// The server rejected the command.
     #[error("{0}")]
     Refused(String),
