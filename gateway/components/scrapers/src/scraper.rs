@@ -1,0 +1,251 @@
+//! The loop that runs a scraper periodically, forwards its metrics and reports its health.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use common::{ArgumentError, clock};
+use engine::{
+    batch::{Batch, BatchContext, OtlpPayload, Payload, Refusal},
+    delivery::Intake,
+    graph::{self, ComponentContext, ComponentError, Fanout, Health},
+};
+use futures::FutureExt;
+use otelcol::OutputBlock;
+use protos::{
+    Signal,
+    otlp::{ExportMetricsServiceRequest, Message},
+};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    catalog::{CatalogError, MetricCatalog, MetricDefinition},
+    ownership::Ownership,
+    scrape::{Scrape, ScrapedResource},
+};
+
+/// Size at which a batch is closed, well below the 4 MiB that gRPC backends accept by default.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The arguments that all scraping receivers have.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub(crate) struct ScrapeArguments {
+    /// Time between scrapes. The default is in the description of the component.
+    #[attr]
+    collection_interval: Option<Duration>,
+    /// Time before the first scrape.
+    #[attr(default = "1s")]
+    initial_delay: Duration,
+    /// Timeout of a scrape. `"0s"` means the collection interval.
+    #[attr(default = "0s")]
+    timeout: Duration,
+    /// Enables or disables metrics by name.
+    #[attr(default)]
+    metrics: BTreeMap<String, bool>,
+    /// Enables or disables resource attributes by name.
+    #[attr(default)]
+    resource_attributes: BTreeMap<String, bool>,
+    /// Where to send the metrics.
+    #[block]
+    output: OutputBlock,
+}
+
+impl ScrapeArguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.collection_interval == Some(Duration::ZERO) {
+            return Err(ArgumentError::new(
+                "collection_interval",
+                "must be greater than 0",
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn catalog<S: Scraper>(
+        &self,
+        scraper: &S,
+    ) -> Result<Arc<MetricCatalog>, CatalogError> {
+        let mut catalog = MetricCatalog::parse(S::CATALOG)?;
+        for metric in scraper.configured_metrics() {
+            catalog.add(metric);
+        }
+        catalog.configure(&self.metrics, &self.resource_attributes)?;
+        Ok(Arc::new(catalog))
+    }
+}
+
+/// Reads the metrics of one kind of system.
+pub(crate) trait Scraper: Sized + Send + Sync + 'static {
+    type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
+    /// Data that is kept between scrapes, and dropped when another node takes over.
+    type State: Default + Send;
+
+    /// The table from `catalog/`.
+    const CATALOG: &'static str;
+    /// The last part of the instrumentation scope's name.
+    const SCOPE: &'static str;
+    /// The default of `collection_interval`.
+    const INTERVAL: Duration = Duration::from_secs(10);
+
+    fn scrape_arguments(arguments: &Self::Arguments) -> &ScrapeArguments;
+
+    fn ownership(_: &Self::Arguments) -> Ownership {
+        Ownership::EveryNode
+    }
+
+    /// Builds the scraper without contacting anything.
+    fn new(arguments: Self::Arguments) -> Result<Self, ComponentError>;
+
+    /// Metrics whose names depend on the arguments.
+    fn configured_metrics(&self) -> Vec<MetricDefinition> {
+        Vec::new()
+    }
+
+    fn scrape(
+        &self,
+        state: &mut Self::State,
+        scrape: &mut Scrape,
+    ) -> impl Future<Output = Result<(), ComponentError>> + Send;
+}
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub(crate) struct Exports {}
+
+#[derive(Debug, thiserror::Error)]
+enum ScrapeError {
+    #[error("scrape timed out after {0:?}")]
+    Timeout(Duration),
+    #[error("the pipeline refused the scraped metrics: {0}")]
+    Refused(Refusal),
+}
+
+/// The default start time of counters. It survives reloads, which would otherwise look like resets.
+struct ReceiverStart(u64);
+
+impl Default for ReceiverStart {
+    fn default() -> Self {
+        Self(clock::nanoseconds())
+    }
+}
+
+pub(crate) struct ScrapingReceiver<S> {
+    scraper: S,
+    arguments: ScrapeArguments,
+    catalog: Arc<MetricCatalog>,
+    ownership: Ownership,
+    outputs: Fanout,
+    ctx: ComponentContext,
+}
+
+impl<S: Scraper> graph::Component for ScrapingReceiver<S> {
+    type Arguments = S::Arguments;
+    type Exports = Exports;
+
+    fn build(all: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let (arguments, ownership) = (S::scrape_arguments(&all).clone(), S::ownership(&all));
+        let scraper = S::new(all)?;
+        let catalog = arguments.catalog(&scraper)?;
+        let outputs = arguments.output.outputs(&ctx).of(Signal::Metrics).clone();
+        Ok(Self {
+            scraper,
+            arguments,
+            catalog,
+            ownership,
+            outputs,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let this = self.clone();
+        let work = move || this.clone().scrape_periodically().boxed();
+        self.ownership.run(&self.ctx, &stop, work).await
+    }
+}
+
+impl<S: Scraper> ScrapingReceiver<S> {
+    async fn scrape_periodically(self: Arc<Self>) -> Result<(), ComponentError> {
+        self.ctx
+            .report(Health::healthy("waiting for the first scrape"));
+        let start = self.ctx.reload_state::<ReceiverStart>().0;
+        let intake = Intake::new(&self.ctx).without_backpressure();
+        let period = self.arguments.collection_interval.unwrap_or(S::INTERVAL);
+        let limit = match self.arguments.timeout {
+            Duration::ZERO => period,
+            limit => limit,
+        };
+        sleep(self.arguments.initial_delay).await;
+        let mut ticks = interval(period);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut state = S::State::default();
+        loop {
+            ticks.tick().await;
+            let mut scrape = Scrape::new(self.catalog.clone(), limit);
+            let result = timeout(limit, self.scraper.scrape(&mut state, &mut scrape).boxed()).await;
+            let result = result.unwrap_or_else(|_| Err(ScrapeError::Timeout(limit).into()));
+            let mut errors = scrape.errors;
+            errors.extend(result.err());
+            for payload in encode(scrape.resources, S::SCOPE, start) {
+                let batch = Batch {
+                    context: BatchContext::default(),
+                    payload,
+                };
+                if let Err(refusal) = intake.submit(&self.outputs, batch).await {
+                    errors.push(ScrapeError::Refused(refusal).into());
+                }
+            }
+            self.ctx.report(match errors.as_slice() {
+                [] => Health::healthy("the last scrape succeeded"),
+                [error] => Health::unhealthy(error),
+                [error, more @ ..] => {
+                    Health::unhealthy(format!("{error} (and {} more)", more.len()))
+                }
+            });
+        }
+    }
+}
+
+/// Encodes one batch at a time, so that a large scrape is never in memory as OTLP all at once.
+fn encode(
+    mut resources: Vec<ScrapedResource>,
+    scope: &'static str,
+    start: u64,
+) -> impl Iterator<Item = Payload> + Send {
+    resources.retain(|resource| resource.point_count() > 0);
+    let (mut resources, time) = (resources.into_iter(), clock::nanoseconds());
+    std::iter::from_fn(move || {
+        let (mut body, mut points) = (Vec::<u8>::new(), 0);
+        while body.len() < BATCH_BYTES
+            && let Some(resource) = resources.next()
+        {
+            points += resource.point_count() as u64;
+            let resource_metrics = vec![resource.into_otlp(scope, start, time)];
+            body.extend(ExportMetricsServiceRequest { resource_metrics }.encode_to_vec());
+        }
+        (points > 0)
+            .then(|| Payload::Otlp(OtlpPayload::plain(Signal::Metrics, points, body.into())))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_scrape_is_split_without_losing_points() {
+        let catalog = Arc::new(MetricCatalog::parse("up | on | int gauge | 1 | Up.").unwrap());
+        let mut resource =
+            ScrapedResource::new(&catalog, &[("id", "x".repeat(BATCH_BYTES / 2).as_str())]);
+        assert_eq!(encode(vec![resource.clone()], "test", 0).count(), 0);
+        resource.record("up", 1_i64, &[]);
+        let sizes: Vec<_> = encode(vec![resource; 5], "test", 0)
+            .map(|payload| payload.items())
+            .collect();
+        assert_eq!(sizes, [2, 2, 1]);
+    }
+}

@@ -1,0 +1,26 @@
+//! The registry of this crate's components.
+
+use engine::graph::{Definition, component};
+
+use crate::{
+    receiver,
+    scraper::{Scraper, ScrapingReceiver},
+};
+
+/// One definition per component.
+pub static TABLE: &[Definition] = &[
+    scraper::<receiver::docker_stats::DockerScraper>("otelcol.receiver.docker_stats"),
+    scraper::<receiver::hostmetrics::HostScraper>("otelcol.receiver.hostmetrics"),
+    scraper::<receiver::httpcheck::HttpChecker>("otelcol.receiver.httpcheck"),
+    scraper::<receiver::k8s_cluster::ClusterScraper>("otelcol.receiver.k8s_cluster"),
+    component::<receiver::k8sobjects::Component>("otelcol.receiver.k8sobjects"),
+    scraper::<receiver::kubeletstats::KubeletScraper>("otelcol.receiver.kubeletstats"),
+    scraper::<receiver::nginx::NginxScraper>("otelcol.receiver.nginx"),
+    #[cfg(feature = "postgres")]
+    scraper::<receiver::postgresql::PostgresScraper>("otelcol.receiver.postgresql"),
+    scraper::<receiver::redis::RedisScraper>("otelcol.receiver.redis"),
+];
+
+const fn scraper<S: Scraper>(name: &'static str) -> Definition {
+    component::<ScrapingReceiver<S>>(name)
+}
