@@ -1,6 +1,6 @@
 //! Stops the gateway, and hands its undelivered data to other cluster members.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use super::App;
 use crate::delivery::{HandoffInbox, HandoffSummary, hand_off_to_peers};
