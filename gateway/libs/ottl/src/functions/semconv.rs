@@ -56,10 +56,10 @@ pub(super) const EDITORS: &[OttlFunction] = &[editor(
         .map(str::parse::<u32>);
     let numbers: Result<Vec<u32>, _> = numbers.collect();
     match numbers.as_deref() {
-        Ok([1, 37..=40] | [1, 37..=39, _] | [1, 40, 0]) => {}
+        Ok([1, 37..=43] | [1, 37..=42, _] | [1, 43, 0]) => {}
         Ok(_) => {
             return Err(format!(
-                "unsupported semconv version {version:?}: must be between 1.37.0 and 1.40.0"
+                "unsupported semconv version {version:?}: must be between 1.37.0 and 1.43.0"
             ));
         }
         Err(_) => return Err(format!("failed to parse semconv version {version:?}")),
