@@ -27,7 +27,7 @@ use crate::{
     body::{BlockBody, GeneratedBlock, label, label_in, list, quote},
     report::DiagnosticLevel,
     scalar::VariableSyntax,
-    table::{Converter, FieldMapping, elsewhere, group, ignored, moved, unsupported},
+    table::{Converter, FieldMapping, elsewhere, group, ignored, inexact, moved, unsupported},
     yaml::{NodeContent, YamlNode},
 };
 
@@ -84,7 +84,7 @@ const FILE: &[FieldMapping] = &[
                                 "initial_fields",
                                 "add the fields in the agent that collects Corten's logs",
                             ),
-                            unsupported("processors", OWN_LOGS),
+                            inexact("processors", OWN_LOGS),
                         ],
                     ),
                     elsewhere("metrics"),
@@ -103,7 +103,7 @@ const FILE: &[FieldMapping] = &[
 ];
 
 const NO_EQUIVALENT: &str = "the `logging` block has no equivalent setting";
-const OWN_LOGS: &str = "add a receiver to `write_to` in the `logging` block";
+const OWN_LOGS: &str = "Corten's own logs are not exported; set `write_to` in the `logging` block";
 
 /// The pipeline for one signal in a group.
 struct CollectorPipeline {
@@ -169,6 +169,11 @@ fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<C
         .unwrap_or_default()
     {
         let (signal, group) = parts(&entry.key);
+        if signal == "profiles" && receives_only_otlp(&entry.value) {
+            let message = "`profiles` pipelines are not supported; OTLP profiles are refused";
+            converter.report.inexact(entry.line, message);
+            continue;
+        }
         if !SIGNALS.contains(&signal) {
             let message = format!("`{signal}` pipelines are not supported");
             converter.report.error(entry.line, message);
@@ -212,6 +217,18 @@ fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<C
     pipelines
 }
 
+/// Omitting such a pipeline loses no data silently, because its clients get an error.
+fn receives_only_otlp(pipeline: &YamlNode) -> bool {
+    let receivers = pipeline
+        .get("receivers")
+        .map(YamlNode::elements)
+        .unwrap_or_default();
+    receivers
+        .iter()
+        .filter_map(YamlNode::text)
+        .all(|id| parts(id).0 == "otlp")
+}
+
 /// Gives a pipeline its own processors if it shares one with a pipeline of the same group that
 /// feeds it through a connector. Sharing it would create a cycle.
 fn part(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
@@ -243,8 +260,8 @@ fn parts(id: &str) -> (&str, &str) {
 fn label_of(group: &str, id: &str) -> String {
     // These map to the same components as `transform` and `debug`.
     let name = match parts(id) {
-        (kind @ ("resource" | "logging"), "") => kind.to_owned(),
-        (kind @ ("resource" | "logging"), name) => format!("{kind}_{name}"),
+        (kind @ ("gen_ai_normalizer" | "resource" | "logging"), "") => kind.to_owned(),
+        (kind @ ("gen_ai_normalizer" | "resource" | "logging"), name) => format!("{kind}_{name}"),
         (_, name) => name.to_owned(),
     };
     let or_default = |name: &str| match name {
@@ -271,27 +288,17 @@ fn known(
 /// Alternatives for common types that have no equivalent.
 const ALTERNATIVES: &[(&str, &str)] = &[
     (
-        "docker_stats",
-        "use `prometheus.exporter.cadvisor`, which has different metric names",
-    ),
-    (
-        "hostmetrics",
-        "use `prometheus.exporter.unix`, which has different metric names",
+        "jaeger",
+        "the Collector removed this exporter; use `otlp` with Jaeger's port 4317",
     ),
     (
         "journald",
         "use `loki.source.journal` followed by `otelcol.receiver.loki`",
     ),
-    ("k8s_cluster", "run kube-state-metrics and scrape it"),
     (
         "k8s_events",
         "use `loki.source.kubernetes_events` followed by `otelcol.receiver.loki`",
     ),
-    (
-        "kubeletstats",
-        "scrape the kubelet's `/metrics/cadvisor`, which has different metric names",
-    ),
-    ("metricstransform", "rewrite it as `transform` statements"),
     (
         "mongodb",
         "use `prometheus.exporter.mongodb`, which has different metric names",
@@ -301,14 +308,6 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "use `prometheus.exporter.mysql`, which has different metric names",
     ),
     ("nop", "remove it"),
-    (
-        "postgresql",
-        "use `prometheus.exporter.postgres`, which has different metric names",
-    ),
-    (
-        "redis",
-        "use `prometheus.exporter.redis`, which has different metric names",
-    ),
     (
         "routing",
         "use the `routing` connector instead of the processor",
@@ -465,6 +464,16 @@ impl PipelineBuilder<'_> {
             made.append(self.routes(converter, id, &entry.value));
         }
         if !component.signals.is_empty() {
+            for signal in SIGNALS {
+                if section == "receivers"
+                    && !component.signals.contains(signal)
+                    && !next(signal).is_empty()
+                {
+                    let message =
+                        format!("`{id}` is in a {signal} pipeline, but does not produce {signal}");
+                    converter.report.inexact(entry.line, message);
+                }
+            }
             let mut output = BlockBody::default();
             for signal in component.signals {
                 let consumers = next(signal);

@@ -279,6 +279,10 @@ pub(super) fn convert(
         if kind == prometheus::SIGV4 && !signs_otlp(root, name) {
             continue;
         }
+        // It becomes a block of each receiver that refers to it.
+        if kind == "k8s_leader_elector" {
+            continue;
+        }
         let Some(extension) = known(ALL, name) else {
             let (level, message) = match NOT_NEEDED.iter().find(|(other, _)| *other == kind) {
                 Some((_, why)) => (DiagnosticLevel::Info, format!("`{name}` is ignored: {why}")),

@@ -2,11 +2,9 @@
 
 use super::{ComponentSource, prometheus};
 use crate::{
-    body::{BlockBody, GeneratedBlock, list},
-    table::{
-        Converter, FieldMapping, custom, duration, elsewhere, ignored, map, text, unsupported,
-        within,
-    },
+    body::{BlockBody, GeneratedBlock, list, quote},
+    scalar,
+    table::{Converter, FieldMapping, custom, duration, elsewhere, ignored, map, text, within},
     yaml::YamlNode,
 };
 
@@ -18,10 +16,7 @@ pub(super) const EXPORTER: &[FieldMapping] = &[
     elsewhere("timeout"),
     elsewhere("tls"),
     elsewhere("auth"),
-    unsupported(
-        "default_labels_enabled",
-        "drop the labels with a `loki.relabel` rule",
-    ),
+    elsewhere("default_labels_enabled"),
     ignored("retry_on_failure", QUEUED_IN_WAL),
     ignored("sending_queue", QUEUED_IN_WAL),
 ];
@@ -65,9 +60,31 @@ pub(super) fn write(
     source: &ComponentSource<'_>,
     exporter: &mut BlockBody,
 ) -> Vec<GeneratedBlock> {
-    let receiver = format!("loki.write.{}.receiver", source.label);
-    exporter.set("forward_to", list(&[receiver]));
+    let mut receiver = format!("loki.write.{}.receiver", source.label);
     let mut write = converter.part(WRITE, source.settings);
     prometheus::authorize(converter, source, "loki.write", &mut write);
-    vec![GeneratedBlock::new("loki.write", source.label, write)]
+    let mut blocks = Vec::new();
+    let disabled = disabled_labels(converter, source.settings);
+    if !disabled.is_empty() {
+        let (mut relabel, mut rule) = (BlockBody::default(), BlockBody::default());
+        rule.set("action", quote("labeldrop"));
+        rule.set("regex", quote(&disabled.join("|")));
+        relabel.set("forward_to", list(&[receiver]));
+        relabel.block("rule", rule);
+        blocks.push(GeneratedBlock::new("loki.relabel", source.label, relabel));
+        receiver = format!("loki.relabel.{}.receiver", source.label);
+    }
+    exporter.set("forward_to", list(&[receiver]));
+    blocks.push(GeneratedBlock::new("loki.write", source.label, write));
+    blocks
+}
+
+fn disabled_labels(converter: &mut Converter, exporter: &YamlNode) -> Vec<&'static str> {
+    let Some(switches) = exporter.get("default_labels_enabled") else {
+        return Vec::new();
+    };
+    let labels = ["exporter", "instance", "job", "level"].into_iter();
+    labels
+        .filter(|label| scalar::boolean(converter.constant(switches, label)) == Some(false))
+        .collect()
 }

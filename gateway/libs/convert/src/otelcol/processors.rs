@@ -1,6 +1,8 @@
 //! Converts Collector processors.
 
+mod gen_ai;
 mod k8sattributes;
+mod metricstransform;
 mod resource;
 mod tail_sampling;
 
@@ -83,6 +85,19 @@ pub(super) const ALL: &[CollectorComponent] = &[
         signals: &["logs", "traces"],
         companions: None,
     },
+    CollectorComponent {
+        signals: &["metrics"],
+        ..processor(
+            &["metricstransform", "metrics_transform"],
+            "otelcol.processor.metricstransform",
+            metricstransform::FIELDS,
+        )
+    },
+    processor(
+        &["gen_ai_normalizer"],
+        "otelcol.processor.transform",
+        gen_ai::FIELDS,
+    ),
     processor(&["redaction"], "otelcol.processor.redaction", REDACTION),
     processor(
         &["resource"],
@@ -407,6 +422,7 @@ const RESOURCEDETECTION: &[FieldMapping] = &[
     same("elasticbeanstalk"),
     same("gcp"),
     same("heroku"),
+    same("k8s_api").named("kubernetes_node"),
     same("k8snode").named("kubernetes_node"),
     same("kubeadm"),
     same("lambda"),
@@ -425,7 +441,7 @@ fn detectors(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBo
         .filter_map(YamlNode::text)
         .map(|name| match name {
             "elastic_beanstalk" => quote("elasticbeanstalk"),
-            "k8snode" => quote("kubernetes_node"),
+            "k8s_api" | "k8snode" => quote("kubernetes_node"),
             name => converter.variables.expression(name),
         });
     body.set("detectors", crate::body::list(&names.collect::<Vec<_>>()));

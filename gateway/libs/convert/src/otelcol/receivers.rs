@@ -1,6 +1,9 @@
 //! Converts Collector receivers.
 
+mod hostmetrics;
+mod kubernetes;
 mod lines;
+mod scraping;
 
 use super::{
     CollectorComponent, SIGNALS, kafka, prometheus,
@@ -63,6 +66,66 @@ pub(super) const ALL: &[CollectorComponent] = &[
         LOGS,
     ),
     receiver(&["zipkin"], "otelcol.receiver.zipkin", ZIPKIN, TRACES),
+    receiver(
+        &["docker_stats"],
+        "otelcol.receiver.docker_stats",
+        scraping::DOCKER_STATS,
+        METRICS,
+    ),
+    receiver(
+        &["hostmetrics", "host_metrics"],
+        "otelcol.receiver.hostmetrics",
+        hostmetrics::FIELDS,
+        METRICS,
+    ),
+    receiver(
+        &["httpcheck", "http_check"],
+        "otelcol.receiver.httpcheck",
+        scraping::HTTPCHECK,
+        METRICS,
+    ),
+    CollectorComponent {
+        companions: Some(kubernetes::leader_election),
+        ..receiver(
+            &["k8s_cluster"],
+            "otelcol.receiver.k8s_cluster",
+            kubernetes::CLUSTER,
+            METRICS,
+        )
+    },
+    CollectorComponent {
+        companions: Some(kubernetes::leader_election),
+        ..receiver(
+            &["k8sobjects", "k8s_objects"],
+            "otelcol.receiver.k8sobjects",
+            kubernetes::OBJECTS,
+            LOGS,
+        )
+    },
+    receiver(
+        &["kubeletstats", "kubelet_stats"],
+        "otelcol.receiver.kubeletstats",
+        kubernetes::KUBELET,
+        METRICS,
+    ),
+    receiver(
+        &["nginx"],
+        "otelcol.receiver.nginx",
+        scraping::NGINX,
+        METRICS,
+    ),
+    receiver(
+        &["postgresql"],
+        "otelcol.receiver.postgresql",
+        scraping::POSTGRESQL,
+        METRICS,
+    ),
+    receiver(
+        &["redis"],
+        "otelcol.receiver.redis",
+        scraping::REDIS,
+        METRICS,
+    ),
 ];
 
 const LOGS: &[&str] = &["logs"];

@@ -44,8 +44,8 @@ processors:
       - key: zone
         from_attribute: cloud.zone
         action: insert
-  metricstransform:
-    transforms: []
+  metricsgeneration:
+    rules: []
 
 connectors:
   spanmetrics:
@@ -80,7 +80,7 @@ service:
       exporters: [otlphttp/backend, spanmetrics]
     metrics:
       receivers: [otlp, prometheus, spanmetrics]
-      processors: [memory_limiter, metricstransform, batch]
+      processors: [memory_limiter, metricsgeneration, batch]
       exporters: [otlphttp/backend, prometheusremotewrite]
     logs:
       receivers: [otlp]
