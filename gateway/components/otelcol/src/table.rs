@@ -74,6 +74,8 @@ pub static TABLE: &[Definition] = &[
         .runs_in_tests(),
     component::<processor::metric_start_time::Component>("otelcol.processor.metric_start_time")
         .runs_in_tests(),
+    component::<processor::metricstransform::Component>("otelcol.processor.metricstransform")
+        .runs_in_tests(),
     component::<processor::probabilistic_sampler::Component>(
         "otelcol.processor.probabilistic_sampler",
     )

@@ -33,6 +33,7 @@ use crate::path::{PathKey, ResolvedPath, pick};
 use crate::{EvalError, RegexError, Value};
 
 pub(crate) use inputs::FunctionInputs;
+pub use metrics::{aggregate_points, attributes_mut as point_attributes};
 pub use parse::{csv_fields, split_pairs};
 pub(crate) use replace::Glob;
 pub use time::parse_duration;

@@ -34,7 +34,9 @@ mod walk;
 pub use clock::{now, set_clock};
 pub use context::{ClientInfo, ContextLevel};
 pub use error::{CompileError, EvalError, RegexError, TimeFormatError, TimeParseError};
-pub use functions::{Compile, csv_fields, parse_duration, split_pairs};
+pub use functions::{
+    Compile, aggregate_points, csv_fields, parse_duration, point_attributes, split_pairs,
+};
 pub use measure::{AttributeLevel, MeasuredItem, MeasuredNumber, NumericExpressions, measure};
 pub use parser::{NESTING_MAX, STATEMENT_BYTES_MAX};
 pub use program::{

@@ -13,6 +13,7 @@ pub mod k8sattributes;
 mod matching;
 pub mod memory_limiter;
 pub mod metric_start_time;
+pub mod metricstransform;
 #[cfg(test)]
 mod points;
 pub mod probabilistic_sampler;

@@ -6,6 +6,8 @@ mod convert;
 mod extract;
 mod percentile;
 
+pub use aggregate::aggregate_points;
+
 use protos::otlp::common::v1::any_value::Value as Any;
 use protos::otlp::common::v1::{AnyValue, KeyValue};
 use protos::otlp::metrics::v1::{Metric, metric::Data};
@@ -113,7 +115,8 @@ fn attributes(metric: &Metric) -> Vec<&Vec<KeyValue>> {
     }
 }
 
-fn attributes_mut(metric: &mut Metric) -> Vec<&mut Vec<KeyValue>> {
+/// Returns the attributes of each data point.
+pub fn attributes_mut(metric: &mut Metric) -> Vec<&mut Vec<KeyValue>> {
     match &mut metric.data {
         Some(data) => each_kind!(data, data => {
             data.data_points.iter_mut().map(|point| &mut point.attributes).collect()

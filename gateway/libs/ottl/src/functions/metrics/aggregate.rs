@@ -90,13 +90,23 @@ fn aggregate(
     mut metric: Metric,
 ) -> Result<(), EvalError> {
     let function = inputs(arguments, context).text(0)?.into_owned();
+    if !matches!(metric.data, Some(Data::Summary(_)) | None) {
+        aggregate_points(&mut metric, &function);
+        context.set_metric(&metric);
+    }
+    Ok(())
+}
+
+/// Merges the data points that have equal attributes and times, except in summaries. `function` is
+/// `sum`, `mean`, `min`, `max`, `median` or `count`.
+pub fn aggregate_points(metric: &mut Metric, function: &str) {
     match &mut metric.data {
         Some(Data::Gauge(data)) => {
-            data.data_points = numbers(std::mem::take(&mut data.data_points), false, &function);
+            data.data_points = numbers(std::mem::take(&mut data.data_points), false, function);
         }
         Some(Data::Sum(data)) => {
             let is_delta = data.aggregation_temporality == DELTA;
-            data.data_points = numbers(std::mem::take(&mut data.data_points), is_delta, &function);
+            data.data_points = numbers(std::mem::take(&mut data.data_points), is_delta, function);
         }
         Some(Data::Histogram(data)) => {
             let is_delta = data.aggregation_temporality == DELTA;
@@ -144,10 +154,8 @@ fn aggregate(
                 .filter_map(merged(merge_exponential))
                 .collect();
         }
-        Some(Data::Summary(_)) | None => return Ok(()),
+        Some(Data::Summary(_)) | None => {}
     }
-    context.set_metric(&metric);
-    Ok(())
 }
 
 /// Groups data points by their attributes, in any order, and by the additional key that `key`

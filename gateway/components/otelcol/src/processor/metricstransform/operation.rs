@@ -1,0 +1,306 @@
+//! The `operation` block, which edits the data points of one metric.
+
+use common::ArgumentError;
+use ottl::{aggregate_points, point_attributes};
+use protos::otlp::{
+    common::v1::{AnyValue, KeyValue, any_value::Value},
+    metrics::v1::{
+        Exemplar, Metric, NumberDataPoint, exemplar, metric::Data,
+        number_data_point::Value as Number,
+    },
+};
+
+/// One edit of a metric's data points.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub(super) struct OperationBlock {
+    /// The kind of edit.
+    #[attr]
+    action: OperationAction,
+    /// The attribute to update, aggregate or match.
+    #[attr(default)]
+    label: String,
+    /// The attribute that `add_label` adds, or the new name for `update_label`.
+    #[attr(default)]
+    new_label: String,
+    /// The value that `add_label` and `aggregate_label_values` set.
+    #[attr(default)]
+    new_value: String,
+    /// The value whose data points `delete_label_value` drops.
+    #[attr(default)]
+    label_value: String,
+    /// The attributes that `aggregate_labels` keeps.
+    #[attr(default)]
+    label_set: Vec<String>,
+    /// The values that `aggregate_label_values` merges.
+    #[attr(default)]
+    aggregated_values: Vec<String>,
+    /// How to merge gauges and sums. Histograms are always added, and summaries are not aggregated.
+    #[attr(default = AggregationType::Sum)]
+    aggregation_type: AggregationType,
+    /// The factor of `experimental_scale_value`. Summaries are not scaled, and histograms only by a
+    /// positive factor. The buckets of exponential histograms move by the nearest whole number.
+    #[attr(default)]
+    experimental_scale: f64,
+    /// The values that `update_label` replaces.
+    #[block(name = "value_action")]
+    value_actions: Vec<ValueActionBlock>,
+}
+
+/// Replaces an attribute value.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+struct ValueActionBlock {
+    /// The current value.
+    #[attr]
+    value: String,
+    /// The replacement.
+    #[attr]
+    new_value: String,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum OperationAction {
+    AddLabel,
+    UpdateLabel,
+    DeleteLabelValue,
+    ToggleScalarDataType,
+    ExperimentalScaleValue,
+    AggregateLabels,
+    AggregateLabelValues,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AggregationType {
+    Sum,
+    Mean,
+    Min,
+    Max,
+    Median,
+    Count,
+}
+
+impl AggregationType {
+    pub(super) fn apply(self, metric: &mut Metric) {
+        let function = match self {
+            Self::Sum => "sum",
+            Self::Mean => "mean",
+            Self::Min => "min",
+            Self::Max => "max",
+            Self::Median => "median",
+            Self::Count => "count",
+        };
+        aggregate_points(metric, function);
+    }
+}
+
+/// Selects data points by their attributes.
+type PointFilter<'a> = &'a dyn Fn(&[KeyValue]) -> bool;
+
+impl OperationBlock {
+    fn check(&self) -> Result<(), ArgumentError> {
+        let missing = match self.action {
+            OperationAction::AddLabel if self.new_label.is_empty() => "new_label",
+            OperationAction::AddLabel if self.new_value.is_empty() => "new_value",
+            OperationAction::UpdateLabel
+            | OperationAction::DeleteLabelValue
+            | OperationAction::AggregateLabelValues
+                if self.label.is_empty() =>
+            {
+                "label"
+            }
+            OperationAction::ExperimentalScaleValue if self.experimental_scale == 0.0 => {
+                "experimental_scale"
+            }
+            _ => return Ok(()),
+        };
+        Err(ArgumentError::new(missing, "is required for this action"))
+    }
+
+    /// `is_whole` is whether all data points were selected, which most actions require.
+    pub(super) fn apply(&self, metric: &mut Metric, is_whole: bool, selects: PointFilter<'_>) {
+        match self.action {
+            OperationAction::UpdateLabel => {
+                for attributes in point_attributes(metric) {
+                    if selects(attributes) {
+                        self.update_label(attributes);
+                    }
+                }
+            }
+            OperationAction::ToggleScalarDataType => {
+                for point in number_points(metric)
+                    .iter_mut()
+                    .filter(|point| selects(&point.attributes))
+                {
+                    point.value = point.value.map(|value| match value {
+                        Number::AsInt(value) => Number::AsDouble(value as f64),
+                        Number::AsDouble(value) => Number::AsInt(value as i64),
+                    });
+                }
+            }
+            OperationAction::ExperimentalScaleValue => {
+                scale(metric, self.experimental_scale, selects)
+            }
+            _ if !is_whole => {}
+            OperationAction::AddLabel => {
+                for attributes in point_attributes(metric) {
+                    if attributes.iter().all(|pair| pair.key != self.new_label) {
+                        set_label(attributes, &self.new_label, &self.new_value);
+                    }
+                }
+            }
+            OperationAction::DeleteLabelValue => retain_points(metric, |point| {
+                label(point, &self.label) != Some(self.label_value.as_str())
+            }),
+            _ if matches!(metric.data, Some(Data::Summary(_))) => {}
+            OperationAction::AggregateLabels => {
+                for attributes in point_attributes(metric) {
+                    attributes.retain(|pair| self.label_set.contains(&pair.key));
+                }
+                self.aggregation_type.apply(metric);
+            }
+            OperationAction::AggregateLabelValues => {
+                for attributes in point_attributes(metric) {
+                    let value = label(attributes, &self.label);
+                    if self
+                        .aggregated_values
+                        .iter()
+                        .any(|other| value == Some(other.as_str()))
+                    {
+                        set_label(attributes, &self.label, &self.new_value);
+                    }
+                }
+                self.aggregation_type.apply(metric);
+            }
+        }
+    }
+
+    fn update_label(&self, attributes: &mut Vec<KeyValue>) {
+        let value = label(attributes, &self.label);
+        let action = self
+            .value_actions
+            .iter()
+            .rfind(|action| value == Some(action.value.as_str()));
+        if let Some(action) = action {
+            set_label(attributes, &self.label, &action.new_value);
+        }
+        if !self.new_label.is_empty()
+            && let Some(index) = attributes.iter().position(|pair| pair.key == self.label)
+        {
+            let mut renamed = attributes.remove(index);
+            renamed.key.clone_from(&self.new_label);
+            attributes.retain(|pair| pair.key != renamed.key);
+            attributes.push(renamed);
+        }
+    }
+}
+
+fn number_points(metric: &mut Metric) -> &mut [NumberDataPoint] {
+    match &mut metric.data {
+        Some(Data::Gauge(data)) => &mut data.data_points,
+        Some(Data::Sum(data)) => &mut data.data_points,
+        _ => &mut [],
+    }
+}
+
+fn scale(metric: &mut Metric, factor: f64, selects: PointFilter<'_>) {
+    for point in number_points(metric)
+        .iter_mut()
+        .filter(|point| selects(&point.attributes))
+    {
+        point.value = point.value.map(|value| match value {
+            Number::AsInt(value) => Number::AsInt((value as f64 * factor) as i64),
+            Number::AsDouble(value) => Number::AsDouble(value * factor),
+        });
+        scale_exemplars(&mut point.exemplars, factor);
+    }
+    match &mut metric.data {
+        Some(Data::Histogram(data)) if factor > 0.0 => {
+            for point in data
+                .data_points
+                .iter_mut()
+                .filter(|point| selects(&point.attributes))
+            {
+                let totals = [&mut point.sum, &mut point.min, &mut point.max]
+                    .into_iter()
+                    .flatten();
+                totals
+                    .chain(&mut point.explicit_bounds)
+                    .for_each(|value| *value *= factor);
+                scale_exemplars(&mut point.exemplars, factor);
+            }
+        }
+        Some(Data::ExponentialHistogram(data)) if factor > 0.0 => {
+            for point in data
+                .data_points
+                .iter_mut()
+                .filter(|point| selects(&point.attributes))
+            {
+                let totals = [&mut point.sum, &mut point.min, &mut point.max]
+                    .into_iter()
+                    .flatten();
+                totals
+                    .chain([&mut point.zero_threshold])
+                    .for_each(|value| *value *= factor);
+                let shift = (factor.log2() * f64::from(point.scale).exp2()).round() as i32;
+                for buckets in [&mut point.positive, &mut point.negative]
+                    .into_iter()
+                    .flatten()
+                {
+                    buckets.offset = buckets.offset.saturating_add(shift);
+                }
+                scale_exemplars(&mut point.exemplars, factor);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn scale_exemplars(exemplars: &mut [Exemplar], factor: f64) {
+    for value in exemplars
+        .iter_mut()
+        .filter_map(|exemplar| exemplar.value.as_mut())
+    {
+        match value {
+            exemplar::Value::AsInt(value) => *value = (*value as f64 * factor) as i64,
+            exemplar::Value::AsDouble(value) => *value *= factor,
+        }
+    }
+}
+
+pub(super) fn retain_points(metric: &mut Metric, keep: impl Fn(&[KeyValue]) -> bool) {
+    match &mut metric.data {
+        Some(Data::Gauge(data)) => data.data_points.retain(|point| keep(&point.attributes)),
+        Some(Data::Sum(data)) => data.data_points.retain(|point| keep(&point.attributes)),
+        Some(Data::Histogram(data)) => data.data_points.retain(|point| keep(&point.attributes)),
+        Some(Data::ExponentialHistogram(data)) => {
+            data.data_points.retain(|point| keep(&point.attributes))
+        }
+        Some(Data::Summary(data)) => data.data_points.retain(|point| keep(&point.attributes)),
+        None => {}
+    }
+}
+
+/// Returns the value of an attribute if it is a string.
+pub(super) fn label<'a>(attributes: &'a [KeyValue], key: &str) -> Option<&'a str> {
+    match &attributes
+        .iter()
+        .find(|pair| pair.key == key)?
+        .value
+        .as_ref()?
+        .value
+    {
+        Some(Value::StringValue(text)) => Some(text),
+        _ => None,
+    }
+}
+
+pub(super) fn set_label(attributes: &mut Vec<KeyValue>, key: &str, value: &str) {
+    attributes.retain(|pair| pair.key != key);
+    attributes.push(KeyValue {
+        key: key.to_owned(),
+        value: Some(AnyValue {
+            value: Some(Value::StringValue(value.to_owned())),
+        }),
+        ..KeyValue::default()
+    });
+}
