@@ -22,7 +22,7 @@ pub static TABLE: LazyLock<Vec<Definition>> = LazyLock::new(|| {
 });
 
 /// The table of each component crate.
-fn families() -> [&'static [Definition]; 6] {
+fn families() -> [&'static [Definition]; 7] {
     [
         discovery::table::TABLE,
         loki::table::TABLE,
@@ -30,6 +30,7 @@ fn families() -> [&'static [Definition]; 6] {
         other::table::TABLE,
         prometheus::table::TABLE,
         pyroscope::table::TABLE,
+        stores::table::TABLE,
     ]
 }
 
@@ -53,7 +54,7 @@ mod tests {
     const SHARED: &[&str] = &["lib", "mod"];
 
     /// Component directories and their name prefixes.
-    const FOLDERS: [(&str, &str); 7] = [
+    const FOLDERS: [(&str, &str); 8] = [
         ("components/discovery/src", "discovery."),
         ("components/discovery/src/local", "local."),
         ("components/loki/src", "loki."),
@@ -61,6 +62,7 @@ mod tests {
         ("components/other/src", ""),
         ("components/prometheus/src", "prometheus."),
         ("components/pyroscope/src", "pyroscope."),
+        ("components/stores/src", "otelcol."),
     ];
 
     #[test]

@@ -41,11 +41,27 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "a span that ends before it starts has the duration 0",
     ),
     ("otelcol.connector.signaltometrics", SCOPE_NAME),
+    (
+        "otelcol.exporter.awss3",
+        "the partition is the time of acceptance instead of upload, and `sumo_ic` is not supported",
+    ),
+    (
+        "otelcol.exporter.file",
+        "the file is never truncated, and `rotation` also applies with `group_by`",
+    ),
     ("otelcol.exporter.kafka", KAFKA_PARTITIONS),
     (
         "otelcol.exporter.prometheus",
         "attributes that map to the same label are joined with a semicolon, and `target_info` has \
          at most one sample every 30 seconds",
+    ),
+    (
+        "otelcol.exporter.splunkhec",
+        "a client's token is not passed through, and the default timeout is 30 seconds",
+    ),
+    (
+        "otelcol.exporter.syslog",
+        "the body is sent if there is no `message` attribute, and line breaks are escaped over TCP",
     ),
     (
         "otelcol.processor.batch",
@@ -66,6 +82,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
          are decided early instead of dropped",
     ),
     ("otelcol.processor.transform", EDGE_CASES),
+    (
+        "otelcol.receiver.awss3",
+        "a restart continues the replay instead of repeating it, and `sqs` is not supported",
+    ),
     ("otelcol.receiver.otlp", "spans without IDs are refused"),
     (
         "prometheus.exporter.apache",

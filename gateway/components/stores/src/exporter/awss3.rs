@@ -326,7 +326,9 @@ impl S3Backend {
             covered.push((name.as_str(), value.to_str().unwrap_or_default()));
         }
         let signature = self.archive.signer.sign_put(&url, &covered, &body).await;
-        let mut headers = signature.map_err(|message| DeliveryVerdict::Unready { message })?;
+        let mut headers = signature.map_err(|error| DeliveryVerdict::Unready {
+            message: error.to_string(),
+        })?;
         headers.extend(self.headers.clone());
         let request = http_request(Method::PUT, url, headers, body);
         let response = self
