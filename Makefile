@@ -11,6 +11,7 @@
 # make tier-prometheus  three nodes store every sample in Debian's Prometheus through an outage and rolling restarts
 # make elastic  the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
+# make stores        OpenSearch, Zipkin, InfluxDB, rsyslog, moto and files store every item through kills
 # make exporters     compares the embedded exporters with the originals; needs Go
 # make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
 # make lost-node     deletes the disks of gateways that use kafka_log, and kills brokers; also needs Prometheus
@@ -75,6 +76,10 @@ elastic: tested
 
 syslog: tested
 	gateway/tests/syslog/run $(TESTED)
+
+.PHONY: stores
+stores: tested
+	gateway/tests/stores/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
 
 .PHONY: clients
 clients: tested

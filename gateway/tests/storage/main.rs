@@ -6,4 +6,5 @@ mod dead_letters;
 mod forwarding;
 mod modules;
 mod queues;
+mod stores;
 mod wal;
