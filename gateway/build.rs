@@ -13,7 +13,7 @@ use std::{
 };
 
 /// Component directories, each with its component name prefix and the file that holds its table.
-const FOLDERS: [(&str, &str, &str); 8] = [
+const FOLDERS: [(&str, &str, &str); 9] = [
     ("components/discovery/src", "discovery.", "table.rs"),
     ("components/discovery/src/local", "local.", "../table.rs"),
     ("components/loki/src", "loki.", "table.rs"),
@@ -21,6 +21,7 @@ const FOLDERS: [(&str, &str, &str); 8] = [
     ("components/other/src", "", "table.rs"),
     ("components/prometheus/src", "prometheus.", "table.rs"),
     ("components/pyroscope/src", "pyroscope.", "table.rs"),
+    ("components/scrapers/src", "otelcol.", "table.rs"),
     ("components/stores/src", "otelcol.", "table.rs"),
 ];
 

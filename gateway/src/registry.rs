@@ -22,7 +22,7 @@ pub static TABLE: LazyLock<Vec<Definition>> = LazyLock::new(|| {
 });
 
 /// The table of each component crate.
-fn families() -> [&'static [Definition]; 7] {
+fn families() -> [&'static [Definition]; 8] {
     [
         discovery::table::TABLE,
         loki::table::TABLE,
@@ -30,6 +30,7 @@ fn families() -> [&'static [Definition]; 7] {
         other::table::TABLE,
         prometheus::table::TABLE,
         pyroscope::table::TABLE,
+        scrapers::table::TABLE,
         stores::table::TABLE,
     ]
 }
@@ -54,7 +55,7 @@ mod tests {
     const SHARED: &[&str] = &["lib", "mod"];
 
     /// Component directories and their name prefixes.
-    const FOLDERS: [(&str, &str); 8] = [
+    const FOLDERS: [(&str, &str); 9] = [
         ("components/discovery/src", "discovery."),
         ("components/discovery/src/local", "local."),
         ("components/loki/src", "loki."),
@@ -62,6 +63,7 @@ mod tests {
         ("components/other/src", ""),
         ("components/prometheus/src", "prometheus."),
         ("components/pyroscope/src", "pyroscope."),
+        ("components/scrapers/src", "otelcol."),
         ("components/stores/src", "otelcol."),
     ];
 
@@ -87,12 +89,13 @@ mod tests {
     }
 
     /// Source fragments that mark a component definition.
-    const BEGINNINGS: [&str; 6] = [
+    const BEGINNINGS: [&str; 7] = [
         "impl AggregationArguments for",
         "impl graph::Component for",
         "impl MeasuredArguments for",
         "impl MetricsSource for",
         "impl Processor for",
+        "impl Scraper for",
         "impl TargetSource for",
     ];
 
