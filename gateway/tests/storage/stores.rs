@@ -12,8 +12,6 @@ use http::Method;
 use serde_json::{Value, json};
 use test_support::{Gateway, eventually, free_address, http_request};
 
-const FLAGS: &[&str] = &["--stability.level=public-preview"];
-
 /// A bulk API for documents whose body is a number.
 #[derive(Default)]
 struct MockIndex {
@@ -88,7 +86,7 @@ async fn bulk_errors_store_each_valid_document_once() {
     let (directory, address) = (tempfile::tempdir().unwrap(), free_address().to_string());
     let (index, exporter) = start_index().await;
     let config = receiver(&address, "otelcol.exporter.opensearch.primary") + &exporter;
-    let gateway = Gateway::start(directory.path(), &config, FLAGS)
+    let gateway = Gateway::start(directory.path(), &config, &[])
         .await
         .unwrap();
     send(&address, (0..50).chain(1000..1007).chain(50..100)).await;
@@ -130,13 +128,13 @@ async fn failover_backlog_waits_or_moves_after_a_kill() {
             format!("failed_outputs{{component_id=\"otelcol.connector.failover.default\"}} {count}")
         };
         index.lock().unwrap().is_down = true;
-        let gateway = Gateway::start(directory.path(), &config("1h"), FLAGS)
+        let gateway = Gateway::start(directory.path(), &config("1h"), &[])
             .await
             .unwrap();
         send(&address, 1..21).await;
         gateway.kill().await.unwrap();
 
-        let gateway = Gateway::start(directory.path(), &config("300ms"), FLAGS)
+        let gateway = Gateway::start(directory.path(), &config("300ms"), &[])
             .await
             .unwrap();
         if backlog == "move" {

@@ -21,10 +21,7 @@ pub static TABLE: &[Definition] = &[
         Experimental,
     ),
     component::<QueuedExporter<elasticsearch::Arguments>>("otelcol.exporter.elasticsearch"),
-    Definition::component::<QueuedExporter<file::Arguments>>(
-        "otelcol.exporter.file",
-        PublicPreview,
-    ),
+    component::<QueuedExporter<file::Arguments>>("otelcol.exporter.file"),
     component::<QueuedExporter<influxdb::Arguments>>("otelcol.exporter.influxdb"),
     component::<QueuedExporter<opensearch::Arguments>>("otelcol.exporter.opensearch"),
     component::<QueuedExporter<splunkhec::Arguments>>("otelcol.exporter.splunkhec"),
