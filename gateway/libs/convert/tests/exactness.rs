@@ -313,3 +313,35 @@ fn unconverted_redactions_do_not_run() {
         assert!(conversion.runnable(true).is_some(), "{source}");
     }
 }
+
+#[test]
+fn collector_store_exporters() {
+    for (signal, exporter, settings, cause) in [
+        ("logs", "elasticsearch", "endpoint: 'http://a'", ""),
+        (
+            "metrics",
+            "elasticsearch",
+            "endpoint: 'http://a'",
+            "does not support metrics",
+        ),
+        (
+            "logs",
+            "elasticsearch",
+            "mapping: {mode: ecs}",
+            "`otel` or `bodymap`",
+        ),
+        ("logs", "awss3", "marshaler: sumo_ic", "`marshaler`"),
+        (
+            "logs",
+            "file",
+            "path: a, encoding: text",
+            "encoding extensions",
+        ),
+    ] {
+        let source = format!(
+            "receivers: {{otlp: {{protocols: {{grpc: }}}}}}\nexporters: {{{exporter}: {{{settings}}}}}\n\
+             service: {{pipelines: {{{signal}: {{receivers: [otlp], exporters: [{exporter}]}}}}}}\n"
+        );
+        check(Format::Otelcol, &source, cause);
+    }
+}

@@ -93,9 +93,9 @@ pub enum RequestEncoding {
 /// The connection to the backend. Redirects are never followed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct HttpClientBlock {
-    /// The base URL, to which `/v1/logs`, `/v1/metrics` or `/v1/traces` is appended. If at least
-    /// one signal has its own URL, this may be empty or invalid; the other signals then stay queued
-    /// until they get a URL.
+    /// The backend's URL. `otelcol.exporter.otlphttp` appends `/v1/logs`, `/v1/metrics` or
+    /// `/v1/traces`, and allows an empty or invalid URL if a signal has its own; the other signals
+    /// then stay queued until they get one.
     #[attr]
     pub endpoint: String,
     /// The handler of an `otelcol.auth` component that authenticates requests.
