@@ -12,6 +12,12 @@ const SCOPE_NAME: &str = "the scope name has no Go module path";
 
 const EDGE_CASES: &str = "some edge cases have other results; see docs/process/transform.md";
 
+const INVALID_ITEMS: &str =
+    "an invalid item is skipped, and the rest is accepted; see docs/collect/receiving.md";
+
+const TEMPORALITY: &str = "retries and some edge cases have other results; see docs/collect/metrics.md and \
+    docs/process/transform.md";
+
 const PERSISTENT_CONNECTION: &str =
     "the connection is persistent, so scrapes do not increase the server's connection counters";
 
@@ -26,21 +32,46 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Consul is polled instead of watched, and `server` cannot be a Unix socket",
     ),
     (
+        "discovery.kubernetes",
+        "lists without a label, node or name selector are paginated, and bypass the watch cache",
+    ),
+    (
         "import.git",
         "symbolic links, submodules and `git://` are not supported",
     ),
+    (
+        "loki.process",
+        "`stage.limit` delays whole batches, and `stage.truncate` never splits a character",
+    ),
+    (
+        "loki.source.file",
+        "files are identified by their content, and lines are cut at 2 MiB",
+    ),
     ("loki.source.gcplog", GOOGLE_SOURCES),
+    ("loki.source.journal", "`journalctl` must be installed"),
     (
         "loki.source.kafka",
         "a `job` label is added if there are no `labels` and no relabeling rules",
+    ),
+    (
+        "loki.source.syslog",
+        "RFC 3164 and RFC 5424 are both accepted, whichever `syslog_format` is set",
     ),
     ("otelcol.auth.google", GOOGLE_SOURCES),
     ("otelcol.connector.count", SCOPE_NAME),
     (
         "otelcol.connector.servicegraph",
-        "a span that ends before it starts has the duration 0",
+        "counters start with a zero sample, and a span that ends before it starts has the duration 0",
     ),
     ("otelcol.connector.signaltometrics", SCOPE_NAME),
+    (
+        "otelcol.connector.spanlogs",
+        "log records have an observed timestamp",
+    ),
+    (
+        "otelcol.connector.spanmetrics",
+        "an exponential histogram of only zeros has the highest scale",
+    ),
     (
         "otelcol.exporter.awss3",
         "the partition is the time of acceptance instead of upload, and `sumo_ic` is not supported",
@@ -68,8 +99,13 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "exporters merge the data after it is on disk, so processors after this one see the \
          original requests",
     ),
-    ("otelcol.processor.cumulativetodelta", EDGE_CASES),
-    ("otelcol.processor.deltatocumulative", EDGE_CASES),
+    ("otelcol.processor.cumulativetodelta", TEMPORALITY),
+    ("otelcol.processor.deltatocumulative", TEMPORALITY),
+    ("otelcol.processor.filter", EDGE_CASES),
+    (
+        "otelcol.processor.k8sattributes",
+        "data waits for up to ten seconds for pod metadata; see docs/collect/traces.md",
+    ),
     ("otelcol.processor.metric_start_time", EDGE_CASES),
     ("otelcol.processor.redaction", "span links are redacted too"),
     (
@@ -86,7 +122,29 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "otelcol.receiver.awss3",
         "a restart continues the replay instead of repeating it, and `sqs` is not supported",
     ),
+    ("otelcol.receiver.datadog", INVALID_ITEMS),
+    (
+        "otelcol.receiver.filelog",
+        "the `container` operator joins `stdout` and `stderr` separately, and forwards lines \
+         that it cannot parse; see docs/collect/logs.md",
+    ),
+    ("otelcol.receiver.fluentforward", INVALID_ITEMS),
+    ("otelcol.receiver.influxdb", INVALID_ITEMS),
+    (
+        "otelcol.receiver.kafka",
+        "a record's `X-Scope-OrgID` header selects its tenant, and undecodable records are skipped",
+    ),
     ("otelcol.receiver.otlp", "spans without IDs are refused"),
+    ("otelcol.receiver.splunkhec", INVALID_ITEMS),
+    (
+        "otelcol.receiver.syslog",
+        "the length of header fields and fractional seconds is not limited",
+    ),
+    (
+        "otelcol.receiver.zipkin",
+        "spans with different service attributes get separate resources, and annotations that \
+         contain `|` are not split",
+    ),
     (
         "prometheus.exporter.apache",
         "`apache_up` is also 0 if the status page returns an error",
@@ -178,6 +236,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("prometheus.operator.probes", OPERATOR_RESOURCES),
     ("prometheus.operator.scrapeconfigs", OPERATOR_RESOURCES),
     ("prometheus.operator.servicemonitors", OPERATOR_RESOURCES),
+    (
+        "prometheus.receive_http",
+        "remote write 2.0 is accepted by default, and samples more than 10 minutes in the future \
+         are refused",
+    ),
     (
         "prometheus.remote_write",
         "metric metadata and samples from before startup are sent",
