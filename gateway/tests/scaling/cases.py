@@ -1,7 +1,7 @@
 """The pipelines that the scaling benchmark measures.
 
 In a configuration, `@PORT@` is the port of the source, `@GRPC@` a spare port, `@SINK@` the address of
-the mock backend, and `@FILE@` the log file.
+the mock backend, `@API@` and `@KAFKA@` those of the mocks in remote.py, and `@FILE@` the log file.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from payloads import LINES, Shapes, dimensions
 @dataclass(frozen=True)
 class Input:
     name: str
-    # An HTTP path, or "tcp", "file" or "scrape".
+    # An HTTP path, or "tcp", "gelf", "kafka", "file" or "scrape". "stream" is the API response called `name`.
     route: str
     shapes: Shapes
     content_type: str = "application/json"
@@ -129,6 +129,26 @@ def receivers() -> Iterator[Case]:
     statsd = Input("tcp", "tcp", dimensions(payloads.statsd, "lines"))
     yield case("prometheus.exporter.statsd", (statsd,), 'listen_tcp = "127.0.0.1:@PORT@"', 'listen_udp = ""')
     yield case("pyroscope.receive_http", (PROFILES,), HTTP, TO_PYROSCOPE)
+
+
+def remote() -> Iterator[Case]:
+    yield case("loki.source.gelf", (Input("udp", "gelf", {"fields": payloads.gelf}),), ADDRESS, TO_LOKI)
+    yield case("loki.source.journal", (Input("export", "file", dimensions(payloads.journal, "entries", "fields")),), TO_LOKI)
+    container = 'host = "tcp://@API@"\ntargets = [{__meta_docker_container_id = "app", job = "a"}]'
+    yield case("loki.source.docker", (Input("logs", "stream", {"lines": payloads.docker_log}),), container, TO_LOKI)
+    client = block("client", 'api_server = "http://@API@"')
+    pod = 'targets = [{__pod_namespace__ = "shop", __pod_name__ = "pod", __pod_container_name__ = "app", __pod_uid__ = "1"}]'
+    yield case("loki.source.kubernetes", (Input("log", "stream", {"lines": payloads.pod_log}),), client, pod, TO_LOKI)
+    yield case("loki.source.kubernetes_events", (Input("events", "stream", {"events": payloads.kubernetes_events}),), client, TO_LOKI)
+    yield after_otlp("processor.k8sattributes", (LOGS,), 'auth_type = "kubeConfig"', TO_LOGS)
+    brokers, topics = 'brokers = ["@KAFKA@"]', 'topics = ["@PORT@"]'
+    version, earliest = 'protocol_version = "2.1.0"', 'initial_offset = "earliest"\ngroup_id = "@PORT@"'
+    records = Input("topic", "kafka", {"records": payloads.pod_log})
+    yield case("loki.source.kafka", (records,), brokers, topics, TO_LOKI)
+    yield case("otelcol.receiver.kafka", (records,), brokers, version, earliest, block("logs", topics, 'encoding = "raw"'), TO_LOGS)
+    reader = block('otelcol.receiver.kafka "reader"', brokers, version, earliest, block("traces", topics), TO_TRACES)
+    by_trace = "partition_traces_by_id = true\n" + block("traces", 'topic = "@PORT@"') + block("producer", 'compression = "lz4"')
+    yield after_otlp("exporter.kafka", (only(TRACES, "spans", "traces"),), brokers, version, by_trace, others=reader)
 
 
 def otelcol() -> Iterator[Case]:
@@ -252,6 +272,13 @@ def stanza() -> Iterator[Case]:
         ("regex_replace", "logfmt", "", 'field = "body", regex = "v", replace_with = "x"'),
         ("uri_parser", "url", "", ""),
         ("container", "docker", "", "add_metadata_from_filepath = false"),
+        ("copy", "json", nested, 'from = "attributes.a", to = "body"'),
+        ("remove", "json", nested, 'field = "attributes.a.id"'),
+        ("retain", "json", nested, 'fields = ["attributes.a"]'),
+        ("csv_parser", "logfmt", '{type = "copy", from = "body", to = "attributes.a"}, ', 'header_attribute = "a", delimiter = " "'),
+        ("filter", "json", nested, 'expr = `"none" in attributes.a`'),
+        ("sanitize_utf8", "logfmt", "", 'field = "body"'),
+        ("severity_parser", "logfmt", "", 'parse_from = "body"'),
         ("flatten", "json", nested, 'field = "attributes.a"'),
         ("move", "json", nested, 'from = "attributes.a", to = "resource"'),
         ("add", "json", nested, 'field = "body", value = "EXPR(sort(uniq(map(keys(attributes.a), upper(#)))))"'),
@@ -319,4 +346,16 @@ def stages() -> Iterator[Case]:
         yield after("loki.source.api", f"loki.process stage.{stage}", source, before, block(f"stage.{stage}", arguments), TO_LOKI)
 
 
-CASES = [*receivers(), *otelcol(), *ottl(), *stanza(), *labelled(), *stages()]
+CASES = [*receivers(), *remote(), *otelcol(), *ottl(), *stanza(), *labelled(), *stages()]
+
+# Prefixes of the components that are not measured.
+OMITTED = (
+    # No telemetry passes through them.
+    *("discovery.", "import.", "local.", "loki.rules.", "mimir.", "remote."),
+    *("otelcol.auth.", "otelcol.extension.", "otelcol.storage."),
+    # They only choose targets for the code of `prometheus.scrape` and `loki.source.kubernetes`.
+    *("prometheus.operator.", "loki.source.podlogs"),
+    # They poll a host, process or service for which the benchmark has no mock.
+    *("database_observability.", "loki.source.cloudflare", "prometheus.exporter."),
+    *("pyroscope.ebpf", "pyroscope.java", "pyroscope.scrape"),
+)

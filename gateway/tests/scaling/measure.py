@@ -11,6 +11,7 @@ import contextlib
 import http.client
 import http.server
 import itertools
+import os
 import re
 import signal
 import socket
@@ -24,8 +25,9 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from cases import CASES, Case, Input
-from payloads import NONCE
+from cases import CASES, OMITTED, Case, Input
+from payloads import NONCE, gelf_chunks
+from remote import ApiServer, kafka_broker, produce
 from wire import snappy
 
 # Sorting and cache misses make linear code grow by somewhat more than 10.
@@ -91,6 +93,7 @@ class Gateway:
     port: int
     file: Path
     backend: Backend
+    api: ApiServer
     forwards: bool
 
     def cpu_seconds(self) -> float:
@@ -113,6 +116,15 @@ class Gateway:
         elif source.route == "tcp":
             with socket.create_connection(("127.0.0.1", self.port)) as connection:
                 connection.sendall(body)
+        elif source.route == "gelf":
+            with socket.socket(type=socket.SOCK_DGRAM) as sender:
+                for chunk in gelf_chunks(body):
+                    sender.sendto(chunk, ("127.0.0.1", self.port))
+        elif source.route == "kafka":
+            produce(str(self.port), body)
+        elif source.route == "stream":
+            wait(lambda: source.name in self.api.streams, f"a request for {source.name}")
+            self.api.streams[source.name].write(body)
         elif source.route == "scrape":
             # The empty page ends the series, so that their staleness markers are measured too.
             for page in (body, b"\n"):
@@ -134,17 +146,25 @@ class Gateway:
 
 
 @contextlib.contextmanager
-def start(corten: str, case: Case, backend: Backend) -> Iterator[Gateway]:
+def start(corten: str, case: Case, backend: Backend, api: ApiServer) -> Iterator[Gateway]:
     with contextlib.ExitStack() as sockets:
         port, grpc, admin = (sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(3))
     with tempfile.TemporaryDirectory() as directory:
         config, file, log = (Path(directory, name) for name in ("config.alloy", "input.log", "corten.log"))
         values = {"PORT": port, "GRPC": grpc, "SINK": f"127.0.0.1:{backend.server_port}", "FILE": file}
+        values["API"] = f"127.0.0.1:{api.server_port}"
+        if "@KAFKA@" in case.config:
+            values["KAFKA"] = kafka_broker(str(port))
+        kubeconfig, journalctl = Path(directory, "kubeconfig"), Path(directory, "journalctl")
+        kubeconfig.write_text(api.kubeconfig())
+        journalctl.write_text(f'#!/bin/sh\nexec tail --pid="$PPID" -c +1 -f "{file}"\n')
+        journalctl.chmod(0o755)
+        environment = {"OTEL_RESOURCE_ATTRIBUTES": "a=b", "KUBECONFIG": str(kubeconfig), "PATH": f"{directory}:{os.defpath}"}
         config.write_text(re.sub("@([A-Z]+)@", lambda name: str(values[name[1]]), case.config))
         file.touch()
         flags = [f"--storage.path={directory}/data", f"--server.http.listen-addr=127.0.0.1:{admin}", "--stability.level=experimental"]
         with log.open("wb") as out:
-            process = subprocess.Popen([corten, "run", config, *flags], stdout=out, stderr=out, env={"OTEL_RESOURCE_ATTRIBUTES": "a=b"})
+            process = subprocess.Popen([corten, "run", config, *flags], stdout=out, stderr=out, env=environment)
 
         def is_ready() -> bool:
             if process.poll() is not None:
@@ -156,7 +176,7 @@ def start(corten: str, case: Case, backend: Backend) -> Iterator[Gateway]:
 
         try:
             wait(is_ready, "readiness")
-            yield Gateway(process.pid, port, file, backend, case.forwards)
+            yield Gateway(process.pid, port, file, backend, api, case.forwards)
         finally:
             process.kill()
             process.wait()
@@ -182,6 +202,13 @@ def measure(gateway: Gateway, source: Input, size: int) -> Iterator[tuple[str, f
         yield name, small, large, growth
 
 
+def unmeasured(corten: str) -> list[str]:
+    """Returns the components that have neither a pipeline nor a reason to be omitted."""
+    names = re.findall(r"^\w+\.[\w.]+", subprocess.check_output([corten, "docs"], text=True), re.MULTILINE)
+    configs = "".join(case.config for case in CASES)
+    return [name for name in names if f'{name} "' not in configs and not name.startswith(OMITTED)]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("corten", help="path of the binary")
@@ -195,18 +222,22 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     backend = Backend(("127.0.0.1", 0), Handler)
     threading.Thread(target=backend.serve_forever, daemon=True).start()
+    api = ApiServer()
     measured = superlinear = failed = 0
+    for name in [] if options.only else unmeasured(options.corten):
+        failed += 1
+        print(f"FAILED      {name}: add it to CASES or OMITTED in cases.py")
     print(f"{'':11} {'1x, ms':>8} {'10x, ms':>8} {'growth':>6}")
     for case in cases:
         try:
-            with start(options.corten, case, backend) as gateway:
+            with start(options.corten, case, backend, api) as gateway:
                 for source in case.inputs:
                     for name, small, large, growth in measure(gateway, source, options.size):
                         measured += 1
                         superlinear += growth > GROWTH_MAX
                         verdict = "SUPERLINEAR" if growth > GROWTH_MAX else "ok"
                         print(f"{verdict:11} {small * 1e3:8.1f} {large * 1e3:8.1f} {growth:6.1f}  {case.name}: {source.name}, {name}", flush=True)
-        except (BenchmarkError, OSError) as error:
+        except (BenchmarkError, ImportError, OSError) as error:
             failed += 1
             print(f"FAILED      {case.name}: {error}", flush=True)
     print(f"{len(cases)} pipelines, {failed} failed; {measured} measurements, {superlinear} above linear")

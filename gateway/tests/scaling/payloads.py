@@ -6,6 +6,7 @@ import base64
 import json
 import struct
 import time
+import zlib
 from collections.abc import Callable
 from functools import partial
 
@@ -205,6 +206,43 @@ def gcplog(labels: int = 1) -> bytes:
 
 def faro(events: int = 1, attributes: int = 1) -> bytes:
     return dump({"events": [{"name": "event", "attributes": pairs(attributes, n)} for n in range(events)]})
+
+
+def gelf(fields: int = 1) -> bytes:
+    return dump({"version": "1.1", "host": "host", "short_message": "line", **{f"_{key}": 1 for key in pairs(fields)}})
+
+
+def gelf_chunks(message: bytes) -> list[bytes]:
+    """Compresses a message, so that its datagrams fit into the receive buffer."""
+    data, size = zlib.compress(message), 8000
+    parts = [data[start : start + size] for start in range(0, len(data), size)]
+    header = b"\x1e\x0f" + struct.pack(">Q", time.time_ns())
+    return [header + bytes([n, len(parts)]) + part for n, part in enumerate(parts)]
+
+
+def pod_log(lines: int = 1) -> bytes:
+    second = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(SECONDS))
+    return repeat(lines, lambda n: f"{second}.{NONCE}0Z line {n}\n".encode())
+
+
+def docker_log(lines: int = 1) -> bytes:
+    return b"".join(struct.pack(">B3xI", 1, len(line)) + line for line in pod_log(lines).splitlines(keepends=True))
+
+
+def journal(entries: int = 1, fields: int = 1) -> bytes:
+    rest = f"__REALTIME_TIMESTAMP={SECONDS}000000\nMESSAGE=line\n" + joined("{}={}\n", "", fields).upper()
+    return repeat(entries, lambda n: f"__CURSOR=s=1;i={NONCE}{n:08x}\n{rest}\n".encode())
+
+
+def kubernetes_events(events: int = 1) -> bytes:
+    now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(SECONDS))
+
+    def one(index: int) -> bytes:
+        metadata = {"namespace": "shop"} | dict.fromkeys(("name", "uid", "resourceVersion"), f"1{NONCE}{index:08}")
+        event = {"metadata": metadata, "involvedObject": {"name": "pod"}, "message": "started", "lastTimestamp": now}
+        return dump({"type": "ADDED", "object": event}) + b"\n"
+
+    return repeat(events, one)
 
 
 # Single log lines with a growing number of fields.
