@@ -109,6 +109,9 @@ class StoreTest(ProcessTest):
                 self.send(signal, (item(signal, number, **values) for number in range(end - REQUEST_ITEMS, end)))
             if end % KILL_EVERY == 0:
                 self.kill_and_restart()
+            elif end % KILL_EVERY == 2 * KILL_EVERY // 3:
+                # A slow backend would otherwise confirm nothing between two kills.
+                self.drain()
         self.drain()
         self.assertEqual(self.metric("corten_dead_letter_items"), 0, self.log.read_text()[-3000:])
 
