@@ -154,6 +154,7 @@ def remote() -> Iterator[Case]:
 def otelcol() -> Iterator[Case]:
     condition = '[`{}.attributes["id"] == resource.schema_url or scope.name == "none"`]'
     contexts = {"log": "log", "metric": "datapoint", "trace": "spanevent"}
+    aggregate = block("operation", 'action = "aggregate_labels"', 'label_set = ["id"]')
     policy = block("policy", 'name = "all"', 'type = "ottl_condition"', block("ottl_condition", 'error_mode = "propagate"', 'span = [`name != ""`]'))
     for name, inputs, arguments in [
         ("attributes", SIGNALS, "".join(block("action", 'pattern = "^k"', f'action = "{action}"') for action in ("hash", "delete"))),
@@ -166,6 +167,7 @@ def otelcol() -> Iterator[Case]:
         ("interval", (METRICS,), 'interval = "100ms"'),
         ("memory_limiter", (LOGS,), 'check_interval = "1s"\nlimit = "4GiB"'),
         ("metric_start_time", (METRICS,), 'strategy = "true_reset_point"'),
+        ("metricstransform", (METRICS,), block("transform", 'include = ".*"\nmatch_type = "regexp"\naction = "update"', aggregate)),
         ("probabilistic_sampler", (TRACES,), 'sampling_percentage = 99.99\nmode = "proportional"'),
         ("redaction (mask)", SIGNALS, 'allow_all_keys = true\nblocked_values = ["v"]\nsummary = "debug"'),
         ("redaction (remove)", (LOGS,), 'allowed_keys = ["id"]\nsummary = "debug"'),
@@ -197,6 +199,24 @@ def otelcol() -> Iterator[Case]:
     resolver = block("resolver", block("static", 'hostnames = ["127.0.0.1:@GRPC@", "localhost:@GRPC@"]'))
     yield after_otlp("exporter.otlp", (TRACES,), block("client", grpc, plain), others=backend)
     yield after_otlp("exporter.loadbalancing", (TRACES,), resolver, block("protocol", block("otlp", block("client", plain))), others=backend)
+
+
+def stores() -> Iterator[Case]:
+    client = block("client", 'endpoint = "http://@SINK@"')
+    uploader = block("s3_uploader", 'endpoint = "http://@SINK@"', 's3_bucket = "bucket"', "s3_force_path_style = true")
+    for name, inputs, arguments in [
+        ("awss3", SIGNALS, uploader),
+        ("elasticsearch", (LOGS, TRACES), client),
+        ("influxdb", SIGNALS, 'org = "org"\nbucket = "bucket"\n' + client),
+        ("opensearch", (LOGS, TRACES), client),
+        ("splunkhec", SIGNALS, client + block("splunk", 'token = "token"')),
+        ("zipkin", (TRACES,), client),
+    ]:
+        yield replace(after_otlp(f"exporter.{name}", inputs, arguments), forwards=True)
+    yield after_otlp("exporter.file", SIGNALS, 'path = "@FILE@"')
+    server = block('otelcol.receiver.tcplog "backend"', 'listen_address = "127.0.0.1:@GRPC@"', TO_LOGS)
+    yield after_otlp("exporter.syslog", (LOGS,), 'endpoint = "127.0.0.1"\nport = @GRPC@', block("tls", "insecure = true"), others=server)
+    yield after_otlp("connector.failover", (LOGS,), block("priority_level", "logs = [otelcol.exporter.otlphttp.sink.input]"))
 
 
 def ottl() -> Iterator[Case]:
@@ -346,7 +366,7 @@ def stages() -> Iterator[Case]:
         yield after("loki.source.api", f"loki.process stage.{stage}", source, before, block(f"stage.{stage}", arguments), TO_LOKI)
 
 
-CASES = [*receivers(), *remote(), *otelcol(), *ottl(), *stanza(), *labelled(), *stages()]
+CASES = [*receivers(), *remote(), *otelcol(), *stores(), *ottl(), *stanza(), *labelled(), *stages()]
 
 # Prefixes of the components that are not measured.
 OMITTED = (
@@ -357,5 +377,7 @@ OMITTED = (
     *("prometheus.operator.", "loki.source.podlogs"),
     # They poll a host, process or service for which the benchmark has no mock.
     *("database_observability.", "loki.source.cloudflare", "prometheus.exporter."),
+    *(f"otelcol.receiver.{name}" for name in ("awss3", "docker_stats", "hostmetrics", "httpcheck", "nginx", "postgresql", "redis")),
+    *("otelcol.receiver.k8s", "otelcol.receiver.kubeletstats"),
     *("pyroscope.ebpf", "pyroscope.java", "pyroscope.scrape"),
 )

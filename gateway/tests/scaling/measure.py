@@ -64,7 +64,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
         self.server.requests += 1
-        self.respond(self.headers["Content-Type"], b"")
+        self.respond(self.headers["Content-Type"], b'{"errors": false}' if "/_bulk" in self.path else b"")
+
+    do_PUT = do_POST
 
     def do_GET(self) -> None:
         page, self.server.page = self.server.page, b""
@@ -160,6 +162,7 @@ def start(corten: str, case: Case, backend: Backend, api: ApiServer) -> Iterator
         journalctl.write_text(f'#!/bin/sh\nexec tail --pid="$PPID" -c +1 -f "{file}"\n')
         journalctl.chmod(0o755)
         environment = {"OTEL_RESOURCE_ATTRIBUTES": "a=b", "KUBECONFIG": str(kubeconfig), "PATH": f"{directory}:{os.defpath}"}
+        environment |= {"AWS_ACCESS_KEY_ID": "mock", "AWS_SECRET_ACCESS_KEY": "mock", "AWS_EC2_METADATA_DISABLED": "true"}
         config.write_text(re.sub("@([A-Z]+)@", lambda name: str(values[name[1]]), case.config))
         file.touch()
         flags = [f"--storage.path={directory}/data", f"--server.http.listen-addr=127.0.0.1:{admin}", "--stability.level=experimental"]
