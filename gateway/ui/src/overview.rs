@@ -137,7 +137,10 @@ impl OverviewPage {
                 .filter(|problem| problem.state == state)
                 .count()
         };
-        let (sentence, state) = match worst.unwrap_or_default() {
+        // Each member of a cluster reports the same failing destination.
+let waiting = self.pipeline_problems.iter().filter(|problem| problem.state == DisplayState::Waiting);
+let failing: std::collections::BTreeSet<_> = waiting.map(|problem| &problem.component).collect();
+let (sentence, state) = match worst.unwrap_or_default() {
             DisplayState::Bad => match number(DisplayState::Bad) {
                 1 => (
                     "One problem needs your attention.".to_owned(),
@@ -156,7 +159,7 @@ impl OverviewPage {
                 let text = "Some requests are being refused; clients must retry.";
                 (text.to_owned(), DisplayState::Waiting)
             }
-            DisplayState::Waiting => match number(DisplayState::Waiting) {
+            DisplayState::Waiting => match failing.len() {
                 1 => {
                     let text = "A destination is failing; its data is queued on disk.";
                     (text.to_owned(), DisplayState::Waiting)
