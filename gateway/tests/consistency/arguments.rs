@@ -31,6 +31,15 @@ const EXEMPT: &[&str] = &[
     "src/kafka.rs KerberosBlock",
     "src/tls.rs TpmBlock",
     "storage/file.rs CompactionBlock",
+    // Each argument in the block is an error or a warning.
+    "blocks/tls.rs ClientTlsBlock.tpm",
+    "loadbalancing/resolver.rs ResolverBlock.aws_cloud_map",
+    "processor/matching.rs MatchBlock.regexp",
+    "receiver/kafka.rs Arguments.error_backoff",
+    "receiver/kafka.rs Arguments.message_marking",
+    "splunkhec/arguments.rs SplunkBlock.heartbeat",
+    "splunkhec/arguments.rs SplunkBlock.telemetry",
+    "src/tls.rs ServerTlsBlock.tpm",
     // Every value but the default is a warning.
     "debug_metrics.rs DetailLevel",
     ".debug_metrics",
@@ -60,12 +69,15 @@ struct SourceIndex {
     used: BTreeSet<String>,
     /// The types of `self` and the parameters at the position being visited.
     variables: BTreeMap<String, String>,
+    /// The original names of the types that `use` renames.
+    aliases: BTreeMap<String, String>,
 }
 
 impl SourceIndex {
     fn record(&mut self, owner: Option<String>, member: &syn::Ident) {
         let owner = match owner.as_deref() {
             Some("Self") => self.variables.get("self").cloned(),
+            Some(name) if self.aliases.contains_key(name) => self.aliases.get(name).cloned(),
             _ => owner,
         };
         self.used.insert(match owner {
@@ -165,6 +177,11 @@ impl<'a> Visit<'a> for SourceIndex {
             .extend(type_name(&item.self_ty).map(|name| ("self".to_owned(), name)));
         visit::visit_item_impl(self, item);
         self.variables = outer;
+    }
+
+    fn visit_use_rename(&mut self, alias: &'a syn::UseRename) {
+        self.aliases
+            .insert(alias.rename.to_string(), alias.ident.to_string());
     }
 
     fn visit_pat_ident(&mut self, binding: &'a syn::PatIdent) {

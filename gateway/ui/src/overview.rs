@@ -138,9 +138,13 @@ impl OverviewPage {
                 .count()
         };
         // Each member of a cluster reports the same failing destination.
-let waiting = self.pipeline_problems.iter().filter(|problem| problem.state == DisplayState::Waiting);
-let failing: std::collections::BTreeSet<_> = waiting.map(|problem| &problem.component).collect();
-let (sentence, state) = match worst.unwrap_or_default() {
+        let waiting = self
+            .pipeline_problems
+            .iter()
+            .filter(|problem| problem.state == DisplayState::Waiting);
+        let failing: std::collections::BTreeSet<_> =
+            waiting.map(|problem| &problem.component).collect();
+        let (sentence, state) = match worst.unwrap_or_default() {
             DisplayState::Bad => match number(DisplayState::Bad) {
                 1 => (
                     "One problem needs your attention.".to_owned(),
@@ -386,6 +390,10 @@ mod tests {
             .pipeline_problems
             .push(problem(DisplayState::Waiting));
         assert_eq!(overview.sentence().0, DisplayState::Waiting);
+        overview
+            .pipeline_problems
+            .push(problem(DisplayState::Waiting));
+        assert!(overview.sentence().1.starts_with("A destination is"));
         overview.flows[0].lost = TimeSeries(vec![0.0, 1.0, 0.0]);
         assert!(overview.sentence().1.contains("dropped"));
         overview.pipeline_problems.push(problem(DisplayState::Bad));

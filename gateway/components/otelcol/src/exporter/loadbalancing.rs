@@ -89,8 +89,8 @@ pub struct Arguments {
     /// `metric` or `streamID` (metrics).
     #[attr(default = "traceID")]
     routing_key: RoutingKey,
-    /// Ignored. Data queued for a removed backend is always rerouted.
-    #[attr(default = "0s")]
+    /// Timeout for routing a request to its backends.
+    #[attr(default = "0s", unused = "set the timeout in `protocol`")]
     timeout: Duration,
     /// How to discover the backends.
     #[block]
@@ -101,8 +101,8 @@ pub struct Arguments {
     /// Ignored except for `storage`. Each backend has its own queue, configured in `protocol`.
     #[block]
     sending_queue: Option<SendingQueue>,
-    /// Ignored. Retries are configured in `protocol`.
-    #[block]
+    /// Retries for routing a request to its backends.
+    #[block(unused = "data for a removed backend is always rerouted; set retries in `protocol`")]
     retry_on_failure: Option<RetryOnFailure>,
     /// Configures the component's own metrics.
     #[block(default)]

@@ -69,8 +69,8 @@ pub(super) struct KubernetesResolver {
     /// headless Service.
     #[attr(default = false)]
     return_hostnames: bool,
-    /// Ignored. The Service is watched continuously.
-    #[attr(default = "1m")]
+    /// Timeout for resolving the Service.
+    #[attr(default = "1m", unused = "the Service is watched continuously")]
     timeout: Duration,
 }
 
