@@ -1,7 +1,7 @@
 """Checks that Prometheus stores every sample while a cluster scales from five nodes to two and back.
 
-The load and the check are those of tier.py. The cluster scales once while Prometheus is down, and loses two more
-nodes while Prometheus catches up. The disk of every departed node is deleted.
+The load and the check are those of tier.py. The cluster scales while Prometheus is down, until none of the original
+disks is left. One more node leaves while Prometheus catches up. The disk of every departed node is deleted.
 
 Requires only the standard library. Usage: elastic.py PATH_OF_CORTEN
 """
@@ -47,10 +47,11 @@ class ElasticTier(Tier):
             node.start()
             self.wait_for_new_samples()
             print(f"added {node.log.stem}", flush=True)
-        self.prometheus.start()
-        print("started Prometheus", flush=True)
         # These two hold the inherited queues, which therefore move a second time.
         self.remove_together(self.nodes[:2])
+        self.prometheus.start()
+        print("started Prometheus", flush=True)
+        self.remove_together(self.nodes[4:])
 
 
 if __name__ == "__main__":
