@@ -45,6 +45,12 @@ const LEASE_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a reported backlog is checked for progress.
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How often an idle node checks whether it was stalled.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// After a stall of this length, the other members may have taken over this node's series.
+const STALL_MIN: Duration = Duration::from_secs(4);
+
 /// The task that performs this node's handovers.
 pub(super) struct Handovers {
     pub(super) cluster: Arc<Cluster>,
@@ -112,6 +118,7 @@ impl Handovers {
         let mut pending = Some(PendingHandover::new());
         let mut report = HandoverReport::default();
         let (mut frozen, mut is_outdated) = (self.frozen.clone(), false);
+        let (mut last_round, mut was_excluded) = (Instant::now(), false);
         loop {
             let latest = owners.borrow_and_update().clone();
             if !Arc::ptr_eq(&latest, &current) {
@@ -125,6 +132,21 @@ impl Handovers {
                 std::mem::replace(&mut schedule.peers, backlogs) != schedule.peers
             });
             let is_stopped = self.stopped.is_cancelled();
+            // The others can remove a stalled node and add it back while its own ring stays the
+            // same. What it accepts afterwards must still wait for what they accepted meanwhile.
+            let has_resumed =
+                std::mem::replace(&mut last_round, Instant::now()).elapsed() >= STALL_MIN;
+            let is_excluded = !peers
+                .iter()
+                .all(|peer| peer.agrees_on(current.fingerprint()));
+            if has_resumed || was_excluded && !is_excluded && pending.is_none() {
+                // Overdue scrapes may have run before this task.
+                let time = unix_milliseconds(SystemTime::now() - LEASE_INTERVAL);
+                self.schedule
+                    .send_modify(|schedule| schedule.handovers.push(time));
+                is_outdated = true;
+            }
+            was_excluded = is_excluded && pending.is_none();
             let may_have_backlog = pending.is_some() || !report.backlogs.oldest.is_empty();
             if let Some(handover) = &pending {
                 let ring = current.fingerprint();
@@ -150,16 +172,17 @@ impl Handovers {
             report.ring = report.ring.filter(|_| !is_stopped);
             self.cluster.set_handover(&report.to_string()).await;
             let is_idle = pending.is_none() && report.backlogs.oldest.is_empty();
-            let interval = pending
-                .as_ref()
-                .map_or(BACKLOG_INTERVAL, |_| LEASE_INTERVAL);
+            let interval = match &pending {
+                Some(_) => LEASE_INTERVAL,
+                None if is_idle => IDLE_INTERVAL,
+                None => BACKLOG_INTERVAL,
+            };
             tokio::select! {
                 Ok(()) = owners.changed() => {}
                 Ok(()) = views.changed() => {}
                 Ok(()) = frozen.changed(), if is_idle => is_outdated = true,
                 () = self.stopped.cancelled(), if !is_stopped => {}
-                () = sleep(interval), if !is_idle => {}
-                else => return,
+                () = sleep(interval) => {}
             }
         }
     }
