@@ -403,6 +403,14 @@ impl Wal {
         (pending, self.room_bytes(pending))
     }
 
+    /// Whether a new queue in `pool` could hold `bytes` while an eighth of the WAL stays free, and
+    /// without shrinking the share of another queue so far that it drops records.
+    pub fn has_spare_space(&self, pool: &Pool, bytes: u64) -> bool {
+        let (live, free) = self.room();
+        let index = self.inner.shared.index();
+        free.is_none_or(|free| index.has_spare_space(pool, bytes, live, free))
+    }
+
     /// The bytes of commits that are waiting for the writer.
     pub fn waiting_bytes(&self) -> u64 {
         self.inner.shared.waiting.load(Ordering::Relaxed) as u64

@@ -21,6 +21,7 @@ use crate::index::counts::Counts;
 use crate::index::pool::Pool;
 use crate::index::state::QueueState;
 use crate::log::group::CommitGroup;
+use crate::options::Policy;
 
 /// The fraction of a pool that its only queue leaves free for tenants that have not sent yet.
 const QUEUE_HEADROOM_MIN: f64 = 1.0 / 16.0;
@@ -75,6 +76,13 @@ impl UsageByPool {
 
     pub(crate) fn of(&self, pool: &Pool) -> PoolUsage {
         self.pools.get(pool).copied().unwrap_or_default()
+    }
+
+    fn headroom_of(&self, pool: &Pool) -> f64 {
+        match pool {
+            Pool::Destination(_) => headroom(self.destinations),
+            Pool::Staging => STAGING_HEADROOM,
+        }
     }
 
     pub(crate) fn add(&mut self, pool: &Pool, counts: Counts) {
@@ -143,14 +151,35 @@ impl WalIndex {
         if held + bytes <= free / SMALL_QUEUES_DIVISOR / (usage.busy_queues + 1) {
             return true;
         }
-        let pool_headroom = match pool {
-            Pool::Destination(_) => headroom(usage.destinations),
-            Pool::Staging => STAGING_HEADROOM,
-        };
-        let pool_free = allowance(free, of_pool.held_bytes, pool_headroom);
+        let pool_free = allowance(free, of_pool.held_bytes, usage.headroom_of(pool));
         let queue_headroom =
             weighted(headroom(of_pool.queues), queue.weight).max(QUEUE_HEADROOM_MIN);
         bytes <= allowance(pool_free, held, queue_headroom)
+    }
+
+    /// See [`crate::Wal::has_spare_space`].
+    pub(crate) fn has_spare_space(&self, target: &Pool, bytes: u64, live: u64, free: u64) -> bool {
+        let margin = free.saturating_add(live) / NEARLY_FULL_DIVISOR;
+        if live.saturating_add(bytes) <= margin {
+            return true;
+        }
+        let free = free.saturating_sub(bytes).saturating_sub(margin);
+        let mut usage = UsageByPool::measure(self, &CommitGroup::default());
+        let of_target = usage.pools.entry(target.clone()).or_default();
+        of_target.queues += 1;
+        of_target.held_bytes += bytes;
+        let would_evict = |queue: &QueueState| {
+            let evicts = queue.limits.policy == Policy::DropOldest;
+            queue.pool.as_ref().filter(|_| evicts).is_some_and(|pool| {
+                let of_pool = usage.of(pool);
+                let pool_free = allowance(free, of_pool.held_bytes, usage.headroom_of(pool));
+                let sibling = self.stream_sibling(queue);
+                let held =
+                    self.held_bytes(queue) + sibling.map_or(0, |(_, it)| self.held_bytes(it));
+                allowance(pool_free, held, headroom(of_pool.queues)) == 0
+            })
+        };
+        free > 0 && !self.queues.values().any(would_evict)
     }
 
     /// The queues of a pool that have pending records, largest first.

@@ -42,6 +42,9 @@ pub enum InboxError {
     /// The data would evict other data.
     #[error("{0} has reached its size limit on the receiving node")]
     Full(String),
+    /// The data would take the space that this node needs for its own.
+    #[error("the WAL of the receiving node has too little free space")]
+    NoSpace,
     /// The queue cannot be opened.
     #[error(transparent)]
     Wal(#[from] wal::Error),
@@ -171,6 +174,9 @@ impl HandoffInbox {
             let name = key.queue_name(&lookup.name, QueueLocation::Inherited(chunk.origin));
             (name, wal::Pool::Destination(lookup.name.clone()))
         };
+        if !wal.has_spare_space(&pool, records.iter().map(stored_bytes).sum()) {
+            return Err(InboxError::NoSpace);
+        }
         // Creating a queue blocks on an fsync.
         let open = move || wal.queue(&name, wal::QueueLimits::default());
         let opened = tokio::task::spawn_blocking(open).await;
@@ -220,12 +226,16 @@ impl HandoffInbox {
     }
 }
 
+fn stored_bytes(record: &HandoffRecord) -> u64 {
+    (record.payload.len() + record.attributes.len() + RECORD_OVERHEAD) as u64
+}
+
 /// Adds records to the totals of a queue, and fails if they exceed its limits.
 fn reserve(totals: &mut wal::QueueStats, records: &[HandoffRecord]) -> Result<(), InboxError> {
     for record in records {
         totals.records += 1;
         totals.items = totals.items.saturating_add(record.items);
-        totals.bytes += (record.payload.len() + record.attributes.len() + RECORD_OVERHEAD) as u64;
+        totals.bytes += stored_bytes(record);
     }
     let exceeds = |used: u64, limit: Option<u64>| limit.is_some_and(|limit| used > limit);
     if exceeds(totals.records, totals.limits.records)

@@ -35,7 +35,8 @@ struct TestNode {
 impl TestNode {
     fn open(directory: &Path, name: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::unstarted());
-        let options = wal::Options::new(directory.join(name));
+        let mut options = wal::Options::new(directory.join(name));
+        options.budget_bytes = Some(1 << 20);
         services.open(wal::Wal::open(options).unwrap());
         Self {
             inbox: HandoffInbox::new(&services),
@@ -47,7 +48,8 @@ impl TestNode {
     /// Appends records that were accepted 1, 2, 3... milliseconds after the epoch.
     async fn fill(&self, queue: &str, count: u64) {
         let wal = self.services.wal();
-        let queue = wal.queue(queue, wal::QueueLimits::default()).unwrap();
+        let create = || wal.queue(queue, wal::QueueLimits::default()).unwrap();
+        let queue = wal.find_queue(queue).unwrap_or_else(create);
         let append = |time| wal::Append {
             queues: (&queue).into(),
             record: wal::Record {
@@ -260,6 +262,28 @@ async fn data_stays_if_the_peer_would_evict_it_or_not_deliver_it() {
     assert!(summary.errors[EXPORTER].contains("size limit"));
     assert!(summary.errors["loki.write.gone"].contains("is not running"));
     assert_eq!(peer.records(EXPORTER).len(), 6);
+}
+
+#[tokio::test]
+async fn handoff_leaves_the_peer_space_for_its_own_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, peer] = nodes(directory.path());
+    let limits = wal::QueueLimits {
+        policy: wal::Policy::DropOldest,
+        ..wal::QueueLimits::default()
+    };
+    let own = peer.services.wal().queue(QUEUE, limits).unwrap();
+    own.join_pool(wal::Pool::Destination(EXPORTER.into()))
+        .unwrap();
+    peer.fill(QUEUE, 6 * CHUNK).await;
+    source.fill(QUEUE, 8 * CHUNK).await;
+    let summary = hand_off_paused(&source, &target(&[&peer], |_, _| Fault::None)).await;
+    assert!(
+        summary.items > 0 && summary.errors[EXPORTER].contains("free space"),
+        "{summary:?}"
+    );
+    peer.fill(QUEUE, CHUNK).await;
+    assert_eq!(own.pending_records(), 7 * CHUNK);
 }
 
 #[tokio::test]
