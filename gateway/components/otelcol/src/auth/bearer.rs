@@ -124,7 +124,7 @@ impl ServerAuth for BearerToken {
         let sent = super::credentials(headers, &self.header, &self.scheme);
         let known = |sent: &str| super::equal(sent.as_bytes(), self.token.expose().as_bytes());
         let identity = sent.is_some_and(known).then(Identity::new);
-        Box::pin(async { identity.ok_or_else(super::unauthenticated) })
+        Box::pin(async { identity.ok_or_else(super::invalid_credentials) })
     }
 
     fn challenge(&self) -> &str {
@@ -178,7 +178,7 @@ mod tests {
             headers.insert("authorization", value.parse().unwrap());
             assert_eq!(
                 ours.authenticate(&headers).await,
-                Err(super::super::unauthenticated()),
+                Err(super::super::invalid_credentials()),
                 "{value}"
             );
         }

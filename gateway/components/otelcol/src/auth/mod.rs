@@ -11,17 +11,14 @@ mod users;
 
 use std::sync::{Mutex, PoisonError};
 
-use engine::batch::{Refusal, RefusalKind};
+use common::identity::unauthenticated;
+use engine::batch::Refusal;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 /// The refusal for missing or invalid credentials. It does not say which, so that it does not
 /// reveal whether a user exists.
-fn unauthenticated() -> Refusal {
-    Refusal {
-        kind: RefusalKind::Unauthenticated,
-        reason: "unauthenticated",
-        message: "credentials are missing or invalid".into(),
-    }
+fn invalid_credentials() -> Refusal {
+    unauthenticated("credentials are missing or invalid")
 }
 
 /// Returns the credentials after `scheme` in a header. The scheme is case-insensitive.

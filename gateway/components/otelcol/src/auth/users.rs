@@ -116,7 +116,11 @@ impl ServerAuth for UserRegistry {
         &'a self,
         headers: &'a HeaderMap,
     ) -> BoxFuture<'a, Result<Identity, Refusal>> {
-        Box::pin(async { self.login(headers).await.ok_or_else(super::unauthenticated) })
+        Box::pin(async {
+            self.login(headers)
+                .await
+                .ok_or_else(super::invalid_credentials)
+        })
     }
 
     fn challenge(&self) -> &str {
