@@ -11,7 +11,7 @@ use crate::batch::Tenant;
 pub(super) const TENANTS_MAX: usize = 1000;
 
 /// The label value for tenants beyond [`TENANTS_MAX`].
-pub(super) const OTHER: &str = "(other)";
+pub(super) const OTHER: &str = Tenant::OVERFLOW_NAME;
 
 /// The tenants that have their own label value.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct TenantLabels(RwLock<HashSet<Tenant>>);
 impl TenantLabels {
     /// The tenant's label value, which never changes.
     pub(super) fn of(&self, tenant: &Tenant) -> Tenant {
-        static OTHERS: LazyLock<Tenant> = LazyLock::new(|| Tenant::new(OTHER).unwrap_or_default());
+        static OTHERS: LazyLock<Tenant> = LazyLock::new(Tenant::overflow);
         if matches!(tenant.as_str(), "" | OTHER) || self.admit(tenant) {
             tenant.clone()
         } else {

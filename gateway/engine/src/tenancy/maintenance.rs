@@ -120,7 +120,8 @@ impl TenantRegistry {
                 growing_label: None,
                 ..usage
             };
-            self.count(&Tenant::sanitize(&name), |usage| usage.merge(&counters));
+            let tenant = Tenant::new(&name).unwrap_or_else(|_| Tenant::overflow());
+            self.count(&tenant, |usage| usage.merge(&counters));
         }
     }
 
@@ -177,7 +178,7 @@ impl TenantRegistry {
                 .unwrap_or_else(PoisonError::into_inner)
                 .remove(&tenant);
             let evicted = std::mem::take(&mut lock(&state).usage);
-            self.count(&Tenant::sanitize(OTHER), |usage| usage.merge(&evicted));
+            self.count(&Tenant::overflow(), |usage| usage.merge(&evicted));
         }
     }
 }

@@ -28,7 +28,7 @@ const TENANTS_MAX: usize = 2 * TENANTS_KEPT;
 const TENANTS_LABELLED: usize = 250;
 
 /// The name under which all further tenants are counted.
-pub(super) const OTHER: &str = "(other)";
+pub(super) const OTHER: &str = Tenant::OVERFLOW_NAME;
 
 /// The limits and usage of all tenants. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -241,7 +241,7 @@ impl TenantRegistry {
         let name = if tenants.len() < TENANTS_MAX {
             tenant.clone()
         } else {
-            Tenant::sanitize(OTHER)
+            Tenant::overflow()
         };
         let entry = tenants.entry(name);
         entry.or_insert_with(|| Arc::new(Mutex::new(new))).clone()
