@@ -67,6 +67,7 @@ impl Services {
         metrics.collect(logs.lines().collector());
         metrics.collect(logs.spans().collector());
         let tenants = TenantRegistry::new(memory.limit());
+        memory.set_weights(tenants.weights());
         metrics.collect(Box::new(tenants.clone()));
         let shared = ServicesInner {
             tenants,

@@ -7,16 +7,19 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use super::Tenant;
+use super::{Tenant, TenantWeights};
 
 /// A tenant may hold this multiple of the memory that is still free: three quarters of the budget
 /// if it is alone.
 const SHARE_OF_FREE: u64 = 3;
+
+/// The largest weight that multiplies [`SHARE_OF_FREE`], so that other tenants keep some memory.
+const WEIGHT_MAX: u32 = 10;
 
 /// The number of bytes that all data in flight may use. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -30,6 +33,7 @@ struct BudgetState {
     used: AtomicU64,
     /// Bytes reserved by each tenant. Tenants without a reservation have no entry.
     tenants: Mutex<HashMap<Tenant, u64>>,
+    weights: OnceLock<TenantWeights>,
 }
 
 impl MemoryBudget {
@@ -39,6 +43,7 @@ impl MemoryBudget {
             limit: AtomicU64::new(limit_bytes),
             used: AtomicU64::new(0),
             tenants: Mutex::default(),
+            weights: OnceLock::new(),
         };
         Self {
             shared: Arc::new(shared),
@@ -76,6 +81,11 @@ impl MemoryBudget {
         self.shared.limit.store(limit_bytes, Ordering::Relaxed);
     }
 
+    /// Scales each tenant's share by its weight. Only the first call has an effect.
+    pub fn set_weights(&self, weights: TenantWeights) {
+        self.shared.weights.get_or_init(|| weights);
+    }
+
     /// The number of bytes currently reserved.
     pub fn used(&self) -> u64 {
         self.shared.used.load(Ordering::Relaxed)
@@ -102,9 +112,15 @@ impl MemoryBudget {
         // succeed.
         if held > own {
             let free = self.limit().saturating_sub(self.used());
-            // The largest n for which held + n <= SHARE_OF_FREE * (free - n).
-            let allowed =
-                free.saturating_mul(SHARE_OF_FREE).saturating_sub(held) / (SHARE_OF_FREE + 1);
+            // The largest n for which held + n <= share * (free - n).
+            let allowed_at =
+                |share: u64| free.saturating_mul(share).saturating_sub(held) / (share + 1);
+            let mut allowed = allowed_at(SHARE_OF_FREE);
+            if bytes > allowed
+                && let Some(weights) = self.shared.weights.get()
+            {
+                allowed = allowed_at(SHARE_OF_FREE * u64::from(weights.of(tenant).min(WEIGHT_MAX)));
+            }
             if bytes > allowed {
                 return Err(BudgetExhausted {
                     wanted: bytes,
@@ -268,5 +284,21 @@ mod tests {
         assert!(reserve_for(&budget, "a", 1).is_none());
         assert_eq!(only.grow(20), Ok(()));
         assert!(only.grow(1).is_err());
+    }
+
+    #[test]
+    fn competing_tenants_hold_memory_in_proportion_to_their_weights() {
+        let budget = MemoryBudget::new(1600);
+        budget.set_weights(TenantWeights::new(|tenant| {
+            tenant.as_str().parse().unwrap()
+        }));
+        let mut held = [("1", Vec::new()), ("4", Vec::new())];
+        for _ in 0..200 {
+            for (tenant, requests) in &mut held {
+                requests.pop();
+                requests.extend((0..2).filter_map(|_| reserve_for(&budget, tenant, 10)));
+            }
+        }
+        assert_eq!(held.map(|(_, requests)| requests.len()), [30, 120]);
     }
 }

@@ -20,6 +20,7 @@ mod pyroscope;
 mod queue_key;
 mod signal;
 mod tenant;
+mod weights;
 mod working_memory;
 
 pub use budget::{BudgetExhausted, MemoryBudget, MemoryReservation};
@@ -35,6 +36,7 @@ pub use pyroscope::{LabeledProfile, ProfileContent, PyroscopePayload};
 pub use queue_key::{QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of};
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, RequestMetadata, Tenant, USERNAME_KEY};
+pub use weights::TenantWeights;
 pub use working_memory::WorkingMemory;
 
 pub use protos::prometheus::to_otlp::Origin;

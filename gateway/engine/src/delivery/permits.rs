@@ -1,8 +1,8 @@
 //! Limits the requests in flight to a destination without letting one queue block the others.
 
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
 /// Queues that can each have one request in flight while slow ones hold all shared permits. It
 /// bounds the memory of request bodies when thousands of tenants retry at once.
@@ -31,13 +31,31 @@ pub(crate) struct QueuePermits {
     /// Free while the queue has no first request in flight.
     first: Arc<Semaphore>,
     large: Arc<Semaphore>,
+    next_request: Arc<NextRequest>,
 }
+
+/// Passes a permit to a queue's waiting request, with the number of requests left in the turn.
+type NextRequest = Mutex<Option<oneshot::Sender<(OwnedSemaphorePermit, u32)>>>;
 
 /// Allows one request until it is dropped.
 #[derive(Debug)]
 pub(crate) struct RequestPermit {
-    _destination: Option<OwnedSemaphorePermit>,
+    destination: Option<OwnedSemaphorePermit>,
     _first: Option<OwnedSemaphorePermit>,
+    /// The number of further requests that may reuse the permit, and the way to reach them.
+    rest_of_turn: Option<(u32, Arc<NextRequest>)>,
+}
+
+impl Drop for RequestPermit {
+    fn drop(&mut self) {
+        if let Some((left, next)) = &self.rest_of_turn
+            && let Some(next) = next.lock().unwrap_or_else(PoisonError::into_inner).take()
+            && let Some(permit) = self.destination.take()
+        {
+            // If no request is waiting, this returns the permit to the destination.
+            drop(next.send((permit, *left)));
+        }
+    }
 }
 
 impl DestinationPermits {
@@ -56,6 +74,7 @@ impl DestinationPermits {
             destination: self.clone(),
             first: Arc::new(Semaphore::new(1)),
             large: Arc::new(Semaphore::new(LARGE_PERMITS / 2)),
+            next_request: Arc::default(),
         }
     }
 }
@@ -84,6 +103,11 @@ impl QueuePermits {
     /// Waits for a shared permit, or for a reserved one if the queue holds none. Each queue has one
     /// waiter and the semaphores are FIFO, so queues take turns.
     pub(crate) async fn acquire(&self) -> RequestPermit {
+        self.acquire_weighted(1).await
+    }
+
+    /// Like [`QueuePermits::acquire`], but a turn lasts for up to `weight` consecutive requests.
+    pub(crate) async fn acquire_weighted(&self, weight: u32) -> RequestPermit {
         let DestinationPermits {
             shared, reserved, ..
         } = &*self.destination;
@@ -94,15 +118,25 @@ impl QueuePermits {
             }
             reserved.clone().acquire_owned().await
         };
+        let reused = async {
+            let (sender, receiver) = oneshot::channel();
+            *self
+                .next_request
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Some(sender);
+            receiver.await
+        };
         // None of the semaphores is ever closed.
-        let permit = tokio::select! {
+        let (permit, requests) = tokio::select! {
             biased;
-            permit = shared.clone().acquire_owned() => permit.ok(),
-            permit = reserve => permit.ok(),
+            Ok((permit, left)) = reused, if weight > 1 => (Some(permit), left),
+            permit = shared.clone().acquire_owned() => (permit.ok(), weight),
+            permit = reserve => (permit.ok(), 1),
         };
         RequestPermit {
-            _destination: permit,
+            destination: permit,
             _first: first,
+            rest_of_turn: (requests > 1).then(|| (requests - 1, self.next_request.clone())),
         }
     }
 }
@@ -133,5 +167,27 @@ mod tests {
         let queues = (0..1000).map(|_| destination.for_queue());
         let held: Vec<_> = queues.flat_map(|queue| acquire_all(&queue)).collect();
         assert_eq!(held.len(), 10 + RESERVED_PERMITS);
+    }
+
+    #[test]
+    fn busy_queues_send_requests_in_proportion_to_their_weights() {
+        let destination = DestinationPermits::new(1);
+        destination.reserved.forget_permits(RESERVED_PERMITS);
+        let queues = [1, 4].map(|weight| (destination.for_queue(), weight));
+        let acquire = |index: usize| queues[index].0.acquire_weighted(queues[index].1).boxed();
+        let (mut waiting, mut sent) = ([acquire(0), acquire(1)], [0, 0]);
+        for _ in 0..100 {
+            let mut in_flight = Vec::new();
+            for (index, request) in waiting.iter_mut().enumerate() {
+                while let Some(permit) = request.as_mut().now_or_never() {
+                    in_flight.push(permit);
+                    sent[index] += 1;
+                    *request = acquire(index);
+                }
+            }
+            assert_eq!(in_flight.len(), 1);
+        }
+        // The first queue also takes the second turn, because it starts to wait earlier.
+        assert_eq!(sent, [21, 79]);
     }
 }

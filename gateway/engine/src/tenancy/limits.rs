@@ -79,7 +79,7 @@ pub struct TenantLimits {
     pub rates: BTreeMap<RateKey, RateLimit>,
     /// The most bytes in the tenant's queues on one node.
     pub queue_bytes: Option<u64>,
-    /// The tenant's share of the WAL, relative to other tenants.
+    /// The tenant's share of contended resources, relative to other tenants.
     pub weight: Option<u32>,
     /// The most active metric series.
     pub active_series: Option<u64>,
@@ -119,12 +119,28 @@ pub struct LimitTable {
 impl LimitTable {
     /// The effective limits of a tenant.
     pub fn of(&self, tenant: &Tenant) -> TenantLimits {
-        let (name, mut limits) = (tenant.as_str(), self.defaults.clone());
-        let matching = self.overrides.iter().filter(|(of, _)| of.matches(name));
-        let from_files = self.files.iter().filter_map(|file| file.get(name));
-        for other in matching.map(|(_, other)| other).chain(from_files) {
+        let mut limits = self.defaults.clone();
+        for other in self.overrides_of(tenant.as_str()) {
             limits.apply(other);
         }
         limits
+    }
+
+    /// The effective weight of a tenant.
+    pub(super) fn weight_of(&self, tenant: &Tenant) -> u32 {
+        let overrides = self.overrides_of(tenant.as_str());
+        let weight = overrides.fold(self.defaults.weight, |weight, other| {
+            other.weight.or(weight)
+        });
+        weight.unwrap_or(1)
+    }
+
+    fn overrides_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a TenantLimits> {
+        let matching = self
+            .overrides
+            .iter()
+            .filter(move |(of, _)| of.matches(name));
+        let from_files = self.files.iter().filter_map(move |file| file.get(name));
+        matching.map(|(_, other)| other).chain(from_files)
     }
 }

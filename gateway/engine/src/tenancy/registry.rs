@@ -15,7 +15,7 @@ use super::{
     SignalUsage, TenantPolicy, TenantUsage, limiter::TenantLimiter, rate::RequestCost,
     series::SeriesCapacity, usage::increase,
 };
-use crate::batch::{Batch, Refusal, Signal, Tenant};
+use crate::batch::{Batch, Refusal, Signal, Tenant, TenantWeights};
 
 /// The tenants whose usage is kept by name. Clients can choose tenant names, so the smallest ones
 /// beyond this number are added to [`OTHER`].
@@ -107,6 +107,24 @@ impl TenantRegistry {
     pub fn policy(&self, component: &str) -> Option<Arc<TenantPolicy>> {
         let policy = self.0.policy.load_full();
         policy.filter(|policy| !policy.excluded_receivers.matches(component))
+    }
+
+    /// The tenant's weight under the current policy.
+    pub fn weight(&self, tenant: &Tenant) -> u32 {
+        let policy = self.0.policy.load();
+        policy
+            .as_deref()
+            .map_or(1, |policy| policy.limits.weight_of(tenant))
+    }
+
+    /// A handle to all weights, which does not keep the registry alive.
+    pub fn weights(&self) -> TenantWeights {
+        let registry = Arc::downgrade(&self.0);
+        TenantWeights::new(move |tenant| {
+            registry
+                .upgrade()
+                .map_or(1, |state| Self(state).weight(tenant))
+        })
     }
 
     /// Checks the rate limits before a request's body is read.

@@ -86,8 +86,8 @@ pub struct Arguments {
     num_traces: u64,
     /// What to do above `num_traces`. If `true`, further spans stay unread in the WAL until traces
     /// are decided. If `false`, the oldest traces are decided early, based on the spans received so
-    /// far; the Collector drops them instead. This affects only tenants that hold more than an
-    /// equal share of `num_traces`.
+    /// far; the Collector drops them instead. This affects only tenants that hold more than their
+    /// fair share of `num_traces`.
     #[attr(default = false)]
     block_on_overflow: bool,
     /// Expected number of new traces per second.
@@ -240,7 +240,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
-        self.common.tenants.store(0, Ordering::Relaxed);
+        self.common.weights.store(0, Ordering::Relaxed);
         let door = self.common.sharing.clone().map(Arc::new);
         let tier = self.ctx.services().cluster();
         let _open = door.map(|door| tier.register_handler(self.ctx.id(), door));
@@ -292,7 +292,7 @@ impl Component {
             meters: SamplingMetrics::new(&ctx, policies.names()),
             policies: Mutex::new(policies),
             open: AtomicUsize::new(0),
-            tenants: AtomicUsize::new(0),
+            weights: AtomicUsize::new(0),
             overflow: tokio::sync::watch::Sender::new(()),
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,

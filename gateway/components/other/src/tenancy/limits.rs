@@ -22,7 +22,8 @@ pub(super) struct LimitsBlock {
     /// requests are refused.
     #[attr]
     pub(super) queue_bytes: Option<ByteSize>,
-    /// The tenant's share of WAL space, relative to a tenant with the default weight of 1.
+    /// The tenant's share of WAL space, memory, backend requests, dead letters and tail sampling,
+    /// relative to a tenant with the default weight of 1.
     #[attr]
     pub(super) weight: Option<u32>,
     /// The rates of all signals together.

@@ -100,7 +100,9 @@ impl RequestBuilder {
         }
         self.fill(consumer, state).await?;
         self.reader.persist_watermark().await;
-        let permit = consumer.context.permits.acquire().await;
+        let tenants = consumer.ctx.services().tenants();
+        let weight = tenants.weight(&consumer.context.key.tenant);
+        let permit = consumer.context.permits.acquire_weighted(weight).await;
         self.due = Instant::now() + consumer.merge_interval();
         let PartialRequest { request, saved, .. } =
             self.partial.take().ok_or(wal::Error::Closed)?;

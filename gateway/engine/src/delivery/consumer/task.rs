@@ -305,7 +305,8 @@ impl QueueConsumer {
                 %component, %signal, %tenant, items, reason, "permanent error from the backend: {message}"
             );
         }
-        let store = DeadLetters::new(self.ctx.services().wal().clone());
+        let store = DeadLetters::new(self.ctx.services().wal().clone())
+            .weighted(self.ctx.services().tenants().weights());
         let deadline = Instant::now() + DEAD_LETTER_TIMEOUT;
         while let Err(error) = store.write_dead_letters(component, &letters).boxed().await {
             let is_permanent = matches!(error, wal::CommitError::TooLarge { .. });

@@ -16,7 +16,10 @@ use super::{
     eviction::{self, StoredSize},
 };
 use crate::{
-    batch::{QueueKey, QueueLocation, Signal, component_of, dead_letters_name, dead_letters_of},
+    batch::{
+        QueueKey, QueueLocation, Signal, TenantWeights, component_of, dead_letters_name,
+        dead_letters_of,
+    },
     boxed,
 };
 
@@ -72,6 +75,7 @@ pub struct DeadLetterStats {
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
     log: wal::Wal,
+    weights: TenantWeights,
 }
 
 /// What to do with the selected letters.
@@ -127,7 +131,15 @@ impl From<wal::Error> for DeadLetterError {
 impl DeadLetters {
     /// Accesses the dead letters in this WAL.
     pub fn new(log: wal::Wal) -> Self {
-        Self { log }
+        Self {
+            log,
+            weights: TenantWeights::default(),
+        }
+    }
+
+    /// Sets the weights that decide whose letters are evicted.
+    pub(crate) fn weighted(self, weights: TenantWeights) -> Self {
+        Self { weights, ..self }
     }
 
     /// Stores letters of a destination.
@@ -189,7 +201,7 @@ impl DeadLetters {
             }
         }
         drop(reading);
-        let evicted = eviction::choose(stored, wanted);
+        let evicted = eviction::choose(stored, wanted, &self.weights);
         let Some(last) = evicted.iter().copied().max() else {
             return Ok(());
         };

@@ -78,8 +78,8 @@ pub(super) struct SharedState {
     /// Undecided traces of all tenants.
     pub(super) open: AtomicUsize,
     pub(super) open_max: usize,
-    /// The number of tenants that have undecided traces.
-    pub(super) tenants: AtomicUsize,
+    /// The sum of the weights of the tenants that have undecided traces.
+    pub(super) weights: AtomicUsize,
     /// Wakes all workers when `open` exceeds `open_max`.
     pub(super) overflow: watch::Sender<()>,
     /// Whether reading pauses on overflow instead of deciding traces early.
@@ -101,6 +101,8 @@ pub(super) struct SamplingWorker {
     carried_out: bool,
     /// This tenant's contribution to `SharedState::open`.
     counted: usize,
+    /// This tenant's contribution to `SharedState::weights`.
+    weight: usize,
     rebalance: Option<RebalanceTracker>,
     stop: CancellationToken,
 }
@@ -191,6 +193,7 @@ impl SamplingWorker {
             read: wal::Position::default(),
             carried_out: false,
             counted: 0,
+            weight: 0,
             rebalance,
             stop,
         })
@@ -262,11 +265,12 @@ impl SamplingWorker {
         self.common.blocks && self.common.open.load(Ordering::Relaxed) >= self.common.open_max
     }
 
-    /// Decides the oldest traces early if there are too many and this tenant has more than an equal
+    /// Decides the oldest traces early if there are too many and this tenant has more than its
     /// share of them. A flood from one tenant therefore never shortens the wait of a quiet one.
     async fn handle_overflow(&mut self) -> Result<(), WorkerStopped> {
         let common = &self.common;
-        let share = common.open_max / common.tenants.load(Ordering::Relaxed).max(1);
+        let weights = common.weights.load(Ordering::Relaxed).max(1);
+        let share = common.open_max.saturating_mul(self.weight) / weights;
         if !common.is_overflowing() || self.traces.len() <= share {
             return Ok(());
         }
@@ -564,13 +568,22 @@ impl SamplingWorker {
     }
 
     fn set_count(&mut self, traces: usize) {
-        let (open, tenants) = (&self.common.open, &self.common.tenants);
+        let (open, weights) = (&self.common.open, &self.common.weights);
         open.fetch_add(traces, Ordering::Relaxed);
         let all = open.fetch_sub(self.counted, Ordering::Relaxed) - self.counted;
-        if self.counted == 0 && traces > 0 {
-            tenants.fetch_add(1, Ordering::Relaxed);
-        } else if self.counted > 0 && traces == 0 {
-            tenants.fetch_sub(1, Ordering::Relaxed);
+        let weight = match traces {
+            0 => 0,
+            _ => self
+                .common
+                .ctx
+                .services()
+                .tenants()
+                .weight(&self.key.tenant) as usize,
+        };
+        if weight != self.weight {
+            weights.fetch_add(weight, Ordering::Relaxed);
+            weights.fetch_sub(self.weight, Ordering::Relaxed);
+            self.weight = weight;
         }
         self.counted = traces;
         self.common.meters.open.set(all as i64);
