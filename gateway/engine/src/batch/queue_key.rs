@@ -121,6 +121,13 @@ impl QueueKey {
     pub fn journal_name(&self, component: &str) -> String {
         format!("{JOURNAL}{component}:{}", self.tenant)
     }
+
+    /// Returns the tenant's name if `name` is that of a journal of `component`.
+    pub fn journal_tenant<'a>(name: &'a str, component: &str) -> Option<&'a str> {
+        name.strip_prefix(JOURNAL)?
+            .strip_prefix(component)?
+            .strip_prefix(':')
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! it can decide about a batch. There is one queue and one worker for each signal and tenant.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -175,6 +175,8 @@ impl InputBacklog {
             (component == &**self.ctx.id()).then_some((key, stats))
         });
         let own: Vec<_> = own.collect();
+        let tenants: HashSet<_> = own.iter().map(|(key, _)| key.tenant.as_str()).collect();
+        self.remove_journals(&queues, &tenants).await;
         let is_crowded = own.len() > self.crowded_queues;
         for (key, stats) in own {
             if is_crowded && !stats.opened && stats.records == 0 {
@@ -188,6 +190,19 @@ impl InputBacklog {
             }
         }
         Ok(())
+    }
+
+    /// Removes the journals of all tenants except `in_use`. A journal never becomes empty by itself,
+    /// because it caches decisions.
+    async fn remove_journals(&self, queues: &[wal::QueueStats], in_use: &HashSet<&str>) {
+        for stats in queues {
+            let tenant = QueueKey::journal_tenant(&stats.name, self.ctx.id());
+            if tenant.is_some_and(|tenant| !in_use.contains(tenant)) {
+                let (wal, name) = (self.ctx.services().wal().clone(), stats.name.clone());
+                // The next rescan retries after a failure.
+                let _ = tokio::task::spawn_blocking(move || wal.remove_queue(&name)).await;
+            }
+        }
     }
 
     /// The queue of a signal and a tenant, which is opened on first use.

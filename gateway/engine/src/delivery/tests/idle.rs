@@ -91,15 +91,27 @@ fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
                     .submit(&backlog, Batch { context, payload })
                     .await
                     .unwrap();
+                let journal = format!("journal/otelcol.exporter.otlp.x:{tenant}");
+                rig.services
+                    .wal()
+                    .queue(&journal, wal::QueueLimits::default())
+                    .unwrap();
                 tokio::time::sleep(Duration::from_secs(20 * 60)).await;
-                let names: Vec<_> = rig
+                let mut names: Vec<_> = rig
                     .services
                     .wal()
                     .queues()
                     .into_iter()
                     .map(|queue| queue.name)
                     .collect();
-                assert_eq!(names, ["otelcol.exporter.otlp.x/logs/pending"]);
+                names.sort();
+                assert_eq!(
+                    names,
+                    [
+                        "journal/otelcol.exporter.otlp.x:pending",
+                        "otelcol.exporter.otlp.x/logs/pending"
+                    ]
+                );
             }
             rig.stop.cancel();
         };
