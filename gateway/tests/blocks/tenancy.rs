@@ -27,6 +27,8 @@ use test_support::{
     wait_until,
 };
 
+const FLAGS: [&str; 1] = ["--stability.level=experimental"];
+
 const PIPELINES: &str = r#"
 otelcol.receiver.otlp "in" {
 	http { endpoint = "127.0.0.1:OTLP_PORT" }
@@ -115,7 +117,7 @@ impl TenantGateway {
             configuration = configuration.replace(name, &port.to_string());
         }
         let directory = tempfile::tempdir().unwrap();
-        let gateway = Gateway::start(directory.path(), &configuration, &[])
+        let gateway = Gateway::start(directory.path(), &configuration, &FLAGS)
             .await
             .unwrap();
         Self {

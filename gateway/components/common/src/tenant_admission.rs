@@ -75,7 +75,7 @@ fn authorize(
         Some(refusal) if allowed.is_empty() => Err(refusal),
         refusal => {
             let message = refusal.map(|refusal| refusal.message.into_owned());
-            Ok((allowed, AcceptedBatch { rejected, message }))
+            Ok((allowed, AcceptedBatch::new(rejected, message)))
         }
     }
 }
@@ -135,7 +135,9 @@ pub(crate) fn combine(
         match result {
             Ok(part) => {
                 total.rejected += part.rejected;
-                total.message = total.message.or(part.message);
+                if total.message.is_none() || part.is_over_limit {
+                    (total.message, total.is_over_limit) = (part.message, part.is_over_limit);
+                }
             }
             Err(refusal) if refusal.is_retryable() => return Err(refusal),
             Err(refusal) => permanent = permanent.or(Some(refusal)),

@@ -33,6 +33,8 @@ pub struct StagedWrites {
     pub rejected: u64,
     /// The first reason for a rejection, as a message for the client.
     pub rejection: Option<String>,
+    /// Whether `rejection` is about the tenant's limit on series or streams.
+    pub is_over_limit: bool,
     /// Counters to update once the batch is durable.
     pub effects: CommitEffects,
     /// The roles of queues that are not destinations themselves. The last entry for a queue wins.
@@ -84,7 +86,9 @@ impl StagedWrites {
         self.appends.extend(other.appends);
         self.waits_for_room |= other.waits_for_room;
         self.rejected = self.rejected.max(other.rejected);
-        self.rejection = self.rejection.take().or(other.rejection);
+        if self.rejection.is_none() {
+            (self.rejection, self.is_over_limit) = (other.rejection, other.is_over_limit);
+        }
         self.effects.merge(other.effects);
         self.roles.extend(other.roles);
         self.under_way.extend(other.under_way);

@@ -38,6 +38,36 @@ pub struct AcceptedBatch {
     pub rejected: u64,
     /// The reason for the rejection.
     pub message: Option<String>,
+    /// Whether `message` is about a limit on series or streams that this node applied.
+    pub is_over_limit: bool,
+}
+
+impl AcceptedBatch {
+    /// The reason of the refusal that [`AcceptedBatch::within_limits`] returns.
+    pub const OVER_LIMIT: &str = "over_limit";
+
+    /// The result of a batch of which `rejected` items were rejected.
+    pub fn new(rejected: u64, message: Option<String>) -> Self {
+        Self {
+            rejected,
+            message,
+            is_over_limit: false,
+        }
+    }
+
+    /// Reports rejected series and streams as an error, for protocols without a partial success.
+    ///
+    /// # Errors
+    /// If a limit rejected items. The error is permanent, because the other items are stored.
+    pub fn within_limits(self) -> Result<(), Refusal> {
+        match self.message {
+            Some(message) if self.is_over_limit => Err(Refusal::invalid(
+                Self::OVER_LIMIT,
+                format!("partial write: {message}"),
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// How a source reacts when a destination's share of the WAL is used up.
@@ -295,6 +325,7 @@ impl Intake {
         let accepted = AcceptedBatch {
             rejected: staged.rejected,
             message: staged.rejection.take(),
+            is_over_limit: staged.is_over_limit,
         };
         if let Some(log) = self.services.shared_log().get() {
             log.store(&mut staged).await?;

@@ -65,8 +65,10 @@ impl TenantGuard {
                 limiter.check_queues(&tenant, queues)
             })
             .or_else(|refusal| tenants.over_limit(&policy, &tenant, refusal, items))?;
-        if let Some((rejected, message)) = rejection {
-            staged.reject(rejected, message);
+        if let Some((rejected @ 1.., message)) = rejection {
+            staged.rejected += rejected;
+            staged.rejection = Some(message.into_owned());
+            staged.is_over_limit = true;
         }
         Ok(staged)
     }

@@ -133,3 +133,67 @@ async fn observe_mode_counts_without_refusing_and_usage_survives_a_restart() {
         assert_response(gateway.gateway.get(path).await.unwrap(), 200, text);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn protocols_without_partial_success_report_the_series_limit() {
+    let metrics = "endpoint = \"127.0.0.1:PORT\"
+        output { metrics = [otelcol.exporter.otlphttp.out.input] }";
+    let logs = "http { listen_address = \"127.0.0.1\"\nlisten_port = PORT }
+        forward_to = [loki.write.out.receiver]";
+    let faro = "server { listen_port = PORT }\noutput { logs = [loki.write.out.receiver] }";
+    let cases = [
+        ("otelcol.receiver.influxdb", metrics, "/write", "m f=1", 400),
+        (
+            "otelcol.receiver.datadog",
+            metrics,
+            "/api/v1/series",
+            r#"{"series":[{"metric":"m","type":"gauge","points":[[1,1]]}]}"#,
+            400,
+        ),
+        (
+            "otelcol.receiver.splunkhec",
+            metrics,
+            "/services/collector",
+            r#"{"time":1,"event":"metric","fields":{"metric_name:m":1}}"#,
+            400,
+        ),
+        ("faro.receiver", faro, "/collect", r#"{"logs":[{}]}"#, 400),
+        (
+            "loki.source.heroku",
+            logs,
+            "/heroku/api/v1/drain",
+            "16 <1>1 - h a p - x",
+            400,
+        ),
+        (
+            "loki.source.awsfirehose",
+            logs,
+            "/awsfirehose/api/v1/push",
+            r#"{"records":[{"data":"eA=="}]}"#,
+            413,
+        ),
+    ];
+    let ports = cases.map(|_| free_port().to_string());
+    let mut blocks = "tenancy { limits { active_series = 1\nactive_streams = 1 } }".to_owned();
+    for ((name, arguments, ..), port) in cases.iter().zip(&ports) {
+        blocks += &format!("\n{name} \"in\" {{\n{arguments}\n}}").replace("PORT", port);
+    }
+    let gateway = TenantGateway::start(&blocks).await;
+    for protocol in [Otlp, Loki] {
+        assert_accepted(gateway.send(protocol, &AS_A, &SMALL).await);
+    }
+    for ((name, _, path, body, status), port) in cases.into_iter().zip(ports) {
+        let address = format!("127.0.0.1:{port}");
+        let send = async |tenant: &str| {
+            let headers = [
+                ("content-type", "application/json"),
+                ("x-scope-orgid", tenant),
+            ];
+            http_request(&address, Method::POST, path, &headers, body)
+                .await
+                .unwrap()
+        };
+        assert_response(send("a").await, status, "has reached its limit active_s");
+        assert_accepted(send(name).await);
+    }
+}

@@ -292,7 +292,7 @@ impl ShardRouter {
         };
         let PeerAck { rejected, message } = self.cluster.send(member, request).await?;
         self.forwarded.inc_by(batch.items());
-        Ok(AcceptedBatch { rejected, message })
+        Ok(AcceptedBatch::new(rejected, message))
     }
 
     /// Stores a shard from a peer. It is never forwarded again, even if this node's ring differs.
@@ -321,7 +321,9 @@ impl ShardRouter {
             reservation,
             ..BatchContext::default()
         };
-        let AcceptedBatch { rejected, message } = self.store(Batch { context, payload }).await?;
+        let AcceptedBatch {
+            rejected, message, ..
+        } = self.store(Batch { context, payload }).await?;
         Ok(PeerAck { rejected, message })
     }
 }
@@ -350,7 +352,7 @@ mod tests {
     fn retryable_refusal_takes_precedence() {
         let partial = |rejected| {
             let message = Some("invalid".to_owned());
-            Ok(AcceptedBatch { rejected, message })
+            Ok(AcceptedBatch::new(rejected, message))
         };
         let permanent = || Err(Refusal::invalid("permanent", ""));
         let retryable = || Err(Refusal::unavailable("retryable", ""));

@@ -40,6 +40,7 @@ use engine::{
         Batch, BatchContext, Codec, CodecError, Labels, LokiEntry, LokiPayload, Payload, Refusal,
         Signal,
     },
+    delivery::AcceptedBatch,
     graph::{self, ComponentContext, ComponentError},
     net::{
         credential::is_right,
@@ -236,6 +237,10 @@ fn respond(id: &str, refusal: Option<&Refusal>) -> HttpResponse {
     if let Some(refusal) = refusal {
         body["errorMessage"] = refusal.message.as_ref().into();
         delay(&mut answer, refusal);
+        if refusal.reason == AcceptedBatch::OVER_LIMIT {
+            // Firehose retries every other error, which would duplicate the stored records.
+            *answer.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
+        }
     }
     *answer.body_mut() = Full::new(Bytes::from(body.to_string()));
     let json = HeaderValue::from_static("application/json");
@@ -273,7 +278,8 @@ impl FirehoseService {
             let payload = Payload::Loki(lines);
             self.entrance
                 .submit(&sender, Batch { context, payload })
-                .await?;
+                .await?
+                .within_limits()?;
         }
         Ok(request.request_id)
     }

@@ -35,6 +35,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, BatchContext, LokiEntry, LokiPayload, Payload, Refusal, Signal},
+    delivery::AcceptedBatch,
     graph::{self, ComponentContext, ComponentError},
     net::{
         reservation::RequestReservation,
@@ -184,6 +185,7 @@ impl DrainService {
         let lines = self.lines(head.uri.query().unwrap_or_default(), &body, &mut share);
         let (lines, malformed) = lines.map_err(refused)?;
         let count = lines.entries();
+        let mut accepted = AcceptedBatch::default();
         if count > 0 {
             let context = BatchContext {
                 tenant: tenant.clone(),
@@ -191,14 +193,15 @@ impl DrainService {
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(lines);
-            self.entrance
+            accepted = self
+                .entrance
                 .submit(&sender, Batch { context, payload })
                 .await?;
         }
         self.entrance.rejected(&tenant, "malformed", malformed);
         self.errors.inc_by(u64::from(malformed > 0));
         self.entries.inc_by(count);
-        Ok(())
+        accepted.within_limits()
     }
 
     /// Returns the entries and the number of malformed messages. Fails if there are only malformed ones.

@@ -270,8 +270,9 @@ impl RouteHandler for DatadogHandler {
                 .ingest
                 .ingest_request(signal, form, codec, head, body)
                 .await
+                .and_then(AcceptedBatch::within_limits)
             {
-                Ok(_) => text_response(*status, *text),
+                Ok(()) => text_response(*status, *text),
                 Err(refusal) => refuse(&refusal),
             },
         )

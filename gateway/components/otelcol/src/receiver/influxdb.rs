@@ -21,6 +21,7 @@ use std::sync::{Arc, OnceLock};
 use common::clock;
 use engine::{
     batch::{Refusal, RefusalKind},
+    delivery::AcceptedBatch,
     net::{
         response::{HttpResponse, only_post, plain, refuse},
         url::query_pairs,
@@ -137,17 +138,20 @@ impl InfluxWriteHandler {
         let taken = self
             .0
             .ingest_request(Signal::Metrics, form, codec, head, body)
-            .await;
+            .await
+            .and_then(AcceptedBatch::within_limits);
         Ok(match (taken, parse_failure.get()) {
-            (Ok(_), None) => plain(StatusCode::NO_CONTENT, ""),
-            (Ok(_), Some(why)) => {
+            (Ok(()), None) => plain(StatusCode::NO_CONTENT, ""),
+            (Ok(()), Some(why)) => {
                 let why = format!("partial write: unable to parse: {why}");
                 let refusal = Refusal::invalid("malformed", why);
                 error_response(refuse(&refusal), &refusal.message)
             }
             (Err(refusal), _) => {
                 let start = match refusal.kind {
-                    RefusalKind::Invalid => "unable to parse: ",
+                    RefusalKind::Invalid if refusal.reason != AcceptedBatch::OVER_LIMIT => {
+                        "unable to parse: "
+                    }
                     _ => "",
                 };
                 error_response(refuse(&refusal), &format!("{start}{}", refusal.message))

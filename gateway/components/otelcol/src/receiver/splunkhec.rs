@@ -26,6 +26,7 @@ use std::sync::{
 use common::clock;
 use engine::{
     batch::{Refusal, RefusalKind},
+    delivery::AcceptedBatch,
     net::{
         response::{HttpResponse, delay, plain},
         url::query_pairs,
@@ -238,6 +239,9 @@ impl RouteHandler for HecHandler {
                     event,
                 )
             }
+            (Err(refusal), None) if refusal.reason == AcceptedBatch::OVER_LIMIT => {
+                hec_response(StatusCode::BAD_REQUEST, &refusal.message, 6, None)
+            }
             (Err(refusal), None) => refuse(&refusal),
         })
     }
@@ -299,15 +303,17 @@ impl HecHandler {
                 })
             }))
         };
-        self.ingest
+        let accepted = self
+            .ingest
             .submit(first, form(first, has_others.clone()), received)
             .await?;
         if let Some(received) = again.filter(|_| has_others.load(Ordering::Relaxed)) {
             self.ingest
                 .submit(second, form(second, Arc::default()), received)
-                .await?;
+                .await?
+                .within_limits()?;
         }
-        Ok(())
+        accepted.within_limits()
     }
 
     /// Returns the translator for a raw body, whose metadata is in the query string.

@@ -52,6 +52,7 @@ use engine::{
     batch::{
         self, Batch, BatchContext, Labels, LokiEntry, LokiPayload, OtlpPayload, Refusal, Signal,
     },
+    delivery::AcceptedBatch,
     graph::{self, ComponentContext, ComponentError, Fanout},
     net::{
         cors::CorsPolicy,
@@ -421,9 +422,11 @@ impl FaroService {
             traces.submit(&sender, Batch { context, payload }).await?;
             sender.continues_request = true;
         }
+        let mut accepted = AcceptedBatch::default();
         if lines.entries() > 0 && self.has_logs {
             let payload = batch::Payload::Loki(lines);
-            self.logs
+            accepted = self
+                .logs
                 .submit(&sender, Batch { context, payload })
                 .await?;
         }
@@ -439,7 +442,7 @@ impl FaroService {
             .measurements
             .inc_by(payload.measurements.len() as u64);
         self.counters.events.inc_by(payload.events.len() as u64);
-        Ok(true)
+        accepted.within_limits().map(|()| true)
     }
 
     /// Applies the per-application rate limit, if configured.

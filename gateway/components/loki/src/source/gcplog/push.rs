@@ -137,6 +137,8 @@ impl PushService {
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(LokiPayload::gather([line]));
+            // A message over the stream limit is acknowledged. Pub/Sub retries every error, and
+            // slows down the whole subscription while it does.
             self.entrance
                 .submit(&sender, Batch { context, payload })
                 .await?;
