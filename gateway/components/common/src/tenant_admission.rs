@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, Consumer, Refusal, StagedWrites},
+    batch::{Batch, Consumer, Refusal},
     delivery::{AcceptedBatch, Intake},
     graph::ComponentContext,
     tenancy::{RateCharge, TenantGuard, TenantPolicy},
@@ -102,26 +102,6 @@ fn charge(
         }
     }
     Ok(charges)
-}
-
-/// Forwards a batch that has no tenant under the tenants that the attribute or label `key` names.
-/// A batch that has a tenant keeps it, so that data never outranks a login.
-///
-/// # Errors
-/// If any part is refused. Nothing is stored then.
-pub async fn forward_by_tenant(
-    batch: Batch,
-    key: &str,
-    outputs: &dyn Consumer,
-) -> Result<StagedWrites, Refusal> {
-    if !batch.context.tenant.is_none() {
-        return outputs.consume(batch).await;
-    }
-    let mut all = StagedWrites::nothing();
-    for part in batch.split_by_tenant(key)? {
-        all.add_part(outputs.consume(part).await?);
-    }
-    Ok(all)
 }
 
 /// Merges the results of a request's parts. A retryable refusal takes precedence over a permanent

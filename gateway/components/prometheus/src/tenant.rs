@@ -16,10 +16,10 @@
 
 use std::sync::Arc;
 
-use common::tenant_admission::forward_by_tenant;
+use common::tenant_splitter::{SplitterArguments, TenantSplitter};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer},
-    graph::{self, ComponentContext, ComponentError, Fanout},
+    batch::Consumer,
+    graph::{ComponentContext, ComponentPort},
 };
 
 use crate::{MetricsReceiver, ReceiverExports, fanout};
@@ -36,37 +36,22 @@ pub struct Arguments {
 }
 
 /// Splits each batch by tenant.
-#[derive(Debug)]
-pub struct Component {
-    label: String,
-    outputs: Fanout,
-    ctx: ComponentContext,
-}
+pub type Component = TenantSplitter<Arguments>;
 
-impl graph::Component for Component {
-    type Arguments = Arguments;
+impl SplitterArguments for Arguments {
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        Ok(Self {
-            label: arguments.from_label,
-            outputs: fanout(&arguments.forward_to).of(&ctx),
-            ctx,
-        })
+    fn tenant_key(&self) -> &str {
+        &self.from_label
     }
 
-    fn exports(&self) -> ReceiverExports {
-        let receiver = MetricsReceiver(self.ctx.input());
-        ReceiverExports { receiver }
+    fn outputs(&self, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&self.forward_to).of(ctx))
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(forward_by_tenant(batch, &self.label, &self.outputs))
+    fn exports(input: Arc<ComponentPort>) -> ReceiverExports {
+        ReceiverExports {
+            receiver: MetricsReceiver(input),
+        }
     }
 }

@@ -17,13 +17,13 @@
 
 use std::sync::Arc;
 
-use common::tenant_admission::forward_by_tenant;
+use common::tenant_splitter::{SplitterArguments, TenantSplitter};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer},
-    graph::{self, ComponentContext, ComponentError},
+    batch::Consumer,
+    graph::{ComponentContext, ComponentPort},
 };
 
-use crate::{ConsumerHandle, OutputBlock, output::SignalRouter};
+use crate::{ConsumerHandle, OutputBlock};
 
 /// The arguments of `otelcol.processor.tenant`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -45,37 +45,22 @@ pub struct Exports {
 }
 
 /// Splits each batch by tenant.
-#[derive(Debug)]
-pub struct Component {
-    attribute: String,
-    outputs: SignalRouter,
-    ctx: ComponentContext,
-}
+pub type Component = TenantSplitter<Arguments>;
 
-impl graph::Component for Component {
-    type Arguments = Arguments;
+impl SplitterArguments for Arguments {
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        Ok(Self {
-            attribute: arguments.from_resource,
-            outputs: arguments.output.outputs(&ctx),
-            ctx,
-        })
+    fn tenant_key(&self) -> &str {
+        &self.from_resource
     }
 
-    fn exports(&self) -> Exports {
-        let input = ConsumerHandle(self.ctx.input());
-        Exports { input }
+    fn outputs(&self, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(self.output.outputs(ctx))
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(forward_by_tenant(batch, &self.attribute, &self.outputs))
+    fn exports(input: Arc<ComponentPort>) -> Exports {
+        Exports {
+            input: ConsumerHandle(input),
+        }
     }
 }
