@@ -6,7 +6,6 @@ mod process;
 mod profile;
 mod rates;
 mod shutdown;
-mod tenant_lint;
 pub mod trial;
 mod utilization;
 
@@ -282,12 +281,11 @@ impl App {
 
     async fn read_and_load(&self) -> Result<String, LoadError> {
         let files = (self.sources)().map_err(LoadError::Unreadable)?;
-        let mut loaded = self.engine.load(&files).await.map_err(|mut diagnostics| {
+        let loaded = self.engine.load(&files).await.map_err(|mut diagnostics| {
             diagnostics = alloy::annotate(&files, diagnostics);
             diagnostics.sort();
             LoadError::Wrong(diagnostics)
         })?;
-        loaded.warnings.extend(tenant_lint::unsent_tenants(&files));
         log_reload(&loaded, "configuration loaded");
         self.warn_about_orphans().await;
         Ok(hash(&files))
@@ -347,7 +345,6 @@ pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
     let library = checking_library();
     let found = Engine::check(*registry::REGISTRY, stability, &library, files);
     let mut diagnostics = alloy::annotate(files, found);
-    diagnostics.extend(tenant_lint::unsent_tenants(files));
     diagnostics.sort();
     diagnostics
 }

@@ -2,6 +2,7 @@
 
 mod identity;
 mod limits;
+mod unsent;
 
 use std::{
     collections::BTreeMap,

@@ -4,7 +4,7 @@ use std::{marker::PhantomData, sync::Arc};
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, StagedWrites},
-    graph::{Component, ComponentContext, ComponentError, ComponentPort},
+    graph::{Component, ComponentContext, ComponentError, ComponentPort, TenantRole},
 };
 
 /// The arguments of a [`TenantSplitter`].
@@ -42,6 +42,10 @@ impl<A: SplitterArguments> Component for TenantSplitter<A> {
             outputs: arguments.outputs(&ctx),
             arguments: PhantomData,
         })
+    }
+
+    fn tenant_role(_arguments: &A) -> TenantRole {
+        TenantRole::Assigns
     }
 
     fn exports(&self) -> A::Exports {

@@ -37,7 +37,7 @@ use std::{sync::Arc, time::Duration};
 use common::ArgumentError;
 use engine::{
     batch::Tenant,
-    graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, Health, TenantRole},
     tenancy::{CredentialVerifier, LimitTable, NamePatterns, TenantPolicy},
 };
 use futures::future::join_all;
@@ -209,6 +209,10 @@ impl graph::Component for Component {
             overrides_error,
             ctx,
         })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::Policy
     }
 
     fn exports(&self) -> Exports {

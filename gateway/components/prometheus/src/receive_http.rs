@@ -36,7 +36,7 @@ use common::{
 use engine::{
     batch::Signal,
     delivery::Intake,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use protos::prometheus::Version;
 use service::RemoteWriteService;
@@ -135,6 +135,10 @@ impl graph::Component for Component {
         // Load the certificates now, so that an invalid one fails the reload.
         arguments.http.server()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::of_receiver(arguments.tenant.is_some())
     }
 
     fn exports(&self) -> Exports {

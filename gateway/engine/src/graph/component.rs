@@ -6,7 +6,8 @@ use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ComponentError, ComponentPort, Health, HealthReport, HealthState, export::ExportPublisher,
+    ComponentError, ComponentPort, Health, HealthReport, HealthState, TenantRole,
+    export::ExportPublisher,
 };
 use crate::{
     batch::{Batch, Consumer, WorkingMemory},
@@ -32,6 +33,11 @@ pub trait Component: Sized + Send + Sync + 'static {
     ///
     /// If the arguments are invalid. The message should say how to fix them.
     fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError>;
+
+    /// What the component does with tenants, for the warning about tenants that are never sent.
+    fn tenant_role(_arguments: &Self::Arguments) -> TenantRole {
+        TenantRole::Neutral
+    }
 
     /// The current exports.
     fn exports(&self) -> Self::Exports;

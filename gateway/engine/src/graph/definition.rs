@@ -6,7 +6,8 @@ use syntax::{Decoder, Field, Object, Schema, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, ComponentContext, ComponentError, FetchExports, ModuleSource, TargetsDown, TestRole,
+    Component, ComponentContext, ComponentError, FetchExports, ModuleSource, TargetsDown,
+    TenantRole, TestRole,
     deferred::DeferredComponent,
     import::{self, Read},
 };
@@ -197,6 +198,8 @@ pub(super) trait ErasedArguments: Send + Sync {
     /// Creates a placeholder that builds the component later.
     fn late(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance>;
 
+    fn tenant_role(&self) -> TenantRole;
+
     fn as_any(&self) -> &dyn Any;
 }
 
@@ -225,6 +228,10 @@ impl<C: Component> ErasedArguments for DecodedArguments<C> {
 
     fn late(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance> {
         Arc::new(DeferredComponent::<C>::new(self.0.clone(), ctx))
+    }
+
+    fn tenant_role(&self) -> TenantRole {
+        C::tenant_role(&self.0)
     }
 
     fn as_any(&self) -> &dyn Any {

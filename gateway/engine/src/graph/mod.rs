@@ -26,6 +26,7 @@ mod processor;
 mod registry;
 mod scope;
 mod supervise;
+mod tenant_flow;
 mod test_mode;
 
 pub use crate::error::{ComponentError, ErrorContext};
@@ -42,4 +43,5 @@ pub use import::{ModuleContent, ModuleSource};
 pub use port::{ComponentPort, ConsumerHandle, Tap};
 pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
+pub use tenant_flow::TenantRole;
 pub use test_mode::{TestMode, TestRole};

@@ -36,7 +36,7 @@ use common::{
 };
 use engine::{
     delivery::Intake,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::tenant::TENANT_HEADER,
     relabel::RelabelRules,
 };
@@ -121,6 +121,10 @@ impl graph::Component for Component {
         arguments.http.server()?;
         arguments.http.address()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::of_receiver(arguments.tenant.is_some())
     }
 
     fn exports(&self) -> Exports {

@@ -41,7 +41,7 @@ use engine::{
         Signal,
     },
     delivery::AcceptedBatch,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{
         credential::is_right,
         reservation::RequestReservation,
@@ -117,6 +117,10 @@ impl graph::Component for Component {
         arguments.http.server()?;
         arguments.http.address()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsUnderPolicy
     }
 
     fn exports(&self) -> Exports {

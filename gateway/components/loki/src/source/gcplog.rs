@@ -36,7 +36,7 @@ use common::{
     blocks::http_server::{GrpcServer, HttpServer},
 };
 use engine::{
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     relabel::RelabelRules,
 };
 use syntax::ByteSize;
@@ -165,6 +165,14 @@ impl graph::Component for Component {
             push.http.address()?;
         }
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        if arguments.push.is_some() {
+            TenantRole::AssignsUnderPolicy
+        } else {
+            TenantRole::Neutral
+        }
     }
 
     fn exports(&self) -> Exports {

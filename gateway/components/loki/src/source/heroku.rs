@@ -36,7 +36,7 @@ use common::{
 use engine::{
     batch::{Batch, BatchContext, LokiEntry, LokiPayload, Payload, Refusal, Signal},
     delivery::AcceptedBatch,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{
         reservation::RequestReservation,
         response::{HttpResponse, only_post, plain, refuse},
@@ -108,6 +108,10 @@ impl graph::Component for Component {
         arguments.http.server()?;
         arguments.http.address()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsUnderPolicy
     }
 
     fn exports(&self) -> Exports {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use common::ArgumentError;
 use engine::{
     batch::RequestMetadata,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use syntax::OptionalSecret;
@@ -140,6 +140,19 @@ impl graph::Component for Component {
         Ok(Self {
             handler: AuthHandler::auth(ctx.id(), Some(Arc::new(setter)), None),
         })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        // A backend can expect the tenant in any header, so each value from the client counts.
+        let sets_tenant = |header: &HeaderBlock| {
+            header.action != HeaderAction::Delete
+                && (header.value.is_none() || header.key.eq_ignore_ascii_case("x-scope-orgid"))
+        };
+        if arguments.headers.iter().any(sets_tenant) {
+            TenantRole::SetsHeader
+        } else {
+            TenantRole::Neutral
+        }
     }
 
     fn exports(&self) -> HandlerExports {

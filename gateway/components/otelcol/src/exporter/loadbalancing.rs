@@ -45,7 +45,7 @@ use engine::{
         RefusalKind, StagedWrites,
     },
     delivery::{BlockedQueues, Intake, PayloadFamily, QueueSender, batch_of},
-    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health, TenantRole},
     ledger::ItemOutcome,
 };
 use futures::future::{join_all, try_join_all};
@@ -206,6 +206,10 @@ impl graph::Component for Component {
         let present = listed.unwrap_or_else(|| component.known());
         component.pool.store(component.pool_of(&present).into());
         Ok(component)
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::of_exporter(arguments.protocol.otlp.client.headers.keys())
     }
 
     fn exports(&self) -> Exports {

@@ -24,7 +24,7 @@ use engine::{
         DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
         Uplink, UplinkResponse, admit, classify,
     },
-    graph::{self, ComponentContext, ComponentError, ConsumerHandle},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, TenantRole},
     net::{
         dial,
         grpc_client::{CallError, GrpcChannel, OutgoingCall},
@@ -196,6 +196,10 @@ impl graph::Component for Component {
             sender,
             left_in,
         })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::of_exporter(arguments.client.connection.headers.keys())
     }
 
     fn exports(&self) -> Exports {

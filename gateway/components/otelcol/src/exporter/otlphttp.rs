@@ -21,7 +21,7 @@ use engine::{
         DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
         SendFuture, Uplink, UplinkResponse, admit, classify,
     },
-    graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext, TenantRole},
     net::{
         client::{self, NoResponseError, USER_AGENT},
         dial,
@@ -215,6 +215,10 @@ impl graph::Component for Component {
             sender,
             left_in,
         })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::of_exporter(arguments.client.headers.keys())
     }
 
     fn exports(&self) -> Exports {

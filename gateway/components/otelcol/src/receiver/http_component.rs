@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use common::ArgumentError;
 use engine::{
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::ListenAddress,
 };
 use tokio_util::sync::CancellationToken;
@@ -60,6 +60,10 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         component.arguments.settings().server()?;
         ingest(&component.arguments, &component.ctx)?;
         Ok(component)
+    }
+
+    fn tenant_role(arguments: &A) -> TenantRole {
+        TenantRole::of_receiver(arguments.settings().include_metadata)
     }
 
     fn exports(&self) -> Exports {

@@ -31,7 +31,7 @@ use std::{fmt::Display, sync::Arc};
 use agent::UdpAgentServer;
 use common::ArgumentError;
 use engine::{
-    graph::{self, ComponentContext, ComponentError, ErrorContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, TenantRole},
     net::{
         ListenAddress,
         response::{HttpResponse, plain},
@@ -213,6 +213,20 @@ impl graph::Component for Component {
             component.ingest(&http.settings)?;
         }
         Ok(component)
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        let grpc = arguments
+            .protocols
+            .grpc
+            .iter()
+            .any(|server| server.settings.include_metadata);
+        let http = arguments
+            .protocols
+            .thrift_http
+            .iter()
+            .any(|server| server.settings.include_metadata);
+        TenantRole::of_receiver(grpc || http)
     }
 
     fn exports(&self) -> Exports {

@@ -42,7 +42,7 @@ use common::{
 use encoding::RecordEncoding;
 use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
-    graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, Health, TenantRole},
 };
 use futures::future::{join_all, try_join_all};
 use group::{RecordBatchSplitter, RecordGroup};
@@ -478,6 +478,10 @@ impl graph::Component for Component {
         // Load the certificates now, so that an invalid one fails the reload.
         arguments.access()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsUnderPolicy
     }
 
     fn exports(&self) -> Exports {

@@ -27,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     delivery::Intake,
-    graph::{self, ComponentContext, ComponentError, ErrorContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, TenantRole},
     net::{ListenAddress, Listener, ListenerRegistry, ServerConfig, cors::CorsPolicy},
 };
 use protos::Signal;
@@ -87,6 +87,18 @@ impl graph::Component for Component {
         component.grpc()?;
         component.http()?;
         Ok(component)
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        let grpc = arguments
+            .grpc
+            .iter()
+            .any(|server| server.settings.include_metadata);
+        let http = arguments
+            .http
+            .iter()
+            .any(|server| server.settings.include_metadata);
+        TenantRole::of_receiver(grpc || http || arguments.tenant.is_some())
     }
 
     fn exports(&self) -> Exports {

@@ -53,7 +53,7 @@ use engine::{
         self, Batch, BatchContext, Labels, LokiEntry, LokiPayload, OtlpPayload, Refusal, Signal,
     },
     delivery::AcceptedBatch,
-    graph::{self, ComponentContext, ComponentError, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout, TenantRole},
     net::{
         cors::CorsPolicy,
         credential::is_right,
@@ -246,6 +246,10 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.server.http().address()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::of_receiver(arguments.server.include_metadata)
     }
 
     fn exports(&self) -> Exports {

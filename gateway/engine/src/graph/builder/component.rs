@@ -18,6 +18,10 @@ impl GraphBuilder<'_> {
         let library = &self.rules.library;
         let EvaluatedBlock { arguments, files } =
             node.evaluate(definition, &scope, library, &mut self.diagnostics);
+        if let Some(arguments) = &arguments {
+            self.tenant_roles
+                .insert(node.id.clone(), arguments.tenant_role());
+        }
         let Some(live) = self.live else {
             return self.validate_component(node, definition, arguments.as_deref(), &files);
         };

@@ -26,6 +26,7 @@ use super::{
     node::GraphNode,
     plan::{BlockKind, PlanSettings, PlannedNode, ScopePlan},
     scope::NodeScope,
+    tenant_flow::{TenantRoles, unsent_tenants},
     test_mode::TestMode,
 };
 use crate::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
@@ -60,6 +61,7 @@ pub(super) struct GraphBuilder<'a> {
     modules: Vec<(Arc<str>, Arc<CustomComponentCatalogue<'static>>)>,
     /// Whether the node limit has been reported.
     full: bool,
+    tenant_roles: TenantRoles,
 }
 
 /// The environment of a graph that will run.
@@ -107,6 +109,13 @@ pub(super) enum PreparedNode {
 }
 
 impl PreparedNode {
+    fn planned(&self) -> &PlannedNode {
+        match self {
+            Self::New(node) => &node.planned,
+            Self::Kept(planned, _) | Self::Value(planned, _) => planned,
+        }
+    }
+
     /// The node, if it is new.
     pub(super) fn into_new(self) -> Option<Box<GraphNode>> {
         match self {
@@ -130,6 +139,7 @@ impl<'a> GraphBuilder<'a> {
             files: 0,
             modules: Vec::new(),
             full: false,
+            tenant_roles: TenantRoles::new(),
         }
     }
 
@@ -160,6 +170,12 @@ impl<'a> GraphBuilder<'a> {
         };
         self.space(&space, &located);
         self.check_modules();
+        // A handler that failed to build is missing from the graph.
+        if !self.diagnostics.has_errors() {
+            let nodes: Vec<_> = self.prepared.iter().map(PreparedNode::planned).collect();
+            self.diagnostics
+                .extend(unsent_tenants(&nodes, &self.tenant_roles));
+        }
     }
 
     /// Evaluates a scope recursively, and returns its custom components.
