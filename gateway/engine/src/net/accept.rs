@@ -26,27 +26,13 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 /// Serves connections until `stop` is cancelled, then cancels their tokens and waits for them to
 /// close.
 ///
-/// Connections above `connections_max` are refused. Idle ones are not evicted, because a protocol
-/// without responses can lose data when the server closes a connection.
-pub async fn accept<F>(
+/// At `connections_max`, a new connection evicts the one that has been idle the longest, or is
+/// refused if none is idle. `serve` must record its work in the [`ConnectionActivity`].
+pub async fn accept_evicting<F>(
     listener: Listener,
     connections_max: usize,
     stop: CancellationToken,
-    serve: impl Fn(AcceptedStream, CancellationToken) -> F,
-) where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let serve = |stream, stop| (serve(stream, stop), None);
-    accept_evicting(listener, connections_max, stop, serve).await;
-}
-
-/// Like [`accept`], but at the limit a new connection evicts the one that has been idle the
-/// longest, among those for which `serve` returned an [`ConnectionActivity`].
-pub(super) async fn accept_evicting<F>(
-    listener: Listener,
-    connections_max: usize,
-    stop: CancellationToken,
-    serve: impl Fn(AcceptedStream, CancellationToken) -> (F, Option<Arc<ConnectionActivity>>),
+    serve: impl Fn(AcceptedStream, Arc<ConnectionActivity>, CancellationToken) -> F,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -81,7 +67,8 @@ pub(super) async fn accept_evicting<F>(
         }
         is_full = false;
         let stop = stop.child_token();
-        let (connection, activity) = serve(stream, stop.clone());
+        let activity = Arc::new(ConnectionActivity::new());
+        let connection = serve(stream, activity.clone(), stop.clone());
         let slot = connections.insert(TrackedConnection { activity, stop });
         tasks.spawn(async move {
             connection.await;
@@ -109,7 +96,7 @@ struct ConnectionTable {
 }
 
 struct TrackedConnection {
-    activity: Option<Arc<ConnectionActivity>>,
+    activity: Arc<ConnectionActivity>,
     stop: CancellationToken,
 }
 
@@ -168,10 +155,11 @@ impl ConnectionTracker {
 
 impl ConnectionTable {
     fn longest_idle(&self) -> Option<u64> {
-        let idle = self.serving.iter().filter_map(|(id, connection)| {
-            let activity = connection.activity.as_ref()?;
-            (activity.in_flight() == 0).then(|| (activity.last(), *id))
-        });
+        let idle = self
+            .serving
+            .iter()
+            .filter(|(_, connection)| connection.activity.in_flight() == 0)
+            .map(|(id, connection)| (connection.activity.last(), *id));
         let (since, id) = idle.min()?;
         (since.elapsed() >= IDLE_MIN).then_some(id)
     }
@@ -210,7 +198,7 @@ mod tests {
             CancellationToken::new(),
         );
         let slot = connections.insert(TrackedConnection {
-            activity: Some(activity.clone()),
+            activity: activity.clone(),
             stop: stop.clone(),
         });
         (slot, activity, stop)
@@ -235,18 +223,5 @@ mod tests {
         assert_eq!((metrics.open.get(), metrics.limit.get()), (3, 3));
         assert_eq!((metrics.evicted.get(), metrics.refused.get()), (1, 2));
         assert!(connections.make_space() && newer_stop.is_cancelled());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn connections_without_activity_are_not_evicted() {
-        let connections = limited(1);
-        let slot = connections.insert(TrackedConnection {
-            activity: None,
-            stop: CancellationToken::new(),
-        });
-        advance(IDLE_MIN * 100).await;
-        assert!(!connections.make_space());
-        drop(slot);
-        assert!(connections.make_space());
     }
 }

@@ -53,6 +53,14 @@ use crate::boxed;
 /// megabytes.
 pub const CONNECTIONS: usize = 8192;
 
+/// The connection limit for a `max_connections` argument, in which 0 selects the default.
+pub fn connection_limit(max_connections: u32) -> usize {
+    match max_connections {
+        0 => CONNECTIONS,
+        limit => limit as usize,
+    }
+}
+
 /// Timeout for the TLS handshake, and for the headers of the first request.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -238,10 +246,9 @@ impl ServerConfig {
     async fn serve_any(self, listener: Listener, served: RequestService, stop: CancellationToken) {
         let this = Arc::new(self);
         let limit = this.limits.connections;
-        let serve = |stream, stop| {
-            let (this, activity) = (this.clone(), Arc::new(ConnectionActivity::new()));
-            let connection = this.connection(stream, activity.clone(), served.clone(), stop);
-            (connection, Some(activity))
+        let serve = |stream, activity, stop| {
+            this.clone()
+                .connection(stream, activity, served.clone(), stop)
         };
         accept_evicting(listener, limit, stop, serve).await;
     }

@@ -113,6 +113,15 @@ impl SplitConfig {
 }
 
 impl EntrySplitter {
+    /// Frees the memory of returned entries if possible, and returns the bytes that remain.
+    pub fn shrink(&mut self) -> usize {
+        if self.consumed == self.text.len() && self.ends.is_empty() {
+            *self = Self::default();
+        }
+        self.text.shrink_to(4 * self.text.len());
+        self.text.len()
+    }
+
     /// Appends a line. Line numbers must not decrease.
     pub fn push(&mut self, line: &str, number: u64) {
         if self.consumed > 0 {

@@ -4,28 +4,33 @@ use std::{sync::Arc, time::Duration};
 
 use engine::net::{
     Listener,
-    accept::accept,
+    accept::accept_evicting,
+    activity::ConnectionActivity,
     listener::AcceptedStream,
-    server::{CONNECTIONS, HEADER_TIMEOUT},
+    server::{HEADER_TIMEOUT, connection_limit},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    LineProtocol, StreamParser,
+    LineProtocol, PARSED_GROWTH, StreamParser,
     available::{self, read_more},
     forward,
+    memory::ListenerMemory,
 };
 
 /// The most bytes that are batched into one commit, if they are already available.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Memory used by parsed lines, as a multiple of their size on the wire.
-const WEIGHT: u64 = 3;
+/// How long a sender may pause in the middle of a large message while memory is scarce.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a connection waits for memory. Stalled senders are closed first, which frees theirs.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait for the continuation lines of a message. They are usually in the same packet.
 const LINE_WAIT: Duration = Duration::from_millis(30);
@@ -39,24 +44,32 @@ const LAST_READS: usize = 8;
 pub(super) async fn listen<S: LineProtocol>(
     service: Arc<S>,
     socket: Listener,
+    max_connections: u32,
     stop: CancellationToken,
 ) {
-    let serve = |stream, stop| connection(service.clone(), stream, stop);
-    accept(socket, CONNECTIONS, stop, serve).await;
+    let memory = Arc::new(ListenerMemory::new(&service.way().memory));
+    let serve = |stream, activity, stop| {
+        connection(service.clone(), memory.clone(), stream, activity, stop)
+    };
+    accept_evicting(socket, connection_limit(max_connections), stop, serve).await;
 }
 
 async fn connection<S: LineProtocol>(
     service: Arc<S>,
+    memory: Arc<ListenerMemory>,
     stream: AcceptedStream,
+    activity: Arc<ConnectionActivity>,
     stop: CancellationToken,
 ) {
     let reader = service.connection(stream.ends()).await;
     match service.way().encryption.config() {
-        None => receive(&*service, stream, reader, &stop).await,
+        None => receive(&*service, &memory, stream, reader, &activity, &stop).await,
         Some(tls) => {
             let handshake = TlsAcceptor::from(tls).accept(stream);
             match timeout(HEADER_TIMEOUT, handshake).await {
-                Ok(Ok(stream)) => receive(&*service, stream, reader, &stop).await,
+                Ok(Ok(stream)) => {
+                    receive(&*service, &memory, stream, reader, &activity, &stop).await
+                }
                 Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
                 Err(_) => {}
             }
@@ -68,11 +81,14 @@ async fn connection<S: LineProtocol>(
 /// durable.
 async fn receive<S: LineProtocol>(
     service: &S,
+    shared: &ListenerMemory,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     mut reader: S::Reader,
+    activity: &Arc<ConnectionActivity>,
     stop: &CancellationToken,
 ) {
     let mut last_reads = 0;
+    let mut incomplete = shared.empty_message();
     loop {
         // Bytes that immediately follow a line may belong to the same message.
         let (wait, is_late) = if reader.may_go_on() {
@@ -80,36 +96,53 @@ async fn receive<S: LineProtocol>(
         } else {
             (service.idle_timeout(), false)
         };
-        let read = timeout(wait, available::read(&mut stream, reader.buffer()));
+        let bytes = reader.incomplete_bytes();
+        let read = async {
+            let resized = shared.resize(&mut incomplete, bytes);
+            timeout(MEMORY_TIMEOUT, resized).await.ok()?;
+            let read = timeout(wait, available::read(&mut stream, reader.buffer()));
+            tokio::select! {
+                biased;
+                read = read => Some(read),
+                () = stalled(shared), if incomplete[0].bytes() > 0 => None,
+            }
+        };
         let (mut ends, has_more) = tokio::select! {
             biased;
             read = read => match read {
-                Ok(Ok(1..)) => (false, true),
-                Err(_) if is_late => (false, false),
-                _ => (true, false),
+                Some(Ok(Ok(1..))) => (false, true),
+                Some(Err(_)) if is_late => (false, false),
+                Some(_) => (true, false),
+                None => {
+                    service.way().outlet.refused("memory", 1);
+                    (true, false)
+                }
             },
             () = stop.cancelled() => (true, false),
         };
+        let _busy = activity.begin();
         last_reads += usize::from(stop.is_cancelled());
         ends |= last_reads > LAST_READS;
-        // Read a full batch only if the memory budget allows it. Half of the budget stays free for
-        // the pipeline, without which no connection could forward its batch.
+        // Read a full batch only if the memory budget allows it. Incomplete messages can take half
+        // of it, and the pipeline needs the rest to forward any batch.
         let memory = &service.way().memory;
-        let reservation = memory.reserve(BATCH_BYTES as u64 * WEIGHT).ok();
-        let reservation = reservation.filter(|_| memory.used() <= memory.limit() / 2);
+        let reservation = memory.reserve((BATCH_BYTES * PARSED_GROWTH) as u64).ok();
+        let reservation = reservation.filter(|_| memory.used() <= memory.limit() / 3);
         if reservation.is_some() && has_more && !ends {
             ends = !read_more(&mut stream, reader.buffer(), BATCH_BYTES);
         }
+        let permit = shared.start_batch(reader.parsed_bytes());
+        let permit = stop.run_until_cancelled(permit).await;
         reader.read(has_more && !ends, ends);
-        if forward(
-            service,
-            &service.way().outlet,
-            reader.take(),
-            reservation,
-            stop,
-        )
-        .await
-        {
+        shrink(reader.buffer());
+        // The pipeline may need the memory of the messages that are now complete.
+        for reservation in &mut incomplete {
+            reservation.shrink_to(reader.incomplete_bytes() as u64);
+        }
+        let outlet = &service.way().outlet;
+        let is_durable = forward(service, outlet, reader.take(), reservation, stop).await;
+        drop(permit);
+        if is_durable {
             let answer = reader.respond();
             let heard = timeout(ANSWER_TIMEOUT, stream.write_all(&answer)).await;
             ends |= !matches!(heard, Ok(Ok(())));
@@ -120,5 +153,21 @@ async fn receive<S: LineProtocol>(
         if ends || reader.is_lost() {
             return;
         }
+    }
+}
+
+/// Completes when a sender has paused for too long to keep its memory.
+async fn stalled(memory: &ListenerMemory) {
+    sleep(STALL_TIMEOUT).await;
+    while !memory.is_scarce() {
+        sleep(STALL_TIMEOUT).await;
+    }
+}
+
+/// Frees the space of a parsed batch, which would otherwise stay with an idle connection. A buffer
+/// that is still growing has at most four times its length.
+fn shrink(buffer: &mut Vec<u8>) {
+    if buffer.capacity() > 4 * buffer.len().max(1024) {
+        buffer.shrink_to_fit();
     }
 }

@@ -6,6 +6,7 @@
 pub mod available;
 mod connections;
 mod datagrams;
+mod memory;
 
 use std::{future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,6 +21,12 @@ use crate::source_output::{AttachedState, Drops, SourceOutput};
 
 /// How long a stopping listener waits for its last lines to become durable.
 const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// Memory used by parsed lines, as a multiple of their size on the wire.
+const PARSED_GROWTH: usize = 3;
+
+/// The additional memory of a parsed line, however short it is.
+const PARSED_LINE_BYTES: usize = 512;
 
 /// A line protocol served on a socket.
 pub trait LineProtocol: Send + Sync + 'static {
@@ -46,6 +53,18 @@ pub trait LineProtocol: Send + Sync + 'static {
 pub trait StreamParser: Send {
     /// The buffer to which received bytes are appended.
     fn buffer(&mut self) -> &mut Vec<u8>;
+
+    /// An estimate of the uncharged memory that parsing the buffer takes.
+    fn parsed_bytes(&mut self) -> usize {
+        let buffer = self.buffer();
+        let lines = buffer.iter().filter(|byte| **byte == b'\n').count();
+        PARSED_GROWTH * buffer.len() + PARSED_LINE_BYTES * lines
+    }
+
+    /// The memory of the incomplete message that remains after parsing.
+    fn incomplete_bytes(&mut self) -> usize {
+        self.buffer().len()
+    }
 
     /// Whether the last message may continue in bytes that arrive immediately.
     fn may_go_on(&self) -> bool {
@@ -101,8 +120,13 @@ pub struct ListenerContext {
 }
 
 /// Serves connections until `stop` is cancelled.
-pub async fn serve<S: LineProtocol>(service: Arc<S>, socket: Listener, stop: CancellationToken) {
-    connections::listen(service, socket, stop).await;
+pub async fn serve<S: LineProtocol>(
+    service: Arc<S>,
+    socket: Listener,
+    max_connections: u32,
+    stop: CancellationToken,
+) {
+    connections::listen(service, socket, max_connections, stop).await;
 }
 
 /// Receives datagrams until `stop` is cancelled.

@@ -80,6 +80,10 @@ pub struct ListenerBlock {
     /// How long an idle connection stays open.
     #[attr(default = "120s")]
     idle_timeout: Duration,
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
+    /// the one that has been idle the longest. Specific to Corten.
+    #[attr(default = 0)]
+    max_connections: u32,
     /// Whether to expose structured data to relabeling rules. `[example@99999 test="yes"]` becomes
     /// the label `__syslog_message_sd_example_99999_test`.
     #[attr(default = false)]
@@ -418,7 +422,10 @@ impl graph::Component for Component {
 impl ListenerState {
     async fn listen(self: Arc<Self>, socket: Listener, stop: CancellationToken) {
         match self.block.protocol {
-            TransportProtocol::Tcp => socket_listener::serve(self, socket, stop).await,
+            TransportProtocol::Tcp => {
+                let max_connections = self.block.max_connections;
+                socket_listener::serve(self, socket, max_connections, stop).await;
+            }
             TransportProtocol::Udp => {
                 let datagrams = SyslogDatagramReader {
                     reader: SyslogReader::new(self.clone()),

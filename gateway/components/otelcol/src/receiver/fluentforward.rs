@@ -47,7 +47,7 @@ use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, rate_limited_log::
 /// Maximum size of an event, before and after decompression.
 const EVENT_BYTES_MAX: u64 = 64 << 20;
 
-/// The size up to which an incomplete event is not charged to the memory budget.
+/// The size up to which an event can be translated without a reservation.
 const FREE_BYTES: usize = 1 << 20;
 
 /// An event of up to `FREE_BYTES` may use this multiple of its size without a reservation. Most
@@ -69,6 +69,10 @@ pub struct Arguments {
     /// port.
     #[attr]
     endpoint: String,
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
+    /// the one that has been idle the longest. Specific to Corten.
+    #[attr(default = 0)]
+    max_connections: u32,
     /// Configures where to send the records.
     #[block]
     output: LogsOutput,
@@ -158,7 +162,7 @@ impl graph::Component for Component {
             }
         };
         tokio::select! {
-            () = socket_listener::serve(listener, socket, stop) => {}
+            () = socket_listener::serve(listener, socket, self.arguments.max_connections, stop) => {}
             () = beating => {}
         }
         Ok(())
@@ -194,7 +198,6 @@ impl LineProtocol for ForwardListener {
         ForwardConnection {
             listener: self.clone(),
             buffer: Vec::new(),
-            buffered: RequestReservation::new(self.way.memory.clone()),
             translated: RequestReservation::new(self.way.memory.clone()),
             dropped: Drops::new(),
             scan: Scan::default(),
@@ -214,8 +217,6 @@ impl LineProtocol for ForwardListener {
 struct ForwardConnection {
     listener: Arc<ForwardListener>,
     buffer: Vec<u8>,
-    /// The memory of a large, incomplete event.
-    buffered: RequestReservation,
     /// The memory of `body`, as far as it exceeds `FREE_GROWTH`. It is released once the records
     /// are durable.
     translated: RequestReservation,
@@ -267,21 +268,15 @@ impl ForwardConnection {
             start += end;
         }
         self.buffer.drain(..start);
-        self.buffered.shrink_to(0);
-        let bytes = self.buffer.len();
-        self.buffer.shrink_to(FREE_BYTES.max(2 * bytes));
-        if bytes as u64 > EVENT_BYTES_MAX {
+        if self.buffer.len() as u64 > EVENT_BYTES_MAX {
             let why = format!(
                 "an event is larger than {EVENT_BYTES_MAX} bytes: reduce the sender's \
                      chunk size"
             );
             return Err(Refusal::invalid("too_large", why));
         }
-        if is_over && bytes > 0 {
+        if is_over && !self.buffer.is_empty() {
             return Err(Refusal::invalid(INVALID, "the last event is incomplete"));
-        }
-        if bytes > FREE_BYTES {
-            self.buffered.reserve(bytes as u64)?;
         }
         Ok(())
     }
@@ -347,6 +342,10 @@ fn inflate(
 impl StreamParser for ForwardConnection {
     fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
+    }
+
+    fn parsed_bytes(&mut self) -> usize {
+        self.buffer.len().min(FREE_BYTES) * FREE_GROWTH
     }
 
     fn read(&mut self, _has_more: bool, is_over: bool) {

@@ -291,6 +291,16 @@ impl StreamParser for LineConnection {
         self.bytes.buffer()
     }
 
+    fn incomplete_bytes(&mut self) -> usize {
+        match &mut self.bytes {
+            ReceiveBuffer::Syslog(frames) => frames.buffer().len(),
+            ReceiveBuffer::Text { rest, splitter, .. } => {
+                rest.shrink_to(4 * rest.len());
+                rest.len() + splitter.shrink()
+            }
+        }
+    }
+
     fn may_go_on(&self) -> bool {
         matches!(&self.bytes, ReceiveBuffer::Syslog(frames) if frames.may_go_on())
     }

@@ -10,7 +10,7 @@ use engine::{
         ListenAddress, ServerConfig,
         cors::CorsPolicy as CorsRules,
         pings::PingPolicy,
-        server::{CONNECTIONS, HttpVersions, ServerLimits},
+        server::{HttpVersions, ServerLimits, connection_limit},
     },
 };
 use syntax::ByteSize;
@@ -211,7 +211,7 @@ impl GrpcSettings {
             positive(size?.bytes()).map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
         };
         ServerLimits {
-            connections: connections(self.max_connections),
+            connections: connection_limit(self.max_connections),
             concurrent_streams: match self.max_concurrent_streams {
                 0 => defaults.concurrent_streams,
                 streams => streams,
@@ -288,7 +288,7 @@ impl HttpSettings {
     pub fn limits(&self) -> ServerLimits {
         let defaults = ServerLimits::default();
         ServerLimits {
-            connections: connections(self.max_connections),
+            connections: connection_limit(self.max_connections),
             age: self.max_connection_age.and_then(some),
             header_timeout: some(self.read_header_timeout).unwrap_or(defaults.header_timeout),
             idle_timeout: some(self.idle_timeout),
@@ -335,13 +335,6 @@ impl CorsBlock {
             exposed_headers,
             (*max_age).into(),
         )?)
-    }
-}
-
-fn connections(max_connections: u32) -> usize {
-    match max_connections {
-        0 => CONNECTIONS,
-        limit => limit as usize,
     }
 }
 

@@ -142,6 +142,10 @@ pub struct TcpBlock {
     /// Maximum size of an entry, at least `"64KiB"`. Longer entries are truncated.
     #[attr(default = "1MiB")]
     max_log_size: ByteSize,
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
+    /// the one that has been idle the longest. Specific to Corten.
+    #[attr(default = 0)]
+    max_connections: u32,
     #[squash]
     lines: FramingSettings,
     /// TLS settings. Without this block, connections are not encrypted.
@@ -330,7 +334,7 @@ impl graph::Component for Component {
                 let listener =
                     LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
                 let socket = open(ListenAddress::Tcp(tcp.listen_address.clone())).await?;
-                Some((Arc::new(listener), socket))
+                Some((Arc::new(listener), socket, tcp.max_connections))
             }
         };
         let udp = match &arguments.udp {
@@ -345,8 +349,8 @@ impl graph::Component for Component {
             }
         };
         let connections = async {
-            if let Some((listener, socket)) = tcp {
-                socket_listener::serve(listener, socket, stop.clone()).await;
+            if let Some((listener, socket, max_connections)) = tcp {
+                socket_listener::serve(listener, socket, max_connections, stop.clone()).await;
             }
         };
         let datagrams = async {

@@ -60,6 +60,10 @@ pub struct Arguments {
     /// The IANA name of the character encoding. With `"nop"`, bodies are raw bytes.
     #[attr(default)]
     encoding: String,
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
+    /// the one that has been idle the longest. Specific to Corten.
+    #[attr(default = 0)]
+    max_connections: u32,
     /// Maximum size of an entry, at least `"64KiB"`. Longer entries are split.
     #[attr(default = "1MiB")]
     max_log_size: ByteSize,
@@ -160,7 +164,7 @@ impl graph::Component for Component {
         let (settings, encryption) = (arguments.settings()?, encryption(arguments.tls.as_ref())?);
         let listener = LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
         let socket = ctx.services().listeners().open(&address).await?;
-        socket_listener::serve(Arc::new(listener), socket, stop).await;
+        socket_listener::serve(Arc::new(listener), socket, arguments.max_connections, stop).await;
         Ok(())
     }
 }
