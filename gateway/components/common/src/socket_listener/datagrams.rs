@@ -15,6 +15,9 @@ use crate::source_output::SourceOutput;
 /// The most lines that are forwarded in one batch.
 const BATCH_LINES: usize = 1000;
 
+/// The size at which a batch is complete, however few lines it has.
+const BATCH_BYTES: usize = 1 << 20;
+
 /// How often the kernel's count of dropped datagrams is checked.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
@@ -33,6 +36,8 @@ pub(super) async fn listen<S: LineProtocol>(
     let mut buffer = vec![0; datagrams.bytes_max()];
     let mut lost = KernelDropCounter::new(socket);
     let outlet = &service.way().outlet.without_backpressure();
+    let waiting_bytes_max = BATCH_BYTES.max(service.way().memory.limit() as usize / 32);
+    let mut bytes = 0;
     loop {
         let is_last = stop.is_cancelled();
         if datagrams.is_empty() && !is_last {
@@ -43,17 +48,22 @@ pub(super) async fn listen<S: LineProtocol>(
             }
         }
         while datagrams.len() < BATCH_LINES
+            && (bytes < BATCH_BYTES || is_last)
             && let Ok(received) = socket.try_recv_from(&mut buffer)
         {
+            bytes += received.0;
             receive_batch(&mut datagrams, Ok(received), &buffer).await;
         }
+        bytes = 0;
         let taken = datagrams.take();
         let mut written = pin!(forward(service, outlet, taken, None, stop));
         loop {
-            let has_room = datagrams.len() < datagrams.waiting_max() && !is_last;
+            let has_room =
+                datagrams.len() < datagrams.waiting_max() && bytes < waiting_bytes_max && !is_last;
             tokio::select! {
                 _ = &mut written => break,
                 received = socket.recv_from(&mut buffer), if has_room => {
+                    bytes += received.as_ref().map_or(0, |(length, _)| *length);
                     receive_batch(&mut datagrams, received, &buffer).await;
                 }
                 () = lost.count(outlet) => {}

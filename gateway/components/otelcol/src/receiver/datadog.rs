@@ -37,6 +37,7 @@ mod intake;
 use std::{sync::Arc, time::Duration};
 
 use common::clock;
+use engine::delivery::AcceptedBatch;
 use engine::net::response::{HttpResponse, plain, refuse};
 use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::{Body, Incoming};
