@@ -1,6 +1,7 @@
 //! Implementations of the subcommands.
 
 mod admin;
+mod allocator;
 mod cluster;
 mod compare;
 mod completion;

@@ -20,8 +20,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    CommandError, cluster::membership, ephemeral_storage::warn_if_ephemeral, fail, huge_pages,
-    log_settings, sources::ConfigSources,
+    CommandError, allocator, cluster::membership, ephemeral_storage::warn_if_ephemeral, fail,
+    huge_pages, log_settings, sources::ConfigSources,
 };
 use crate::{
     admin,
@@ -112,6 +112,7 @@ async fn gateway(
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = SignalStreams::install()?;
     let memory = MemoryBudget::new(options.memory_budget);
+    allocator::purge_under_pressure(options.memory_budget);
     tokio::spawn(huge_pages::enable_under_load(memory.clone()));
     let services = Services::new(memory, logs);
     let log = tokio::select! {

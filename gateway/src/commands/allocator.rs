@@ -1,0 +1,102 @@
+//! Makes the allocator return freed memory to the kernel when the process nears twice its budget.
+//!
+//! mimalloc keeps freed memory for at least a second. That saves page faults under ordinary load, but
+//! a burst of large requests leaves behind more than the whole budget.
+
+use std::{fs::File, hint::black_box, os::unix::fs::FileExt, thread, time::Duration};
+
+/// Smaller budgets count as this much, because fixed costs dominate the memory of such a process.
+const BUDGET_MIN: u64 = 64 << 20;
+
+/// The assumed growth of resident memory, which determines how soon it is measured again.
+const BYTES_PER_MICROSECOND: u64 = 2000;
+
+/// The shortest time between two measurements.
+const INTERVAL_MIN: Duration = Duration::from_millis(2);
+
+/// Watches resident memory on its own thread, because large requests occupy the runtime's threads.
+pub(super) fn purge_under_pressure(budget: u64) {
+    let started = File::open("/proc/self/status").and_then(|status| {
+        thread::Builder::new()
+            .name("memory-purge".to_owned())
+            .spawn(move || watch(&status, budget.max(BUDGET_MIN)))
+    });
+    if let Err(error) = started {
+        tracing::warn!(
+            "cannot watch resident memory, so it can exceed twice --memory.budget: {error}"
+        );
+    }
+}
+
+fn watch(status: &File, budget: u64) {
+    let mut in_use = 0;
+    while let Some(mut resident) = resident_bytes(status) {
+        in_use = resident.min(in_use);
+        if resident >= threshold(budget, in_use) {
+            purge();
+            resident = resident_bytes(status).unwrap_or(resident);
+            in_use = resident;
+        }
+        let headroom = threshold(budget, in_use).saturating_sub(resident);
+        thread::sleep(Duration::from_micros(headroom / BYTES_PER_MICROSECOND).max(INTERVAL_MIN));
+    }
+}
+
+/// The resident size for the next purge, if `in_use` bytes remained after the last one.
+fn threshold(budget: u64, in_use: u64) -> u64 {
+    // Memory above the bound is the state of components, which frequent purges would not reduce.
+    let step = if in_use / 2 > budget {
+        budget / 2
+    } else {
+        budget / 16
+    };
+    (in_use + step).max(budget.saturating_add(budget / 4))
+}
+
+/// mimalloc purges all its free memory before it reports a failed allocation. This is the only way to
+/// request a purge without unsafe code.
+fn purge() {
+    let mut impossible = Vec::<u8>::new();
+    let _ = impossible.try_reserve_exact(black_box(1 << 60));
+    black_box(impossible);
+}
+
+fn resident_bytes(status: &File) -> Option<u64> {
+    let mut buffer = [0; 8192];
+    let length = status.read_at(&mut buffer, 0).ok()?;
+    let text = String::from_utf8_lossy(&buffer[..length]);
+    let (_, rest) = text.split_once("RssAnon:")?;
+    Some(rest.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+    #[test]
+    fn failed_allocation_purges_freed_memory() {
+        let memory = File::open("/proc/self/mem").unwrap();
+        let is_purged = || {
+            let block = black_box(vec![0xab_u8; 8 << 20]);
+            let address = block[4 << 20..].as_ptr().addr() as u64;
+            drop(block);
+            purge();
+            let mut content = [0xff; 64];
+            memory.read_exact_at(&mut content, address).unwrap();
+            content == [0; 64]
+        };
+        // Other tests can reuse the block, or hold the allocator's purge lock.
+        assert!((0..200).filter(|_| is_purged()).nth(10).is_some());
+    }
+
+    #[test]
+    fn steady_memory_use_is_not_purged_repeatedly() {
+        assert_eq!(
+            [0, 400, 1000].map(|in_use| threshold(256, in_use)),
+            [320, 416, 1128]
+        );
+    }
+}
