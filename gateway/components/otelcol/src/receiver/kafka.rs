@@ -581,6 +581,7 @@ impl RecordForwarder {
         let budget = Budget::for_bodies(translated.body.len() as u64);
         let accepted = protos::accept(self.signal, &translated.body, &budget)
             .map_err(|error| batch::Refusal::invalid("malformed", error.to_string()))?;
+        self.check_header_copies(record, accepted.counts.resources)?;
         let invalid = translated.dropped + accepted.rejected;
         self.admission
             .intake
@@ -589,6 +590,31 @@ impl RecordForwarder {
             accepted.body.unwrap_or(translated.body),
             accepted.counts.items,
         ))
+    }
+
+    /// Refuses a record whose extracted headers are too large to copy to each of its resources.
+    fn check_header_copies(
+        &self,
+        record: &ConsumedRecord,
+        resources: u32,
+    ) -> Result<(), batch::Refusal> {
+        let extracted = record
+            .headers
+            .iter()
+            .filter(|(name, _)| self.headers.contains(name));
+        let sizes =
+            extracted.map(|(name, value)| name.len() + String::from_utf8_lossy(value).len());
+        let bytes = sizes.sum::<usize>() as u64 * u64::from(resources);
+        // The same part of the budget as the largest request of other receivers.
+        let bytes_max = self.admission.memory.limit() / 12;
+        if bytes <= bytes_max {
+            return Ok(());
+        }
+        let message = format!(
+            "copying the record's headers to its {resources} resources needs more than \
+             {bytes_max} bytes: extract fewer headers, or raise --memory.budget"
+        );
+        Err(batch::Refusal::invalid("too_large", message))
     }
 
     /// Returns the request for a record and its number of items, or `None` if the record is invalid
