@@ -1,0 +1,79 @@
+"""Runs Corten with a Collector configuration, and records what it exports."""
+
+import http.server
+import json
+import os
+import subprocess
+import threading
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+from install_chart import start
+
+Json = dict[str, Any]
+
+
+def attributes(owner: Json) -> dict[str, str]:
+    return {pair["key"]: str(*pair["value"].values()) for pair in owner.get("attributes", [])}
+
+
+class Gateway:
+    def __init__(self, port: int, metrics: Json, logs: Json | None = None, extensions: Json | None = None) -> None:
+        self.port = port
+        self.points: list[tuple[str, dict[str, str], float]] = []
+        self.records: list[Json] = []
+        gateway = self
+
+        class Backend(http.server.BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                gateway.store(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+                self.send_response_only(200)
+                self.end_headers()
+
+        backend = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Backend)
+        threading.Thread(target=backend.serve_forever, daemon=True).start()
+        exporter = {"endpoint": f"http://127.0.0.1:{backend.server_port}", "encoding": "json", "compression": "none"}
+        pipelines = {
+            signal: {"receivers": list(receivers), "exporters": ["otlphttp"]}
+            for signal, receivers in (("metrics", metrics), ("logs", logs))
+            if receivers
+        }
+        schedule = {"collection_interval": "1s", "timeout": "20s"}
+        config = {
+            "receivers": {name: schedule | settings for name, settings in metrics.items()} | (logs or {}),
+            "exporters": {"otlphttp": exporter},
+            "extensions": extensions or {},
+            "service": {"extensions": list(extensions or {}), "pipelines": pipelines},
+        }
+        Path(f"{port}.yaml").write_text(json.dumps(config))
+        self.process = self.start()
+
+    def start(self) -> subprocess.Popen[bytes]:
+        return start([
+            os.environ["CORTEN"], "run", "--config.format=otelcol", f"--storage.path=data-{self.port}",
+            f"--server.http.listen-addr=127.0.0.1:{self.port}", f"{self.port}.yaml",
+        ])
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def store(self, request: Json) -> None:
+        for entry in request.get("resourceLogs", []):
+            self.records += entry["scopeLogs"][0]["logRecords"]
+        for entry in request.get("resourceMetrics", []):
+            for metric in entry["scopeMetrics"][0]["metrics"]:
+                for point in (metric.get("sum") or metric["gauge"])["dataPoints"]:
+                    labels = attributes(entry.get("resource", {})) | attributes(point)
+                    self.points.append((metric["name"], labels, float(point.get("asInt", point.get("asDouble")))))
+
+    def value(self, metric: str, *values: str) -> float | None:
+        """Returns the latest point whose attributes include all `values`."""
+        points = reversed(self.points)
+        return next((n for name, labels, n in points if name == metric and set(values) <= set(labels.values())), None)
+
+    def health(self, receiver: str) -> str:
+        url = f"http://127.0.0.1:{self.port}/api/v0/web/components/otelcol.receiver.{receiver}"
+        with urllib.request.urlopen(url, timeout=10) as response:
+            return str(json.load(response)["health"]["message"])

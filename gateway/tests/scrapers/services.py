@@ -1,0 +1,138 @@
+"""Checks the receivers for the host, nginx, Redis, PostgreSQL and Docker. Start it with `run`."""
+
+import os
+import subprocess
+import urllib.request
+from pathlib import Path
+
+from engine import Engine
+from harness import Gateway, Json
+from install_chart import PROCESSES, expect, run, start
+
+CATALOGS = Path(__file__).resolve().parents[2] / "components/scrapers/catalog"
+AS_NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
+PASSWORD = "it's a secret"
+NGINX = """daemon off; master_process off; user root; pid /run/nginx.pid; events {}
+http { access_log off; server { listen 8080; location /status { stub_status; } location / { return 503; } } }"""
+SCHEMA = r"""
+CREATE USER monitoring PASSWORD 'it''s a secret' IN ROLE pg_monitor;
+CREATE DATABASE closed; REVOKE CONNECT ON DATABASE closed FROM PUBLIC;
+CREATE DATABASE shop;
+\c shop
+CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders SELECT generate_series(1, 42);
+CREATE FUNCTION one() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'; SELECT one(), pg_switch_wal();
+"""
+
+
+def all_metrics(receiver: str) -> Json:
+    rows = (CATALOGS / f"{receiver}.txt").read_text().splitlines()[1:]
+    return {row.split()[0]: {"enabled": True} for row in rows if not row.endswith("attribute")}
+
+
+def sql(text: str) -> str:
+    return run("psql -h /run -U postgres -v ON_ERROR_STOP=1 -At", text=text).strip()
+
+
+def start_redis() -> subprocess.Popen[bytes]:
+    return start([
+        "redis-server", "--requirepass", PASSWORD, "--unixsocket", "/run/redis.sock", "--tls-port", "6380",
+        "--tls-cert-file", "tls.crt", "--tls-key-file", "tls.key", "--tls-auth-clients", "no",
+    ])
+
+
+def start_servers() -> Engine:
+    run(f"{AS_NOBODY} openssl req -x509 -newkey rsa:2048 -nodes -keyout tls.key -out tls.crt -subj /CN=localhost"
+        " -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:false")
+    Path("nginx.conf").write_text(NGINX)
+    start(["nginx", "-e", "stderr", "-c", "/run/nginx.conf"])
+    run(f"{AS_NOBODY} initdb -D primary -U postgres --no-sync --auth-local=trust --auth-host=scram-sha-256")
+    start([
+        *AS_NOBODY.split(), "postgres", "-D", "primary", "-k", "/run", "--ssl=on", "--ssl_cert_file=/run/tls.crt",
+        "--ssl_key_file=/run/tls.key", "--track_functions=all", "--archive_mode=on", "--archive_command=true",
+    ])
+    expect(run("postgres --version").strip() + " is ready", lambda: sql("SELECT 1"))
+    sql(SCHEMA)
+    run(f"{AS_NOBODY} pg_basebackup -h /run -U postgres -D standby -R -c fast")
+    start([*AS_NOBODY.split(), "postgres", "-D", "standby", "-k", "/run", "-p", "5433"])
+    with open("docker.log", "w") as log:
+        engine = Engine("/run", log)
+    PROCESSES.callback(engine.end)
+    engine.run("/bin/sleep", ["600"], {"team": "blue"}, limits={"Memory": 64 << 20})
+    return engine
+
+
+def start_gateway() -> Gateway:
+    redis = {"endpoint": "localhost:6379", "password": PASSWORD}
+    postgres = {"username": "monitoring", "password": PASSWORD}
+    host: Json = {name: {} for name in ("disk", "filesystem", "load", "memory", "network", "paging", "processes")}
+    host |= {"cpu": {"metrics": all_metrics("hostmetrics")}, "system": {}, "process": {"include": {"names": ["nginx"]}}}
+    verified = {"ca_file": "tls.crt", "insecure_skip_verify": False}
+    return Gateway(12345, {
+        "docker_stats": {"metrics": all_metrics("docker_stats"), "container_labels_to_metric_labels": {"team": "team"}},
+        "hostmetrics": {"scrapers": host},
+        "httpcheck": {"targets": [{"endpoints": ["http://localhost:8080/", "http://localhost:1"]}]},
+        "nginx": {"endpoint": "http://localhost:8080/status"},
+        "postgresql": postgres | {"metrics": all_metrics("postgresql")},
+        "postgresql/tls": postgres | {"databases": ["postgres"], "tls": verified},
+        "postgresql/unix": postgres | {"databases": ["postgres"], "endpoint": "run:5433", "transport": "unix"},
+        "postgresql/wrong": postgres | {"password": "wrong"},
+        "redis": redis | {"metrics": all_metrics("redis")},
+        "redis/tls": redis | {"endpoint": "localhost:6380", "username": "default", "tls": verified},
+        "redis/unix": redis | {"endpoint": "/run/redis.sock", "transport": "unix"},
+        "redis/wrong": redis | {"password": "wrong"},
+    })
+
+
+def check_values(gateway: Gateway) -> None:
+    def equals(expected: float, metric: str, *values: str) -> None:
+        expect(f"{metric} {list(values)} is {expected}", lambda: gateway.value(metric, *values) == expected)
+
+    for _ in range(500):
+        urllib.request.urlopen("http://localhost:8080/status", timeout=10).close()
+    expect("nginx counts requests", lambda: (gateway.value("nginx.requests") or 0) > 500)
+    equals(1, "httpcheck.status", "503", "5xx")
+    equals(1, "httpcheck.error", "http://localhost:1")
+    run("redis-cli -n 3 -a", PASSWORD, "mset", "a", "1", "b", "2")
+    equals(2, "redis.db.keys", "3")
+    equals(1, "redis.cmd.calls", "mset")
+    equals(42, "postgresql.operations", "shop", "public.orders", "ins")
+    equals(16384, "postgresql.index.size", "orders_pkey")
+    equals(64 << 20, "container.memory.usage.limit", "check:1", "blue")
+    equals(1, "container.pids.count")
+    equals(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), "system.memory.limit")
+    equals(os.sysconf("SC_NPROCESSORS_ONLN"), "system.cpu.logical.count")
+    equals(1, "process.threads", "nginx", "root")
+
+    # These need a Redis replica, swap space, connection tracking or an x86 CPU.
+    optional = ("redis.replication.replica", "system.paging.u", "system.network.conntrack", "system.cpu.frequency")
+    names = [name for receiver in ("hostmetrics", "nginx", "postgresql", "redis") for name in all_metrics(receiver)]
+    required = {name for name in names if not name.startswith(optional)}
+    sql("CREATE TABLE replicated ()")
+    expect(f"all {len(required)} metrics have values", lambda: required <= {point[0] for point in gateway.points})
+
+
+def main() -> None:
+    engine, redis, gateway = start_servers(), start_redis(), start_gateway()
+
+    def reports(receiver: str, text: str) -> None:
+        expect(f"{receiver} reports {text!r}", lambda: text in gateway.health(receiver))
+
+    for database in ("redis", "postgresql"):
+        reports(f"{database}.default_tls", "succeeded")
+        reports(f"{database}.default_unix", "succeeded")
+        reports(f"{database}.default_wrong", "password")
+    reports("postgresql.default", 'database "closed"')
+    check_values(gateway)
+    sql("DROP DATABASE closed")
+    reports("postgresql.default", "succeeded")
+    redis.kill()
+    reports("redis.default", "refused")
+    start_redis()
+    reports("redis.default", "succeeded")
+    engine.stop()
+    reports("docker_stats.default", "succeeded")
+
+
+if __name__ == "__main__":
+    with PROCESSES:
+        main()
