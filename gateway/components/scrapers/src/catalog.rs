@@ -118,8 +118,12 @@ impl MetricCatalog {
         attributes: &BTreeMap<String, bool>,
     ) -> Result<(), CatalogError> {
         for (name, is_enabled) in metrics {
-            let index = lookup("metrics", &self.indexes, name)?;
-            self.metrics[index].is_enabled = *is_enabled;
+            match lookup("metrics", &self.indexes, name) {
+                Ok(index) => self.metrics[index].is_enabled = *is_enabled,
+                Err(error) if *is_enabled => return Err(error),
+                // Collector configurations often disable deprecated metrics.
+                Err(_) => tracing::warn!("disabling the unknown metric {name:?} has no effect"),
+            }
         }
         for (name, is_enabled) in attributes {
             lookup("resource_attributes", &self.attributes, name)?;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{ArgumentError, clock};
+use common::{ArgumentError, clock, rate_limited_log::RateLimitedLog};
 use engine::{
     batch::{Batch, BatchContext, OtlpPayload, Payload, Refusal},
     delivery::Intake,
@@ -14,7 +14,7 @@ use protos::{
     Signal,
     otlp::{ExportMetricsServiceRequest, Message},
 };
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -182,7 +182,7 @@ impl<S: Scraper> ScrapingReceiver<S> {
         sleep(self.arguments.initial_delay).await;
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut state = S::State::default();
+        let (mut state, failures) = (S::State::default(), RateLimitedLog::default());
         loop {
             ticks.tick().await;
             let mut scrape = Scrape::new(self.catalog.clone(), limit);
@@ -198,6 +198,12 @@ impl<S: Scraper> ScrapingReceiver<S> {
                 if let Err(refusal) = intake.submit(&self.outputs, batch).await {
                     errors.push(ScrapeError::Refused(refusal).into());
                 }
+            }
+            if let Some(error) = errors.first()
+                && let Some(count) = failures.count("scrape", Instant::now())
+            {
+                let component = &**self.ctx.id();
+                tracing::warn!(component, count, "scrape failed: {error}");
             }
             self.ctx.report(match errors.as_slice() {
                 [] => Health::healthy("the last scrape succeeded"),

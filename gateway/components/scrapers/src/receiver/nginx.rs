@@ -111,7 +111,7 @@ mod tests {
         let printed = scrape_page(
             200,
             PAGE,
-            r#"metrics = {"nginx.connections_handled" = false}"#,
+            r#"metrics = {"nginx.connections_handled" = false, removed = false}"#,
         )
         .await
         .unwrap();

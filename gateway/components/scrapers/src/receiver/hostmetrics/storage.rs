@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashSet},
+    io::ErrorKind,
     time::Duration,
 };
 
@@ -124,7 +125,11 @@ fn record_mount(
     size: Size,
     resource: &mut ScrapedResource,
 ) -> Result<(), StatError> {
-    let size = size?;
+    let size = match size {
+        // A mount on a parent directory hides this one, or it was just unmounted.
+        Err(StatError::Os(errno)) if errno.kind() == ErrorKind::NotFound => return Ok(()),
+        size => size?,
+    };
     let identity = [
         ("device", mount.device.as_str()),
         ("mode", if mount.is_read_only { "ro" } else { "rw" }),

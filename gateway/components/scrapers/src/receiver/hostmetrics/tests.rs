@@ -34,7 +34,8 @@ const FILES: &[(&str, &str)] = &[
     ("proc/filesystems", "nodev\ttmpfs\n\text4\n"),
     (
         "proc/1/mountinfo",
-        "1 0 8:0 / / ro - ext4 /dev/sda ro\n2 1 0:1 / /skipped rw - tmpfs none rw\n",
+        "1 0 8:0 / / ro - ext4 /dev/sda ro\n2 1 0:1 / /skipped rw - tmpfs none rw\n\
+         3 1 8:1 / /hidden rw - ext4 /dev/sdb rw\n",
     ),
     (
         "proc/7/stat",

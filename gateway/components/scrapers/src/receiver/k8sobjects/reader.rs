@@ -72,10 +72,14 @@ impl ObjectReader {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         match error {
-            Some(error) => errors.insert(
-                self.key,
-                format!("failed to read {}: {error}", self.block.name),
-            ),
+            Some(error) => {
+                let message = format!("failed to read {}: {error}", self.block.name);
+                if errors.get(&self.key) != Some(&message) {
+                    let component = &**self.shared.ctx.id();
+                    tracing::warn!(component, "{message}");
+                }
+                errors.insert(self.key, message)
+            }
             None => errors.remove(&self.key),
         };
         self.shared.ctx.report(
