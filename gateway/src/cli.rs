@@ -256,10 +256,12 @@ pub struct RunOptions {
 /// Flags that control how a configuration is loaded.
 #[derive(Clone, Debug, Args)]
 pub struct ConfigOptions {
-    /// Minimum stability level of the components that a configuration may use
+    /// Minimum stability level of the components that a configuration may use. With
+    /// `--config.format=otelcol`, the default is experimental
     #[arg(
         long = "stability.level",
         default_value = "generally-available",
+        default_value_if("format", "otelcol", "experimental"),
         value_name = "LEVEL"
     )]
     pub stability: StabilityLevel,
