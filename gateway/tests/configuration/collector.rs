@@ -211,3 +211,24 @@ service:
     assert!([429, 503].contains(&status), "{status}");
     assert_eq!(samples(&collector.a).await, ["large 1"]);
 }
+
+#[tokio::test]
+async fn filter_keeps_the_included_names_that_are_not_excluded() {
+    let yaml = r"
+receivers: {otlp: {protocols: {http: {endpoint: '$OTLP'}}}}
+processors:
+  filter:
+    metrics:
+      include: {match_type: regexp, metric_names: ['^a\d', b]}
+      exclude: {match_type: strict, metric_names: [b]}
+exporters: {prometheus: {endpoint: '$A'}}
+service:
+  pipelines:
+    metrics: {receivers: [otlp], processors: [filter], exporters: [prometheus]}
+";
+    let collector = TestCollector::start("otelcol", yaml).await;
+    collector
+        .send(&["a1", "aa", "b", "bb"].map(|name| gauge(name, 1)))
+        .await;
+    assert_eq!(samples(&collector.a).await, ["a1 1", "bb 1"]);
+}

@@ -345,3 +345,30 @@ fn collector_store_exporters() {
         check(Format::Otelcol, &source, cause);
     }
 }
+
+#[test]
+fn collector_scraper_options() {
+    for (receiver, settings, cause) in [
+        ("hostmetrics", "scrapers: {cpu: }", ""),
+        ("hostmetrics", "scrapers: {nfs: }", "`nfs`"),
+        (
+            "httpcheck",
+            "targets: [{validations: [{contains: a}]}]",
+            "`validations`",
+        ),
+        ("k8s_cluster", "distribution: openshift", "`distribution`"),
+        ("k8s_cluster", "k8s_leader_elector: missing", "not defined"),
+        ("kubeletstats", "auth_type: kubeConfig", "`auth_type`"),
+        (
+            "redis",
+            "metrics: {redis.db.keys: {attributes: [db]}}",
+            "`attributes`",
+        ),
+    ] {
+        let source = format!(
+            "receivers: {{{receiver}: {{{settings}}}}}\nexporters: {{debug: }}\n\
+             service: {{pipelines: {{metrics: {{receivers: [{receiver}], exporters: [debug]}}}}}}"
+        );
+        check(Format::Otelcol, &source, cause);
+    }
+}

@@ -2,6 +2,7 @@
 
 mod gen_ai;
 mod k8sattributes;
+mod metric_names;
 mod metricstransform;
 mod resource;
 mod tail_sampling;
@@ -10,8 +11,8 @@ use super::{CollectorComponent, SIGNALS, agent};
 use crate::{
     body::{BlockBody, quote},
     table::{
-        Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, mebibytes,
-        number, ottl, same, text, texts, unsupported,
+        Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
+        mebibytes, number, ottl, same, text, texts, unsupported,
     },
     yaml::{NodeContent, YamlNode},
 };
@@ -350,8 +351,8 @@ const FILTER: &[FieldMapping] = &[
         &[
             texts("metric"),
             texts("datapoint"),
-            unsupported("include", OLD_FILTER),
-            unsupported("exclude", OLD_FILTER),
+            custom("include", metric_names::conditions).absent("{}"),
+            elsewhere("exclude"),
         ],
     ),
     block(
