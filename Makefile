@@ -12,6 +12,7 @@
 # make elastic  the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make stores        OpenSearch, Zipkin, InfluxDB, rsyslog, moto and files store every item through kills
+# make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
 # make exporters     compares the embedded exporters with the originals; needs Go
 # make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
 # make lost-node     deletes the disks of gateways that use kafka_log, and kills brokers; also needs Prometheus
@@ -104,6 +105,13 @@ ui: tested
 chart: tools
 	helm=$$(.ci/gotool $(CARGO_TARGET_DIR)/tools helm helm.sh/helm/v3/cmd/helm@v3.19.0); \
 	HELM=$$helm $(CARGO) test $(WORKSPACE) --test chart
+
+.PHONY: scrapers
+SCRAPED := $(abspath $(CARGO_TARGET_DIR))/tools/scraped
+scrapers: tested
+	test -d $(SCRAPED) || micromamba create --quiet --yes --prefix $(SCRAPED) --channel conda-forge \
+	  etcd kubernetes-client kubernetes-server nginx redis-server
+	PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin gateway/tests/scrapers/run $(TESTED)
 
 .PHONY: chart-install
 KUBERNETES := $(CARGO_TARGET_DIR)/tools/kubernetes
