@@ -232,3 +232,18 @@ service:
         .await;
     assert_eq!(samples(&collector.a).await, ["a1 1", "bb 1"]);
 }
+
+#[tokio::test]
+async fn experimental_components_need_no_stability_flag() {
+    let yaml = "
+receivers: {otlp: {protocols: {http: {endpoint: '$OTLP'}}}}
+processors: {deltatocumulative: }
+exporters: {debug: }
+service:
+  pipelines:
+    metrics: {receivers: [otlp], processors: [deltatocumulative], exporters: [debug]}
+";
+    let collector = TestCollector::start("otelcol", yaml).await;
+    let resource = bare_resource(&[gauge("up", 1)]);
+    assert_eq!(collector.post("a", resource).await, 200);
+}
