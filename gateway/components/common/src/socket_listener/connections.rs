@@ -98,13 +98,14 @@ async fn receive<S: LineProtocol>(
         };
         let bytes = reader.incomplete_bytes();
         let read = async {
-            let resized = shared.resize(&mut incomplete, bytes);
-            timeout(MEMORY_TIMEOUT, resized).await.ok()?;
+            timeout(MEMORY_TIMEOUT, incomplete.grow_to(bytes))
+                .await
+                .ok()?;
             let read = timeout(wait, available::read(&mut stream, reader.buffer()));
             tokio::select! {
                 biased;
                 read = read => Some(read),
-                () = stalled(shared), if incomplete[0].bytes() > 0 => None,
+                () = stalled(shared), if incomplete.is_charged() => None,
             }
         };
         let (mut ends, has_more) = tokio::select! {
@@ -136,9 +137,7 @@ async fn receive<S: LineProtocol>(
         reader.read(has_more && !ends, ends);
         shrink(reader.buffer());
         // The pipeline may need the memory of the messages that are now complete.
-        for reservation in &mut incomplete {
-            reservation.shrink_to(reader.incomplete_bytes() as u64);
-        }
+        incomplete.shrink_to(reader.incomplete_bytes());
         let outlet = &service.way().outlet;
         let is_durable = forward(service, outlet, reader.take(), reservation, stop).await;
         drop(permit);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::batch::{MemoryBudget, MemoryReservation};
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 /// The size up to which an incomplete message is not charged, so that ordinary lines never wait.
@@ -21,13 +21,20 @@ pub(super) struct ListenerMemory {
     process: MemoryBudget,
     /// The part of the process's budget that incomplete messages may use.
     incomplete: MemoryBudget,
+    /// Lets one message exceed `incomplete`, because none could be completed once it is used up.
+    overdraft: Semaphore,
     /// One permit for each byte of messages that are parsed but not durable.
     parsed: Semaphore,
     parsed_max: u32,
 }
 
-/// The memory of one connection's incomplete message, in the listener's and the process's budget.
-pub(super) type IncompleteMessage = [MemoryReservation; 2];
+/// The memory of one connection's incomplete message.
+pub(super) struct IncompleteMessage<'a> {
+    shared: &'a ListenerMemory,
+    in_listener: MemoryReservation,
+    in_process: MemoryReservation,
+    overdraft: Option<SemaphorePermit<'a>>,
+}
 
 impl ListenerMemory {
     pub(super) fn new(process: &MemoryBudget) -> Self {
@@ -35,25 +42,18 @@ impl ListenerMemory {
         Self {
             process: process.clone(),
             incomplete: MemoryBudget::new(process.limit() / 2),
+            overdraft: Semaphore::new(1),
             parsed: Semaphore::new(parsed_max as usize),
             parsed_max,
         }
     }
 
-    pub(super) fn empty_message(&self) -> IncompleteMessage {
-        [&self.incomplete, &self.process].map(|budget| budget.empty_reservation(None))
-    }
-
-    /// Waits until `message` covers `bytes`.
-    pub(super) async fn resize(&self, message: &mut IncompleteMessage, bytes: usize) {
-        let bytes = bytes.saturating_sub(FREE_BYTES) as u64;
-        for reservation in message {
-            reservation.shrink_to(bytes);
-            while reservation.bytes() < bytes
-                && reservation.grow(bytes - reservation.bytes()).is_err()
-            {
-                sleep(RETRY_INTERVAL).await;
-            }
+    pub(super) fn empty_message(&self) -> IncompleteMessage<'_> {
+        IncompleteMessage {
+            shared: self,
+            in_listener: self.incomplete.empty_reservation(None),
+            in_process: self.process.empty_reservation(None),
+            overdraft: None,
         }
     }
 
@@ -69,5 +69,37 @@ impl ListenerMemory {
             .acquire_many(bytes.min(self.parsed_max))
             .await
             .ok()
+    }
+}
+
+impl IncompleteMessage<'_> {
+    /// Waits until `bytes` are reserved.
+    pub(super) async fn grow_to(&mut self, bytes: usize) {
+        let (shared, bytes) = (self.shared, bytes.saturating_sub(FREE_BYTES) as u64);
+        let grow = |reservation: &mut MemoryReservation| {
+            let missing = bytes.saturating_sub(reservation.bytes());
+            missing == 0 || reservation.grow(missing).is_ok()
+        };
+        while self.overdraft.is_none() && !grow(&mut self.in_listener) {
+            let permit = timeout(RETRY_INTERVAL, shared.overdraft.acquire()).await;
+            self.overdraft = permit.ok().and_then(Result::ok);
+        }
+        while !grow(&mut self.in_process) {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Releases all but `bytes`.
+    pub(super) fn shrink_to(&mut self, bytes: usize) {
+        let bytes = bytes.saturating_sub(FREE_BYTES) as u64;
+        if bytes < self.in_process.bytes() {
+            self.overdraft = None;
+        }
+        self.in_listener.shrink_to(bytes);
+        self.in_process.shrink_to(bytes);
+    }
+
+    pub(super) fn is_charged(&self) -> bool {
+        self.in_process.bytes() > 0
     }
 }
