@@ -151,6 +151,10 @@ bench: build
 bench-pipelines: build
 	$(CARGO_TARGET_DIR)/release/loadtest pipelines --gateway $(CORTEN) $(ARGS)
 
+.PHONY: memory
+memory: tools
+	CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --nocapture
+
 .PHONY: tenants tenant-faults
 tenants: build
 	$(CARGO_TARGET_DIR)/release/loadtest tenants --gateway $(CORTEN) $(ARGS)

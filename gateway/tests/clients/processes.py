@@ -47,12 +47,12 @@ class ProcessTest(unittest.TestCase):
         self.wait_until(listens)
         return process
 
-    def corten(self, config: str, **variables: str) -> str:
+    def corten(self, config: str, *extra_flags: str, **variables: str) -> str:
         """Starts Corten and returns its URL."""
         port = free_port()
         (self.directory / f"{port}.alloy").write_text(config)
         flags = f"--storage.path={port}", f"--server.http.listen-addr=127.0.0.1:{port}"
-        self.start(port, os.environ["CORTEN"], "run", f"{port}.alloy", *flags, **variables)
+        self.start(port, os.environ["CORTEN"], "run", f"{port}.alloy", *flags, *extra_flags, **variables)
         return f"http://127.0.0.1:{port}"
 
     def wait_until(self, condition: Callable[[], object], what: str = "a condition") -> None:

@@ -5,15 +5,13 @@ use std::time::Duration;
 use axum::{Router, body::Body};
 use bytes::Bytes;
 use futures::{StreamExt, future::join_all};
-use http::Method;
-use test_support::{Gateway, free_address, http_request};
+use test_support::{Gateway, free_address};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::TcpListener,
     time::{sleep, timeout},
 };
 
-use crate::pipelines::EXPORTERS;
+use crate::{pipelines::EXPORTERS, transport::Transport};
 
 /// The budget of the short form, which is a quarter of the default.
 const SHORT_BUDGET_MIB: u64 = 64;
@@ -24,28 +22,16 @@ const TENANTS: [&str; 3] = ["a", "b", "c"];
 /// Each input has this many times the elements of the previous one.
 const STEP: usize = 4;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Ends a test that hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
-
-/// How an input reaches the receiver.
-#[derive(Clone, Copy)]
-pub(crate) enum Transport {
-    /// A path and a content type.
-    Http(&'static str, &'static str),
-    /// Like `Http`, for a body that is compressed with gzip.
-    Gzip(&'static str, &'static str),
-    Tcp,
-    /// A burst of identical packets.
-    Udp,
-}
 
 /// Sends `input(1)`, which must be accepted, then larger inputs until they are refused, and finally
 /// `input(count_max)`. The receiver of `pipeline` listens on `PORT`.
 pub(crate) async fn assert_bounded(
     pipeline: &str,
-    transport: Transport,
+    transport: Transport<'_>,
     count_max: usize,
     input: impl Fn(usize) -> Vec<u8>,
 ) {
@@ -63,14 +49,21 @@ pub(crate) async fn assert_bounded(
     let flags = [&*budget, "--stability.level=experimental"];
     let mut environment = vec![("TOKIO_WORKER_THREADS", "2")];
     if long_form.is_none() {
-        // The allocator keeps freed memory for a second, which makes the peak depend on timing.
+        // The gateway purges freed memory from a thread, so its peak depends on the scheduler.
+        // Purging at once tests only the charging, and gives the same result on a busy host.
         environment.push(("MIMALLOC_PURGE_DELAY", "0"));
     }
     let gateway = Gateway::start_in(directory.path(), &config, &flags, &environment);
     let (gateway, address) = (gateway.await.unwrap(), address.to_string());
+    let tenants = match transport {
+        Transport::File(_) | Transport::Kafka(_) => &TENANTS[..1],
+        _ => &TENANTS[..],
+    };
     let send = async |count| {
         let body = Bytes::from(input(count));
-        let sends = TENANTS.map(|tenant| transport.send(&address, tenant, body.clone()));
+        let sends = tenants
+            .iter()
+            .map(|tenant| transport.send(&gateway, &address, tenant, body.clone()));
         join_all(sends).await.into_iter().min().unwrap()
     };
     let (mut count, mut refusal) = (1, None);
@@ -82,6 +75,8 @@ pub(crate) async fn assert_bounded(
             .unwrap();
         while count < count_max {
             count = match refusal {
+                // Small inputs prove nothing here, and each takes a poll or many connections.
+                None if transport.is_slow() => (STEP * count).max(count_max / STEP).min(count_max),
                 None => (STEP * count).min(count_max),
                 Some(_) => count_max,
             };
@@ -112,53 +107,6 @@ pub(crate) async fn assert_bounded(
     );
     assert!(is_bounded(), "{summary}");
     assert!(!gateway.log().contains("panicked"), "{}", gateway.log());
-}
-
-impl Transport {
-    async fn send(self, address: &str, tenant: &str, body: Bytes) -> Result<(), String> {
-        match self {
-            Self::Http(path, kind) | Self::Gzip(path, kind) => {
-                let mut headers = vec![("content-type", kind), ("x-scope-orgid", tenant)];
-                if matches!(self, Self::Gzip(..)) {
-                    headers.push(("content-encoding", "gzip"));
-                }
-                match http_request(address, Method::POST, path, &headers, body).await {
-                    Ok((200..300, _)) => Ok(()),
-                    Ok((status, text)) => Err(format!("{status} {text:.100}")),
-                    // The gateway may close the connection before it has read a refused body.
-                    Err(error) => Err(error.to_string()),
-                }
-            }
-            Self::Tcp => {
-                let mut connection = TcpStream::connect(address).await.unwrap();
-                let exchange = async {
-                    connection.write_all(&body).await?;
-                    connection.shutdown().await?;
-                    connection.read_to_end(&mut Vec::new()).await
-                };
-                exchange.await.map(drop).map_err(|error| error.to_string())
-            }
-            Self::Udp => {
-                let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-                for _ in 0..4 {
-                    socket.send_to(&body, address).await.unwrap();
-                }
-                let port = address.rsplit_once(':').unwrap().1.parse().unwrap();
-                while has_unread_packets(port) {
-                    sleep(POLL_INTERVAL).await;
-                }
-                Ok(())
-            }
-        }
-    }
-}
-
-fn has_unread_packets(port: u16) -> bool {
-    let sockets = std::fs::read_to_string("/proc/net/udp").unwrap();
-    sockets.lines().any(|line| {
-        let columns: Vec<_> = line.split_whitespace().collect();
-        columns[1].ends_with(&format!(":{port:04X}")) && !columns[4].ends_with(":00000000")
-    })
 }
 
 /// Starts a backend that accepts any request, and returns its URL.

@@ -5,7 +5,7 @@ use std::io::Write;
 use flate2::{Compression, write::GzEncoder};
 use protos::write;
 
-use crate::harness::Transport::{self, Http};
+use crate::transport::Transport::{self, Http};
 
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const PROTOBUF: &str = "application/x-protobuf";

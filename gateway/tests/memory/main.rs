@@ -1,7 +1,7 @@
 //! Sends amplifying input to the `corten` binary, and checks that its memory stays below twice
 //! `--memory.budget`. Run with `--nocapture` to see each peak.
 //!
-//! `CORTEN_MEMORY_BUDGET_MIB=256` runs the long form, with the default budget and allocator settings.
+//! `make memory` runs the long form, with the default budget and allocator settings.
 
 #![cfg(test)]
 
@@ -10,3 +10,4 @@ mod inputs;
 mod pipelines;
 mod processors;
 mod receivers;
+mod transport;

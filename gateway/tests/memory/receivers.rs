@@ -1,28 +1,33 @@
-//! Every receiver that clients push to, directly in front of an exporter.
+//! Every receiver that clients can write to, directly in front of an exporter.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use rdkafka::{ClientConfig, mocking::MockCluster, producer::FutureProducer};
 
 use crate::{
-    harness::{
-        Transport::{Gzip, Http, Tcp, Udp},
-        assert_bounded,
-    },
+    harness::assert_bounded,
     inputs::*,
     pipelines::*,
+    transport::Transport::{File, Grpc, Gzip, Http, Kafka, ManyTcp, Tcp, Udp},
 };
 
 /// Sources that fetch their input from a system that the operator chose.
-const PULLING: [&str; 10] = [
+const PULLING: &[&str] = &[
     "loki.source.cloudflare",
     "loki.source.docker",
-    "loki.source.file",
     "loki.source.journal",
-    "loki.source.kafka",
     "loki.source.kubernetes",
     "loki.source.kubernetes_events",
     "loki.source.podlogs",
-    "otelcol.receiver.filelog",
-    "otelcol.receiver.kafka",
+    "otelcol.receiver.awss3",
+    "otelcol.receiver.docker_stats",
+    "otelcol.receiver.hostmetrics",
+    "otelcol.receiver.httpcheck",
+    "otelcol.receiver.k8s_cluster",
+    "otelcol.receiver.k8sobjects",
+    "otelcol.receiver.kubeletstats",
+    "otelcol.receiver.nginx",
+    "otelcol.receiver.postgresql",
+    "otelcol.receiver.redis",
 ];
 
 #[test]
@@ -357,4 +362,126 @@ async fn pyroscope() {
         input,
     )
     .await;
+}
+
+#[tokio::test]
+async fn otlp_grpc() {
+    let grpc = format!("grpc {{\n{ENDPOINT}\ninclude_metadata = true\n}}");
+    let pipeline = to_otlp("otelcol.receiver.otlp", &grpc, "logs");
+    let export = Grpc("opentelemetry.proto.collector.logs.v1.LogsService/Export");
+    assert_bounded(&pipeline, export, TINY, |count| gzip(&empty_records(count))).await;
+    assert_bounded(&pipeline, export, COPIES, |count| {
+        gzip(&records(1)).repeat(count)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn jaeger_grpc() {
+    let protocols = format!("protocols {{\ngrpc {{ {ENDPOINT} }}\n}}");
+    let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
+    let post = Grpc("jaeger.api_v2.CollectorService/PostSpans");
+    let input = |count: usize| {
+        let span = [
+            field(1, [1; 16]),
+            field(2, [1; 8]),
+            field(9, "").repeat(count),
+        ];
+        gzip(&field(
+            1,
+            [field(1, span.concat()), field(2, field(1, long()))].concat(),
+        ))
+    };
+    assert_bounded(&pipeline, post, TINY / 4, input).await;
+    assert_bounded(&pipeline, post, COPIES, |count| input(1).repeat(count)).await;
+}
+
+#[tokio::test]
+async fn jaeger_udp() {
+    let protocols = format!("protocols {{\nthrift_binary {{ {ENDPOINT} }}\n}}");
+    let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
+    // One span with empty logs, which take one byte each.
+    let input = |count: usize| {
+        [
+            &b"\x80\x01\0\x04\0\0\0\x09emitBatch\0\0\0\0\x0c\0\x01"[..],
+            b"\x0c\0\x01\x0b\0\x01\0\0\0\x01s\0\x0f\0\x02\x0c\0\0\0\x01",
+            b"\x0a\0\x01trace-id\x0a\0\x03span--id",
+            &sized(b"\x0f\0\x0b\x0c", count),
+            &vec![0; count + 3],
+        ]
+        .concat()
+    };
+    assert_bounded(&pipeline, Udp, 60_000, input).await;
+}
+
+#[tokio::test]
+async fn syslog_udp() {
+    let udp = format!("udp {{ {LISTEN_ADDRESS} }}");
+    let listener = "listener {\naddress = \"127.0.0.1:PORT\"\nprotocol = \"udp\"\n}";
+    let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
+    for pipeline in [
+        to_otlp("otelcol.receiver.syslog", &udp, "logs"),
+        forwarding("loki.source.syslog", listener, LOKI),
+    ] {
+        assert_bounded(&pipeline, Udp, 3000, input).await;
+    }
+}
+
+#[tokio::test]
+async fn many_connections_with_incomplete_messages() {
+    let pipeline = to_otlp("otelcol.receiver.fluentforward", ENDPOINT, "logs");
+    let input = |count: usize| {
+        let complete = b"\x93\xa1t\x01\x80".to_vec();
+        [complete, sized(b"\x93\xdb", count), vec![b't'; count]].concat()
+    };
+    assert_bounded(&pipeline, ManyTcp(64), 1_000_000, input).await;
+}
+
+#[tokio::test]
+async fn kafka() {
+    let check = async |pipeline: String| {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("test", 1, 1).unwrap();
+        let brokers = cluster.bootstrap_servers();
+        let producer: FutureProducer = ClientConfig::new()
+            .set("bootstrap.servers", &brokers)
+            .create()
+            .unwrap();
+        let pipeline = pipeline.replace("BROKERS", &brokers);
+        let input = |count: usize| empty_records(1).repeat(count);
+        assert_bounded(&pipeline, Kafka(&producer), COPIES, input).await;
+    };
+    let otelcol = r#"brokers = ["BROKERS"]
+        protocol_version = "2.1.0"
+        initial_offset = "earliest"
+        logs { topics = ["test"] }
+        header_extraction {
+            extract_headers = true
+            headers = ["long"]
+        }"#;
+    let loki = "brokers = [\"BROKERS\"]\ntopics = [\"test\"]\nlabels = { job = \"test\" }";
+    tokio::join!(
+        check(to_otlp("otelcol.receiver.kafka", otelcol, "logs")),
+        check(forwarding("loki.source.kafka", loki, LOKI))
+    );
+}
+
+#[tokio::test]
+async fn files() {
+    for pipeline in [
+        to_otlp(
+            "otelcol.receiver.filelog",
+            "include = [\"FILE\"]\nstart_at = \"beginning\"",
+            "logs",
+        ),
+        forwarding(
+            "loki.source.file",
+            r#"targets = [{ __path__ = "FILE" }]"#,
+            LOKI,
+        ),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let pipeline = pipeline.replace("FILE", file.path().to_str().unwrap());
+        assert_bounded(&pipeline, File(file.path()), TINY / 16, short_lines).await;
+    }
 }

@@ -1,6 +1,7 @@
 //! Limits and usage. A rate of one byte per second keeps a tenant in debt for the whole test.
 
 use test_support::eventually;
+use tokio::{io::AsyncWriteExt, net::TcpStream};
 
 use super::{PushProtocol::*, *};
 
@@ -196,4 +197,28 @@ async fn protocols_without_partial_success_report_the_series_limit() {
         assert_response(send("a").await, status, "has reached its limit active_s");
         assert_accepted(send(name).await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_tcp_sender_replaces_an_idle_one_at_the_connection_limit() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let gateway = TenantGateway::start(&format!(
+        r#"loki.source.syslog "in" {{
+            listener {{
+                address         = "{address}"
+                labels          = {{ job = "syslog" }}
+                max_connections = 1
+            }}
+            forward_to = [loki.write.out.receiver]
+        }}"#
+    ))
+    .await;
+    let mut idle = TcpStream::connect(&address).await.unwrap();
+    idle.write_all(b"<1>1 - - - - - - x\n").await.unwrap();
+    gateway.expect_stored(&[("", 1)]).await;
+    eventually(async || {
+        drop(TcpStream::connect(&address).await);
+        matches!(idle.try_read(&mut [0]), Ok(0))
+    })
+    .await;
 }
