@@ -10,6 +10,7 @@
 //! the queues have finished all earlier records, so losing the copy loses no data.
 
 mod assembly;
+mod copies;
 mod envelope;
 mod lag;
 mod log;

@@ -157,14 +157,15 @@ impl KafkaLog {
                 }
                 continue;
             }
+            let (stop, seen) = (stop.child_token(), Instant::now());
             let reader = TopicReader {
                 log: self.clone(),
                 topic: topic.clone(),
                 destination: destination.clone(),
                 family,
+                stop: stop.clone(),
             };
-            let (stop, seen) = (stop.child_token(), Instant::now());
-            let task = tasks.spawn(reader.run(stop.clone()));
+            let task = tasks.spawn(reader.run());
             readers.insert(
                 topic.name.clone(),
                 RunningReader {

@@ -13,11 +13,11 @@ use kafka::{
         RecordHandler, TopicSubscription,
     },
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    KafkaLog,
+    KafkaLog, copies,
     envelope::{Envelope, EnvelopeError},
     lock,
     topic::LogTopic,
@@ -26,17 +26,22 @@ use crate::{
 /// The backoff after a failure.
 const BACKOFF: Duration = Duration::from_secs(1);
 
+/// How long removing the copies of revoked partitions may delay reading.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// A member of a destination's consumer group.
 pub(crate) struct TopicReader {
     pub(crate) log: Arc<KafkaLog>,
     pub(crate) topic: Arc<LogTopic>,
     pub(crate) destination: Arc<str>,
     pub(crate) family: PayloadFamily,
+    pub(crate) stop: CancellationToken,
 }
 
 struct DecodedMessage {
     partition: PartitionId,
     offset: i64,
+    tag: u64,
     key: QueueKey,
     record: wal::Record,
 }
@@ -51,10 +56,10 @@ enum CopyError {
 
 impl TopicReader {
     /// Checks and reads the topic until `stop` is cancelled.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self) {
         tokio::select! {
             () = self.topic.watch(&self.log) => {}
-            () = self.consume(&stop) => {}
+            () = self.consume(&self.stop) => {}
         }
     }
 
@@ -84,7 +89,8 @@ impl TopicReader {
             session_timeout,
             heartbeat_interval: session_timeout / 10,
             rebalance_timeout: Duration::from_secs(60),
-            commit_interval: Duration::from_secs(1),
+            // Short, because the data after the last commit is sent again if this node is lost.
+            commit_interval: Duration::from_millis(250),
             initial: PartitionEnd::Earliest,
             // Large fetches need fewer requests and WAL commits.
             fetch: FetchLimits {
@@ -129,11 +135,13 @@ impl TopicReader {
                     (offset, payload) = joined;
                     lock(&window.copying).push((partition.clone(), offset));
                 }
+                let mut record = envelope.into_record(payload, message.timestamp);
                 decoded.push(DecodedMessage {
                     partition: partition.clone(),
                     offset,
                     key,
-                    record: envelope.into_record(payload, message.timestamp),
+                    tag: copies::tag(&mut record),
+                    record,
                 });
             }
             chunks.position = fetched.next;
@@ -159,7 +167,7 @@ impl TopicReader {
             let bytes = (record.payload.len() + record.attributes.len()) as u64;
             self.topic
                 .window
-                .add(queue, partition, message.offset, bytes);
+                .add(queue, partition, message.offset, message.tag, bytes);
             self.topic.counters.read.inc_by(record.items);
         }
         Ok(())
@@ -203,6 +211,26 @@ impl RecordHandler for TopicReader {
 
     fn window(&self) -> Option<Arc<dyn DeliveryWindow>> {
         Some(self.topic.window.clone())
+    }
+
+    async fn revoked(&self, partitions: Vec<PartitionId>) {
+        let services = self.log.ctx.services();
+        // After a reload, the topic may have no reader on any node.
+        if self.stop.is_cancelled() && !services.shutdown().is_draining() {
+            return;
+        }
+        let removal = async {
+            for (queue, tags) in self.topic.window.tags_of(&partitions) {
+                if let Err(error) = copies::remove(services, &queue, tags).await {
+                    tracing::warn!(
+                        queue = queue.name(),
+                        "failed to remove copies of Kafka messages: {error}"
+                    );
+                }
+            }
+        };
+        // Copies that remain are only duplicates.
+        let _ = timeout(REMOVAL_TIMEOUT, removal).await;
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {

@@ -1,7 +1,7 @@
 //! Tracks the messages that were read from Kafka and are not delivered yet.
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
     sync::{Mutex, MutexGuard},
 };
 
@@ -33,6 +33,7 @@ struct QueuedMessages {
 struct QueuedMessage {
     partition: PartitionId,
     offset: i64,
+    tag: u64,
     bytes: u64,
     /// The record precedes this position in its queue.
     end: wal::Position,
@@ -50,7 +51,14 @@ impl QueueWindow {
     }
 
     /// Adds a message whose record was just committed to `queue`.
-    pub(crate) fn add(&self, queue: wal::Queue, partition: PartitionId, offset: i64, bytes: u64) {
+    pub(crate) fn add(
+        &self,
+        queue: wal::Queue,
+        partition: PartitionId,
+        offset: i64,
+        tag: u64,
+        bytes: u64,
+    ) {
         let (bytes, end) = (bytes.max(RECORD_BYTES_MIN), queue.end());
         let mut queued = lock(&self.queued);
         queued.bytes += bytes;
@@ -61,9 +69,25 @@ impl QueueWindow {
         messages.push_back(QueuedMessage {
             partition,
             offset,
+            tag,
             bytes,
             end,
         });
+    }
+
+    /// The tags of the undelivered records of these partitions, by queue.
+    pub(crate) fn tags_of(&self, partitions: &[PartitionId]) -> Vec<(wal::Queue, HashSet<u64>)> {
+        let mut found = Vec::new();
+        for (queue, messages) in self.undelivered().by_queue.values() {
+            let wanted = messages
+                .iter()
+                .filter(|message| partitions.contains(&message.partition));
+            let tags: HashSet<u64> = wanted.map(|message| message.tag).collect();
+            if !tags.is_empty() {
+                found.push((queue.clone(), tags));
+            }
+        }
+        found
     }
 
     fn undelivered(&self) -> MutexGuard<'_, QueuedMessages> {

@@ -168,6 +168,19 @@ class Scenario:
         self.replace("gateway2")
         self.verify()
 
+    def check_scaling(self) -> None:
+        self.backend.is_down = True
+        self.load(20)
+        moved = self.total(LEDGER, 'reason="moved"')
+        self.start_gateway("extra")
+        until("the old owners remove their copies", lambda: self.total(LEDGER, 'reason="moved"') > moved)
+        until("the new node reads", lambda: sum(self.tier.metric("extra", "corten_kafka_log_read_items_total")))
+        self.tier.processes["extra"].terminate()
+        assert self.tier.processes["extra"].wait(60) == 0
+        self.backend.is_down = False
+        self.report("added and removed a gateway while the backends were down")
+        self.verify()
+
     def check_kafka_outage(self) -> None:
         self.start_gateway("fallback", SETTINGS + 'on_unavailable = "local_wal"')
         client = next(client for client in self.clients if client.kind == "logs")
@@ -195,6 +208,7 @@ def main() -> None:
         scenario.start()
         scenario.check_unsafe_topic()
         scenario.check_lost_nodes()
+        scenario.check_scaling()
         scenario.check_kafka_outage()
         scenario.report("no acknowledged item was lost")
 

@@ -61,6 +61,7 @@ pub(super) enum MemberEvent {
     Failed(KafkaError),
     Start(PartitionId, Option<i64>, mpsc::Sender<Option<i64>>),
     Records(Vec<(PartitionId, FetchedRecords)>, mpsc::Sender<()>),
+    Revoked(Vec<PartitionId>),
     Committed(PartitionId, i64),
 }
 
@@ -125,6 +126,9 @@ impl GroupMember {
         let result = self.consume();
         wait_until(LEAVE_WAIT, || self.first_pending().is_empty());
         self.commit();
+        self.send(MemberEvent::Revoked(
+            self.assigned.keys().cloned().collect(),
+        ));
         result
     }
 
@@ -456,9 +460,12 @@ impl GroupMember {
             self.stop.is_cancelled() || !revoked.iter().any(|id| pending.contains_key(id))
         });
         self.commit();
+        let pending = self.first_pending();
+        self.send(MemberEvent::Revoked(revoked.clone()));
         for partition in revoked {
             if let Some(progress) = self.assigned.remove(&partition)
                 && progress.next != progress.committed
+                && !pending.contains_key(&partition)
             {
                 self.uncommitted.insert(partition, progress);
             }

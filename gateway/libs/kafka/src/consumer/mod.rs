@@ -58,6 +58,12 @@ pub trait RecordHandler: Send + Sync {
         read: Vec<(PartitionId, FetchedRecords)>,
     ) -> impl Future<Output = ()> + Send;
 
+    /// Called with partitions that this member no longer commits. Their next owner reads the
+    /// records that are still in the window again.
+    fn revoked(&self, _partitions: Vec<PartitionId>) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Called after an offset was committed.
     fn committed(&self, _partition: &PartitionId, _next: i64) {}
 }
@@ -109,6 +115,7 @@ async fn dispatch(mut events: mpsc::UnboundedReceiver<MemberEvent>, handler: &im
                 handler.handle_records(records).await;
                 let _ = done.send(());
             }
+            MemberEvent::Revoked(partitions) => handler.revoked(partitions).await,
             MemberEvent::Committed(partition, next) => handler.committed(&partition, next),
         }
     }
