@@ -203,6 +203,7 @@ def otelcol() -> Iterator[Case]:
 
 def stores() -> Iterator[Case]:
     client = block("client", 'endpoint = "http://@SINK@"')
+    queue = block("sending_queue", block("batch", 'flush_timeout = "10ms"', "max_size = 0"))
     uploader = block("s3_uploader", 'endpoint = "http://@SINK@"', 's3_bucket = "bucket"', "s3_force_path_style = true")
     for name, inputs, arguments in [
         ("awss3", SIGNALS, uploader),
@@ -212,7 +213,7 @@ def stores() -> Iterator[Case]:
         ("splunkhec", SIGNALS, client + block("splunk", 'token = "token"')),
         ("zipkin", (TRACES,), client),
     ]:
-        yield replace(after_otlp(f"exporter.{name}", inputs, arguments), forwards=True)
+        yield replace(after_otlp(f"exporter.{name}", inputs, arguments, queue), forwards=True)
     yield after_otlp("exporter.file", SIGNALS, 'path = "@FILE@"')
     server = block('otelcol.receiver.tcplog "backend"', 'listen_address = "127.0.0.1:@GRPC@"', TO_LOGS)
     yield after_otlp("exporter.syslog", (LOGS,), 'endpoint = "127.0.0.1"\nport = @GRPC@', block("tls", "insecure = true"), others=server)
