@@ -82,6 +82,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("otelcol.exporter.kafka", KAFKA_PARTITIONS),
     (
+        "otelcol.exporter.loadbalancing",
+        "only `storage` of the top-level `sending_queue` applies; configure queues in `protocol`",
+    ),
+    (
         "otelcol.exporter.prometheus",
         "attributes that map to the same label are joined with a semicolon, and `target_info` has \
          at most one sample every 30 seconds",
