@@ -11,7 +11,19 @@ import urllib.request
 from functools import partial
 
 import boto3
-from harness import ITEMS, RETRY, SIGNALS, TOOLS, StoreTest, block, call, exporter, item, numbers, output
+from harness import (
+    ITEMS,
+    RETRY,
+    SIGNALS,
+    TOOLS,
+    StoreTest,
+    block,
+    call,
+    exporter,
+    item,
+    numbers,
+    output,
+)
 from processes import free_port, get
 
 FILE = block('otelcol.exporter.file "test"', 'path = "out/data.json"', "rotation { max_megabytes = 1 }")
@@ -137,14 +149,16 @@ class ExporterTest(StoreTest):
         self.failover(primary, 'backlog = "move"', 'failure_timeout = "1s"')
         self.send_with_kills("logs")
         self.expect_all(partial(self.files, "out/*.json"), "logs")
-        server.send_signal(signal.SIGCONT)
         fresh = iter(range(ITEMS, 2 * ITEMS))
 
-        def has_failed_back() -> bool:
+        def uses_primary() -> bool:
             self.send("logs", [item("logs", next(fresh))])
             return self.metric("corten_failover_failed_outputs") == 0
 
-        self.wait_until(has_failed_back, "failback")
+        self.wait_until(lambda: not uses_primary(), "a failover since the last restart")
+        self.drain()
+        server.send_signal(signal.SIGCONT)
+        self.wait_until(uses_primary, "failback")
         self.assertGreaterEqual(numbers("logs", self.query("SELECT body FROM logs"))[-1], ITEMS)
 
     def test_failover_without_a_queue(self) -> None:
