@@ -179,7 +179,7 @@ impl WalIndex {
                 allowance(pool_free, held, headroom(of_pool.queues)) == 0
             })
         };
-        free > 0 && !self.queues.values().any(would_evict)
+        free > 0 && !self.queues.values().any(|queue| would_evict(queue))
     }
 
     /// The queues of a pool that have pending records, largest first.
