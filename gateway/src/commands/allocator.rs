@@ -1,9 +1,16 @@
-//! Makes the allocator return freed memory to the kernel when the process nears twice its budget.
+//! Makes the allocator return freed memory to the kernel when the process is idle or nears twice
+//! its budget.
 //!
 //! mimalloc keeps freed memory for at least a second. That saves page faults under ordinary load, but
 //! a burst of large requests leaves behind more than the whole budget.
 
-use std::{fs::File, hint::black_box, os::unix::fs::FileExt, thread, time::Duration};
+use std::{
+    fs::File,
+    hint::black_box,
+    os::unix::fs::FileExt,
+    thread,
+    time::{Duration, Instant},
+};
 
 /// Smaller budgets count as this much, because fixed costs dominate the memory of such a process.
 const BUDGET_MIN: u64 = 64 << 20;
@@ -13,6 +20,10 @@ const BYTES_PER_MICROSECOND: u64 = 2000;
 
 /// The shortest time between two measurements.
 const INTERVAL_MIN: Duration = Duration::from_millis(2);
+
+/// How long resident memory must be constant for the process to count as idle. mimalloc purges only
+/// during allocations, so an idle process would keep the memory of its last burst.
+const IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// Watches resident memory on its own thread, because large requests occupy the runtime's threads.
 pub(super) fn purge_under_pressure(budget: u64) {
@@ -29,10 +40,14 @@ pub(super) fn purge_under_pressure(budget: u64) {
 }
 
 fn watch(status: &File, budget: u64) {
-    let mut in_use = 0;
+    let (mut in_use, mut previous, mut changed) = (0, 0, Instant::now());
     while let Some(mut resident) = resident_bytes(status) {
         in_use = resident.min(in_use);
-        if resident >= threshold(budget, in_use) {
+        if std::mem::replace(&mut previous, resident) != resident {
+            changed = Instant::now();
+        }
+        let is_idle = resident > in_use && changed.elapsed() >= IDLE_TIME;
+        if is_idle || resident >= threshold(budget, in_use) {
             purge();
             resident = resident_bytes(status).unwrap_or(resident);
             in_use = resident;

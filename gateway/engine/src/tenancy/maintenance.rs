@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use serde::Serializer as _;
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},
@@ -85,7 +86,7 @@ impl TenantRegistry {
         let save = move || {
             let _saving = lock(&registry.0.saving);
             if registry.0.is_dirty.swap(false, Ordering::Relaxed)
-                && let Err(error) = write_usage(&path, &registry.usage())
+                && let Err(error) = write_usage(&path, &registry)
             {
                 registry.0.is_dirty.store(true, Ordering::Relaxed);
                 tracing::warn!(path = %path.display(), "failed to save tenant usage: {error}");
@@ -187,12 +188,18 @@ fn read_usage(path: &Path) -> io::Result<BTreeMap<String, TenantUsage>> {
     Ok(serde_json::from_slice(&fs::read(path)?)?)
 }
 
-fn write_usage(path: &Path, usage: &BTreeMap<String, TenantUsage>) -> io::Result<()> {
+/// Writes one tenant at a time, because a copy of the whole table is larger than the table.
+fn write_usage(path: &Path, registry: &TenantRegistry) -> io::Result<()> {
     let temporary = path.with_extension("json.tmp");
     let mut options = fs::File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.open(&temporary)?;
-    file.write_all(&serde_json::to_vec(usage)?)?;
-    file.sync_data()?;
+    let mut file = io::BufWriter::new(options.open(&temporary)?);
+    let states = registry.states();
+    let usage = states
+        .iter()
+        .map(|(tenant, state)| (tenant.as_str(), lock(state).snapshot()));
+    serde_json::Serializer::new(&mut file).collect_map(usage)?;
+    file.flush()?;
+    file.get_ref().sync_data()?;
     fs::rename(temporary, path)
 }
