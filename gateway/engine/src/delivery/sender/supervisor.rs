@@ -19,7 +19,7 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Owned, QueueSender, RESCAN_INTERVAL, lock};
+use super::{Owned, QUEUES_MAX, QueueSender, RESCAN_INTERVAL, lock};
 use crate::{
     batch::{QueueKey, QueueLocation},
     delivery::{
@@ -39,7 +39,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// Above this many queues, idle ones are removed after [`CROWDED_IDLE_TIMEOUT`].
 pub(in crate::delivery) const CROWDED_QUEUES: usize = 3000;
-const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Several export intervals of an SDK, so that a quiet tenant's queue is not created for each request.
+const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// Above this many queues, new tenants are about to be refused, and idle queues go sooner.
+const NEARLY_FULL_QUEUES: usize = QUEUES_MAX / 4 * 3;
+const NEARLY_FULL_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of consumers that keep running while their queues are empty. Each takes about 20 KiB.
 const RESIDENT_CONSUMERS: usize = 64;
@@ -128,6 +134,7 @@ impl<'a> ConsumerSupervisor<'a> {
     pub(super) async fn run(mut self, rescan: &Notify) -> Result<(), wal::Error> {
         let (sender, stop) = (self.sender, self.stop.clone());
         let mut next_round = Instant::now() + RESCAN_INTERVAL;
+        let mut removable = Vec::new();
         let all = lock(&sender.queues).keys().cloned().collect();
         self.start_consumers(all);
         loop {
@@ -151,7 +158,9 @@ impl<'a> ConsumerSupervisor<'a> {
                         next_round = Instant::now() + RESCAN_INTERVAL;
                     }
                     // The instance that this one replaced may have opened a queue while it stopped.
-                    sender.open_leftovers().await?;
+                    if has_leftovers || removable.is_empty() {
+                        sender.open_leftovers().await?;
+                    }
                 }
             }
         }
@@ -259,10 +268,11 @@ impl<'a> ConsumerSupervisor<'a> {
         removed
     }
 
-    /// Removes the empty queues of tenants that have sent nothing for a while, and returns how many
-    /// pairs it closed. Their counts move to the ledger.
-    async fn remove_idle_queues(&mut self) -> usize {
-        let timeout = if self.running.len() > CROWDED_QUEUES {
+    /// The empty queues of tenants that have sent nothing for a while.
+    fn idle_queues(&mut self) -> Vec<Owned> {
+        let timeout = if self.running.len() > NEARLY_FULL_QUEUES {
+            NEARLY_FULL_IDLE_TIMEOUT
+        } else if self.running.len() > CROWDED_QUEUES {
             CROWDED_IDLE_TIMEOUT
         } else {
             IDLE_TIMEOUT
@@ -279,8 +289,22 @@ impl<'a> ConsumerSupervisor<'a> {
                 idle.push(owned.clone());
             }
         }
-        idle.truncate(REMOVALS_PER_ROUND);
+        idle
+    }
+
+    /// Removes the queues that are still idle. Their counts move to the ledger. Returns whether a queue
+    /// has to be opened again.
+    async fn remove_idle_queues(&mut self, mut idle: Vec<Owned>) -> bool {
+        idle.retain(|owned| {
+            self.running.get(owned).is_some_and(|running| {
+                running
+                    .pair
+                    .accepted()
+                    .is_none_or(|items| items == running.last_use.0)
+            })
+        });
         let services = self.sender.ctx.services();
+        let mut has_leftovers = false;
         for owned in &idle {
             let Some(pair) = self.running.remove(owned).map(|running| running.pair) else {
                 continue;
@@ -293,10 +317,14 @@ impl<'a> ConsumerSupervisor<'a> {
             }
             // If data arrived in the meantime, the queue is still there and is opened again.
             lock(&self.sender.queues).remove(owned);
+            has_leftovers |= pair
+                .queues()
+                .iter()
+                .any(|(_, queue)| services.wal().find_queue(queue.name()).is_some());
             self.limits.remove(&owned.1);
             AdaptiveConcurrency::remove_metric(services.metrics(), &self.sender.name(), &owned.1);
         }
-        idle.len()
+        has_leftovers
     }
 }
 
