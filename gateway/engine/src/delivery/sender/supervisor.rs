@@ -154,7 +154,12 @@ impl<'a> ConsumerSupervisor<'a> {
                 () = stop.cancelled() => break,
                 () = sleep_until(next_round) => {
                     let removed = self.remove_delivered_handoffs().await;
-                    if removed + self.remove_idle_queues().await < REMOVALS_PER_ROUND {
+                    if removable.is_empty() {
+                        removable = self.idle_queues();
+                    }
+                    let round = removable.split_off(removable.len().saturating_sub(REMOVALS_PER_ROUND));
+                    let has_leftovers = self.remove_idle_queues(round).await;
+                    if removable.is_empty() && removed < REMOVALS_PER_ROUND {
                         next_round = Instant::now() + RESCAN_INTERVAL;
                     }
                     // The instance that this one replaced may have opened a queue while it stopped.
