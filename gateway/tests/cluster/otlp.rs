@@ -123,6 +123,15 @@ async fn otlp_is_routed_to_owners_and_survives_a_kill() {
         loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stopped).await });
     }
     after_progress(&gauges).await;
+    let mut written = 0.0;
+    for node in &nodes {
+        written += node.metric("corten_wal_written_bytes_total").await;
+    }
+    let sent: u64 = gauges.iter().map(|gauge| gauge.sent().bytes).sum();
+    assert!(
+        written < 0.75 * sent as f64,
+        "shards are not compressed: {written} of {sent} bytes"
+    );
     let before = forwarded(&nodes).await;
     assert!(before.iter().all(|items| *items > 0.0), "{before:?}");
 
