@@ -38,9 +38,17 @@ const TIMEOUTS_MAX: u32 = 24;
 /// Retries double the timeout up to this many times. A proxy with large buffers hides progress.
 const TIMEOUT_DOUBLINGS: u32 = 3;
 
-/// The zstd level of columnar bodies for links below each capacity. A slower link leaves more CPU
-/// time per byte. Faster links get ordinary bodies at the fastest level.
-const COLUMNAR_LEVELS: [(f64, i32); 2] = [(5e5, 15), (4e6, 9)];
+/// The capacities below which bodies are columnar, and their zstd levels. A slower link leaves more
+/// CPU time per byte. Faster links get ordinary bodies at the fastest level.
+const SLOW_CAPACITY: f64 = 5e5;
+const SLOW_LEVEL: i32 = 15;
+const MEDIUM_CAPACITY: f64 = 4e6;
+const MEDIUM_LEVEL: i32 = 9;
+
+/// If compression takes this long while the link has space, the CPU limits the measured capacity.
+/// Ordinary bodies are then sent for a while, which reveals the real one.
+const SLOW_COMPRESSION: Duration = Duration::from_millis(200);
+const CPU_BOUND_PERIOD: Duration = Duration::from_secs(5);
 
 /// How long the configured codec is used after another receiver got a negotiated body. During an
 /// upgrade, one address leads to both kinds of receiver.
@@ -97,6 +105,7 @@ pub struct Uplink {
     receiver: Mutex<ReceiverKind>,
     scheduler: LinkScheduler,
     fallback_until: Mutex<Option<Instant>>,
+    cpu_bound_until: Mutex<Option<Instant>>,
     progress: Arc<UploadProgress>,
 }
 
@@ -115,6 +124,7 @@ impl Uplink {
             timeout,
             receiver: Mutex::new(receiver),
             fallback_until: Mutex::default(),
+            cpu_bound_until: Mutex::default(),
             progress: Arc::default(),
         }
     }
@@ -165,10 +175,17 @@ impl Uplink {
             let columnar = level.and_then(|level| columns::compress(&plain, level));
             columnar.unwrap_or_else(|| codec.compress(&plain))
         };
+        let start = Instant::now();
         let bytes = match offload(length, compress).await {
             Ok(bytes) => bytes,
             Err(error) => interrupted(error).await,
         };
+        if level == Some(MEDIUM_LEVEL)
+            && start.elapsed() > SLOW_COMPRESSION
+            && self.scheduler.is_underused()
+        {
+            *lock(&self.cpu_bound_until) = Some(Instant::now() + CPU_BOUND_PERIOD);
+        }
         request.frame = OtlpFrame {
             codec,
             bytes,
@@ -278,8 +295,10 @@ impl Uplink {
 
     fn columnar_level(&self) -> Option<i32> {
         let capacity = self.scheduler.estimate().capacity;
-        let level = COLUMNAR_LEVELS.iter().find(|(below, _)| capacity < *below);
-        level.map(|(_, level)| *level)
+        if capacity < SLOW_CAPACITY {
+            return Some(SLOW_LEVEL);
+        }
+        (capacity < MEDIUM_CAPACITY && has_expired(&self.cpu_bound_until)).then_some(MEDIUM_LEVEL)
     }
 
     /// Other codecs are chosen to save CPU time, so they are kept.
@@ -291,7 +310,7 @@ impl Uplink {
     pub(super) fn uses_zstd(&self) -> bool {
         self.may_use_zstd()
             && *self.receiver() == ReceiverKind::Corten(ReceiverFeatures { zstd: true })
-            && lock(&self.fallback_until).is_none_or(|until| until <= Instant::now())
+            && has_expired(&self.fallback_until)
     }
 
     pub(super) fn is_corten(&self) -> bool {
@@ -325,6 +344,10 @@ impl Uplink {
     fn receiver(&self) -> MutexGuard<'_, ReceiverKind> {
         lock(&self.receiver)
     }
+}
+
+fn has_expired(until: &Mutex<Option<Instant>>) -> bool {
+    lock(until).is_none_or(|until| until <= Instant::now())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
