@@ -121,6 +121,8 @@ impl LedgerSnapshot {
                 (_, "accepted") => account.accepted += value,
                 (_, "refused") => account.refused += value,
                 (_, "delivered") => account.delivered += value,
+                // A deduplicated retry was counted when it was first accepted.
+                (_, "repeated") => {}
                 // Dead letters did not reach the destination, so they count as dropped.
                 (_, "dropped" | "dead_lettered") => {
                     *account.dropped.entry(label("reason")).or_default() += value
