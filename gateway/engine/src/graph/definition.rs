@@ -198,7 +198,9 @@ pub(super) trait ErasedArguments: Send + Sync {
     /// Creates a placeholder that builds the component later.
     fn late(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance>;
 
-    fn tenant_role(&self) -> TenantRole;
+    fn tenant_role(&self) -> TenantRole {
+        TenantRole::Neutral
+    }
 
     fn as_any(&self) -> &dyn Any;
 }
