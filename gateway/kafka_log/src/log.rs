@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -38,6 +38,7 @@ pub struct KafkaLog {
     pub(crate) topics: Mutex<HashMap<String, Arc<LogTopic>>>,
     /// The components that were reported as not replicated.
     pub(crate) local_components: Mutex<HashSet<String>>,
+    stop: OnceLock<CancellationToken>,
 }
 
 struct RunningReader {
@@ -73,6 +74,7 @@ impl KafkaLog {
             settings,
             topics: Mutex::default(),
             local_components: Mutex::default(),
+            stop: OnceLock::new(),
         }
     }
 
@@ -84,6 +86,7 @@ impl KafkaLog {
 
     /// Reads the topics and reports their health until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        self.stop.get_or_init(|| stop.clone());
         let mut tasks = JoinSet::new();
         tokio::select! {
             () = stop.cancelled() => {}
@@ -91,6 +94,12 @@ impl KafkaLog {
             () = self.supervise(&mut tasks, &stop) => {}
         }
         while tasks.join_next().await.is_some() {}
+    }
+
+    /// Whether a reload has removed or replaced the block. Its readers take some seconds to stop.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.stop.get().is_some_and(CancellationToken::is_cancelled)
+            && !self.ctx.services().listeners().is_shutting_down()
     }
 
     pub(crate) fn topic_of(&self, destination: &str) -> Arc<LogTopic> {

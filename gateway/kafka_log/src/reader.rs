@@ -216,7 +216,7 @@ impl RecordHandler for TopicReader {
     async fn revoked(&self, partitions: Vec<PartitionId>) {
         let services = self.log.ctx.services();
         // After a reload, the topic may have no reader on any node.
-        if self.stop.is_cancelled() && !services.shutdown().is_draining() {
+        if self.stop.is_cancelled() && !services.listeners().is_shutting_down() {
             return;
         }
         let removal = async {

@@ -52,6 +52,9 @@ struct DestinationRecords {
 impl SharedLog for KafkaLog {
     fn store<'a>(&'a self, staged: &'a mut StagedWrites) -> BoxFuture<'a, Result<(), Refusal>> {
         Box::pin(async move {
+            if self.is_removed() {
+                return Ok(());
+            }
             let destinations = self.take_records(staged);
             let mut writes = Vec::new();
             for (destination, records) in &destinations {

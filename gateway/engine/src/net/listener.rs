@@ -226,6 +226,11 @@ impl ListenerRegistry {
         self.shutdown.cancel();
     }
 
+    /// Whether the process has started to shut down.
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutdown.is_cancelled()
+    }
+
     /// Makes sockets close as soon as their servers stop, so that during shutdown clients fail over
     /// instead of waiting.
     pub fn close(&self) {
