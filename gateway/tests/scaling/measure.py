@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import gzip
 import http.client
 import http.server
 import itertools
@@ -62,15 +63,21 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.wfile.write(f"HTTP/1.1 200 OK\r\nContent-Type: {content_type}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
 
     def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
+        body = self.rfile.read(int(self.headers["Content-Length"]))
         self.server.requests += 1
-        self.respond(self.headers["Content-Type"], b'{"errors": false}' if "/_bulk" in self.path else b"")
+        self.respond(self.headers["Content-Type"], bulk_response(body) if "/_bulk" in self.path else b"")
 
     do_PUT = do_POST
 
     def do_GET(self) -> None:
         page, self.server.page = self.server.page, b""
         self.respond("text/plain; version=0.0.4", page)
+
+
+def bulk_response(body: bytes) -> bytes:
+    """Acknowledges each document of an Elasticsearch bulk request."""
+    lines = (gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body).count(b"\n")
+    return b'{"errors":false,"items":[%b]}' % b",".join([b'{"create":{"status":201}}'] * (lines // 2))
 
 
 def wait(condition: Callable[[], bool], what: str) -> None:
