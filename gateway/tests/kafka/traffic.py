@@ -97,11 +97,11 @@ class Backend(http.server.ThreadingHTTPServer):
             for found in ITEM.finditer(body):
                 kind, key, number = found[1].decode(), int(found[2]), int(found[3])
                 if sent_as != tenant(kind):
-                    self.errors.append(f"{found[0]} has the tenant {sent_as}")
+                    self.errors.append(f"{found[0]!r} has the tenant {sent_as}")
                 if kind in ORDERED and number > 0 and (key, number - 1) not in self.arrivals[kind]:
-                    self.errors.append(f"{found[0]} overtook its predecessor")
+                    self.errors.append(f"{found[0]!r} overtook its predecessor")
                 if kind == "profiles" and body != profile(number):
-                    self.errors.append(f"{found[0]} is corrupt")
+                    self.errors.append(f"{found[0]!r} is corrupt")
                 self.arrivals[kind][key, number] += 1
 
     def stored(self, kind: str) -> int:
