@@ -51,6 +51,10 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// After a stall of this length, the other members may have taken over this node's series.
 const STALL_MIN: Duration = Duration::from_secs(4);
 
+/// When a stall ends, waiting requests can be accepted before this task runs. Handovers this many
+/// milliseconds earlier ensure that one closely precedes each of them.
+const RESUME_DELAYS: [u64; 5] = [2000, 800, 300, 100, 30];
+
 /// The task that performs this node's handovers.
 pub(super) struct Handovers {
     pub(super) cluster: Arc<Cluster>,
@@ -140,10 +144,15 @@ impl Handovers {
                 .iter()
                 .all(|peer| peer.agrees_on(current.fingerprint()));
             if has_resumed || was_excluded && !is_excluded && pending.is_none() {
-                // Overdue scrapes may have run before this task.
-                let time = unix_milliseconds(SystemTime::now() - LEASE_INTERVAL);
-                self.schedule
-                    .send_modify(|schedule| schedule.handovers.push(time));
+                let now = unix_milliseconds(SystemTime::now());
+                self.schedule.send_modify(|schedule| {
+                    if has_resumed {
+                        for delay in RESUME_DELAYS {
+                            schedule.handovers.push(now.saturating_sub(delay));
+                        }
+                    }
+                    schedule.handovers.push(now);
+                });
                 is_outdated = true;
             }
             was_excluded = is_excluded && pending.is_none();
