@@ -14,11 +14,17 @@ use crate::clock;
 /// How long after its last new data a file is still polled at the highest frequency.
 const ACTIVE_PERIOD: Duration = Duration::from_secs(10);
 
+/// The most lines that are processed at once. One read can return over 100,000 short lines, and each
+/// then takes about a kilobyte.
+const LINES_AT_ONCE: usize = 4096;
+
 /// A tailed file and its buffered lines.
 pub(super) struct TailedFile<L> {
     pub(super) key: TailerKey,
     /// `None` while a blocking read is in progress.
     log: Option<Tailer<HostFileSystem>>,
+    /// Lines that the tailer has returned and `lines` has not received yet.
+    unprocessed: std::vec::IntoIter<TailedLine>,
     lines: L,
     news: Instant,
     /// Whether the last poll found work to do.
@@ -30,6 +36,7 @@ impl<L: LineForwarder> TailedFile<L> {
         Self {
             key,
             log: Some(log),
+            unprocessed: Vec::new().into_iter(),
             lines,
             news: Instant::now(),
             is_due: false,
@@ -85,7 +92,10 @@ impl<L: LineForwarder> TailedFile<L> {
 
     async fn read_all(&mut self, work: &TailContext) {
         loop {
-            let lines = self.read(work).await;
+            if self.unprocessed.as_slice().is_empty() {
+                self.unprocessed = self.read(work).await.into_iter();
+            }
+            let lines: Vec<_> = self.unprocessed.by_ref().take(LINES_AT_ONCE).collect();
             if lines.is_empty() {
                 return;
             }
@@ -122,7 +132,8 @@ impl<L: LineForwarder> TailedFile<L> {
     /// Saves positions that no line carries: the start of a new file, the end of skipped content,
     /// and the offsets of rotated files.
     pub(super) fn save_position(&mut self, places: &FilePositions) {
-        let Some(log) = self.log.as_mut().filter(|_| self.lines.is_empty()) else {
+        let is_forwarded = self.lines.is_empty() && self.unprocessed.as_slice().is_empty();
+        let Some(log) = self.log.as_mut().filter(|_| is_forwarded) else {
             return;
         };
         if let Some(place) = log.place() {
