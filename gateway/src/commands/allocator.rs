@@ -4,13 +4,9 @@
 //! mimalloc keeps freed memory for at least a second. That saves page faults under ordinary load, but
 //! a burst of large requests leaves behind more than the whole budget.
 
-use std::{
-    fs::File,
-    hint::black_box,
-    os::unix::fs::FileExt,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs::File, hint::black_box, os::unix::fs::FileExt, thread, time::Duration};
+
+use tokio::time::Instant;
 
 /// Smaller budgets count as this much, because fixed costs dominate the memory of such a process.
 const BUDGET_MIN: u64 = 64 << 20;
