@@ -64,16 +64,13 @@ impl IncomingCall {
 
     /// Takes the body of a streaming call, whose client may pause between messages.
     pub(super) fn take_body(&mut self) -> CallBody {
-        CallBody(self.body.0.take(), self.body.1.take())
+        CallBody(self.body.0.take())
     }
 }
 
 /// The streaming body of a call. Reading it releases flow-control capacity.
 #[derive(Debug)]
-pub struct CallBody(
-    Option<RecvStream>,
-    Option<std::sync::Mutex<tonic::body::Body>>,
-);
+pub struct CallBody(Option<RecvStream>);
 
 impl Body for CallBody {
     type Data = Bytes;
@@ -84,11 +81,6 @@ impl Body for CallBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         let Some(stream) = &mut self.0 else {
-            if let Some(body) = self.1.as_mut().and_then(|body| body.get_mut().ok()) {
-                return Pin::new(body)
-                    .poll_frame(context)
-                    .map_err(|_| Reason::CANCEL.into());
-            }
             return Poll::Ready(None);
         };
         let data = ready!(stream.poll_data(context)).transpose()?;
@@ -233,11 +225,7 @@ impl<'a> GrpcConnection<'a> {
         builder
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(if compared_server().is_some() {
-                16 << 10
-            } else {
-                limits.frame_size.max(FRAME_MAX)
-            })
+            .max_frame_size(limits.frame_size.max(FRAME_MAX))
             .max_header_list_size(HEADER_LIST_SIZE)
             .max_concurrent_streams(limits.concurrent_streams)
             .max_pending_accept_reset_streams(PENDING_RESETS);
@@ -289,7 +277,7 @@ impl Future for GrpcConnection<'_> {
             let (head, body) = request.into_parts();
             let mut call = IncomingCall {
                 head,
-                body: CallBody(Some(body), None),
+                body: CallBody(Some(body)),
                 client: this.client,
                 connection: this.activity.clone(),
             };
@@ -310,43 +298,4 @@ impl Future for GrpcConnection<'_> {
         let _ = connection.poll_closed(context);
         Poll::Ready(Ok(()))
     }
-}
-
-/// The server that a benchmark selected: `tonic` or `h2`. Both then use 16 KiB frames.
-pub(super) fn compared_server() -> Option<String> {
-    std::env::var("CORTEN_COMPARE_GRPC_SERVER").ok()
-}
-
-/// Serves the same methods on tonic's server, for a benchmark. It has no TLS and no limits.
-pub(super) async fn serve_with_tonic(
-    listener: super::listener::Listener,
-    service: Arc<impl GrpcMethodService>,
-    stop: tokio_util::sync::CancellationToken,
-) {
-    let connection = Arc::new(ConnectionActivity::new());
-    let service = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
-        let (service, (head, body)) = (service.clone(), request.into_parts());
-        let mut call = IncomingCall {
-            head,
-            client: None,
-            body: CallBody(None, Some(body.into())),
-            connection: connection.clone(),
-        };
-        async move { Ok::<_, std::convert::Infallible>(service.respond(&mut call).await) }
-    });
-    let incoming = futures::stream::unfold(listener, |listener| async {
-        Some((listener.accept().await, listener))
-    });
-    let server = tonic::transport::Server::builder()
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW);
-    let _ = server
-        .serve_with_incoming_shutdown(service, incoming, stop.cancelled_owned())
-        .await;
-}
-
-impl tonic::transport::server::Connected for super::listener::AcceptedStream {
-    type ConnectInfo = ();
-
-    fn connect_info(&self) {}
 }

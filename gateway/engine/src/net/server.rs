@@ -228,18 +228,11 @@ impl ServerConfig {
         service: impl grpc_server::GrpcMethodService,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + Send + 'static {
-        if grpc_server::compared_server().as_deref() == Some("tonic") {
-            return futures::FutureExt::boxed(grpc_server::serve_with_tonic(
-                listener,
-                Arc::new(service),
-                stop,
-            ));
-        }
         let served = RequestService::Grpc {
             service: Arc::new(service),
             whole_frames: Arc::new(Semaphore::new(WHOLE_CONNECTIONS)),
         };
-        futures::FutureExt::boxed(self.serve_any(listener, served, stop))
+        self.serve_any(listener, served, stop)
     }
 
     #[boxed]
