@@ -372,3 +372,26 @@ fn collector_scraper_options() {
         check(Format::Otelcol, &source, cause);
     }
 }
+
+#[test]
+fn kubernetes_detectors_default_to_the_service_account() {
+    for (settings, expected) in [
+        ("detectors: [k8s_api, kubeadm]", 2),
+        (
+            "detectors: [k8snode], k8snode: {node_from_env_var: NODE}",
+            1,
+        ),
+        ("detectors: [k8s_api], k8s_api: {auth_type: kubeConfig}", 0),
+        ("detectors: [env]", 0),
+    ] {
+        let source = format!(
+            "receivers: {{otlp: {{protocols: {{grpc: {{}}}}}}}}\n\
+             processors: {{resourcedetection: {{{settings}}}}}\n\
+             exporters: {{debug: {{}}}}\n\
+             service: {{pipelines: {{logs: {{receivers: [otlp], processors: [resourcedetection], exporters: [debug]}}}}}}\n"
+        );
+        let conversion = convert(Format::Otelcol, &source, &[], |_| true);
+        let text = conversion.accepted(false).unwrap();
+        assert_eq!(text.matches("serviceAccount").count(), expected, "{text}");
+    }
+}

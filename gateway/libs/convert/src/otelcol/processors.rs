@@ -429,6 +429,7 @@ const RESOURCEDETECTION: &[FieldMapping] = &[
     same("lambda"),
     same("openshift"),
     same("system"),
+    custom("detectors", kubernetes_credentials),
 ];
 
 /// Converts the detector list. Two detectors have different names in the result.
@@ -446,4 +447,36 @@ fn detectors(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBo
             name => converter.variables.expression(name),
         });
     body.set("detectors", crate::body::list(&names.collect::<Vec<_>>()));
+}
+
+/// The Collector's Kubernetes detectors use the service account by default, and Alloy's use no
+/// credentials.
+fn kubernetes_credentials(_: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
+    let detectors = processor
+        .get("detectors")
+        .map(YamlNode::elements)
+        .unwrap_or_default();
+    for (block, keys) in [
+        ("kubernetes_node", &["k8s_api", "k8snode"][..]),
+        ("kubeadm", &["kubeadm"][..]),
+    ] {
+        let is_used = detectors
+            .iter()
+            .filter_map(YamlNode::text)
+            .any(|name| keys.contains(&name));
+        let has_auth = keys
+            .iter()
+            .filter_map(|key| processor.get(key))
+            .any(|settings| settings.get("auth_type").is_some());
+        if !is_used || has_auth {
+            continue;
+        }
+        let mut auth = BlockBody::default();
+        auth.set("auth_type", quote("serviceAccount"));
+        if body.ids().any(|id| id == block) {
+            body.in_block(block, auth);
+        } else {
+            body.block(block, auth);
+        }
+    }
 }
