@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     /// Shared modules that are not components.
-    const SHARED: &[&str] = &["lib", "mod"];
+    const SHARED: &[&str] = &["job", "lib", "mod"];
 
     /// Component directories and their name prefixes.
     const FOLDERS: [(&str, &str); 9] = [

@@ -338,10 +338,10 @@ fn report_has_one_line_per_component() {
     let text = "\
 loki.source.file \"a\" {
 	targets    = []
-	forward_to = [loki.process.b.receiver]
+	forward_to = [loki.relabel.b.receiver]
 }
 
-loki.process \"b\" {
+loki.relabel \"b\" {
 	forward_to = []
 }
 
@@ -362,8 +362,8 @@ discovery.azure \"e\" { }
         .map(ToString::to_string)
         .collect();
     let expected = [
-        "t.alloy:1: loki.source.file.a: better than Alloy: read positions",
-        "t.alloy:6: loki.process.b: same as Alloy",
+        "t.alloy:1: loki.source.file.a: different from Alloy: files are identified",
+        "t.alloy:6: loki.relabel.b: same as Alloy",
         "t.alloy:11: prometheus.scrape.d: different from Alloy: unknown attribute",
         "t.alloy:18: discovery.azure.e: missing in Corten: serve the targets",
     ];
