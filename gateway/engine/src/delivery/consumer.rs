@@ -106,7 +106,7 @@ impl QueueConsumer {
                 }
                 DispatchEnd::Failed(failure) => {
                     if state.failing().0 == 0 {
-                        prober = BackendProber::default();
+                        prober.restart(health.state().has_poison);
                     }
                     let backoff = self.handle_failure(&mut state, &failure).await;
                     let records = Some(self.queue.pending_records());

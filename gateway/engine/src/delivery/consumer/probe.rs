@@ -94,6 +94,15 @@ impl BackendProber {
         failures >= FAILURES_MIN && (failure.fault.is_some() || failing_for >= FAILING_MIN)
     }
 
+    /// Starts a new run of failures. Each of a series of poison requests needs a successful probe,
+    /// so while the queue `has_poison`, the items that have failed as probes are not tried again.
+    pub(super) fn restart(&mut self, has_poison: bool) {
+        let previous = std::mem::take(self);
+        if has_poison {
+            self.tried = previous.tried;
+        }
+    }
+
     pub(super) fn is_due(&self, state: &RetryState) -> bool {
         let interval = (state.failing().1 / 4).clamp(INTERVAL_MIN, INTERVAL_MAX);
         self.last.is_none_or(|last| last.elapsed() >= interval)

@@ -86,6 +86,36 @@ fn metric_backlog_is_stored_in_order() {
     });
 }
 
+/// Queues 12 poison requests of one series, and then five series with one poison sample each.
+async fn submit_poison_in_every_series(gateway: &mut SimulatedGateway) {
+    for _ in 0..12 {
+        gateway.submit(0, [9], |_| true).await;
+    }
+    for batch in 0..12 {
+        gateway.submit(0, 0..5, |series| series == batch).await;
+    }
+}
+
+#[test]
+fn samples_pass_a_run_of_poison_whatever_the_backoff_jitter() {
+    clock::run(async {
+        // The jitter depends on the simulated time, so it differs in each round.
+        for round in 0..10 {
+            let on_poison = FailureMode::Status(503);
+            let behaviour = BackendBehaviour { on_poison, ..MIMIR };
+            let (mut gateway, _) = start(BackendProtocol::RemoteWrite, behaviour, false);
+            submit_poison_in_every_series(&mut gateway).await;
+            let started = tokio::time::Instant::now();
+            let has_all = gateway
+                .wait(3 * MINUTE / 2, |gateway| gateway.missing(0).is_empty())
+                .await;
+            eprintln!("round {round} took {:?}", started.elapsed());
+            assert!(has_all, "{:?}", gateway.missing(0));
+            gateway.stop().await;
+        }
+    });
+}
+
 #[test]
 fn poison_requests_block_nothing_else() {
     clock::run(async {
@@ -93,12 +123,7 @@ fn poison_requests_block_nothing_else() {
             for (number, on_poison) in AMBIGUOUS.into_iter().enumerate() {
                 let behaviour = BackendBehaviour { on_poison, ..MIMIR };
                 let (mut gateway, _) = start(protocol, behaviour, number % 2 == 0);
-                for _ in 0..12 {
-                    gateway.submit(0, [9], |_| true).await;
-                }
-                for batch in 0..12 {
-                    gateway.submit(0, 0..5, |series| series == batch).await;
-                }
+                submit_poison_in_every_series(&mut gateway).await;
                 let context = format!("{protocol:?} {on_poison:?}");
                 let has_all = gateway
                     .wait(2 * MINUTE, |gateway| gateway.missing(0).is_empty())
