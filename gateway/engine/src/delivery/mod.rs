@@ -58,4 +58,4 @@ pub use sender::QueueSender;
 pub use settings::{
     CatchUp, DeliverySettings, OnFull, QueueBudget, QueueSettings, QueueSize, RetryPolicy,
 };
-pub use uplink::{Uplink, UplinkEncoding, UplinkResponse, UplinkSettings};
+pub use uplink::{Uplink, UplinkEncoding, UplinkPermit, UplinkResponse, UplinkSettings};

@@ -1,4 +1,4 @@
-//! The link from an OTLP exporter to its receiver, which all queues of the exporter share.
+//! The link from an exporter to its receiver, which all queues of the exporter share.
 //!
 //! If the receiver is another Corten, requests are merged, compressed with zstd, given an ID for
 //! deduplication, and scheduled by priority. Requests to other receivers bypass all of that, unless
@@ -93,6 +93,24 @@ pub struct UplinkResponse {
     pub verdict: DeliveryVerdict,
     /// The features in the response's headers.
     pub features: Option<ReceiverFeatures>,
+}
+
+/// Allows one request on an [`Uplink`] until it is dropped.
+pub struct UplinkPermit<'a> {
+    turn: Option<LinkTurn<'a>>,
+    plain_bytes: u64,
+}
+
+impl UplinkPermit<'_> {
+    /// Updates the link's estimate with the result of the request.
+    pub fn finish(self, verdict: &DeliveryVerdict) {
+        let Some(turn) = self.turn else { return };
+        if verdict.has_response() {
+            turn.completed(self.plain_bytes);
+        } else if matches!(verdict, DeliveryVerdict::Unanswered { .. }) {
+            turn.timed_out();
+        }
+    }
 }
 
 /// The link to one destination.
@@ -205,7 +223,7 @@ impl Uplink {
         let bytes = (preceding + request.frame.bytes.len()) as u64;
         let turn = if self.is_scheduled() {
             self.scheduler
-                .wait_for_turn(self.rank(request), bytes)
+                .wait_for_turn(self.rank(request.signal, &request.tenant), bytes)
                 .await
         } else if self.may_be_corten() {
             self.scheduler.start(bytes)
@@ -221,6 +239,21 @@ impl Uplink {
             turn.completed(preceding as u64 + request.frame.plain_length);
         }
         Some(self.negotiate(encoding, response))
+    }
+
+    /// Waits until a body of `bytes` may be sent, for an exporter that enforces its own timeout.
+    /// Without a bandwidth limit or priorities, it returns at once.
+    pub async fn acquire(&self, request: &ExportRequest, bytes: usize) -> UplinkPermit<'_> {
+        let turn = if self.is_scheduled() {
+            let rank = self.rank(request.signal, &request.tenant);
+            Some(self.scheduler.wait_for_turn(rank, bytes as u64).await)
+        } else {
+            None
+        };
+        UplinkPermit {
+            turn,
+            plain_bytes: request.frame.plain_length,
+        }
     }
 
     /// Runs an exchange. With a Corten receiver, the timeout counts from the last progress.
@@ -282,14 +315,15 @@ impl Uplink {
         DeliveryVerdict::retry(RetryCause::Busy, None, message)
     }
 
-    fn rank(&self, request: &ExportRequest) -> usize {
+    /// The priority of a queue. Lower ranks go first.
+    pub(super) fn rank(&self, signal: Signal, tenant: &Tenant) -> usize {
         let signals = self
             .settings
             .priorities
             .as_deref()
             .unwrap_or(&DEFAULT_PRIORITIES);
-        let rank = signals.iter().position(|signal| *signal == request.signal);
-        let is_ordinary = !self.settings.priority_tenants.contains(&request.tenant);
+        let rank = signals.iter().position(|listed| *listed == signal);
+        let is_ordinary = !self.settings.priority_tenants.contains(tenant);
         rank.unwrap_or(signals.len()) + usize::from(is_ordinary) * (signals.len() + 1)
     }
 

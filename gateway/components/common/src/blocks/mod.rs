@@ -2,6 +2,7 @@
 
 pub mod http_client;
 pub mod http_server;
+pub mod link;
 pub mod polled_url;
 pub mod push_endpoint;
 pub mod rule;

@@ -16,6 +16,7 @@ use md5::{Digest, Md5};
 
 use super::{
     http_client::{HttpClient, HttpClientArguments, RequestError},
+    link::LinkLimits,
     user,
 };
 use crate::ArgumentError;
@@ -52,6 +53,9 @@ pub struct PushEndpoint {
     /// Whether to retry after an HTTP 429 response. If `false`, the data is dropped and counted.
     #[attr(default = true)]
     pub retry_on_http_429: bool,
+    /// Bandwidth limit and priorities for a slow or metered network link.
+    #[block(default)]
+    pub link: LinkLimits,
 }
 
 /// Maximum response size. Responses contain only a short error message.

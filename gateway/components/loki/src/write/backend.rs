@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use common::blocks::push_endpoint::PushClient;
 use engine::{
     batch::Tenant,
-    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture, classify},
+    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture, Uplink, classify},
     graph::ComponentError,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -17,6 +17,7 @@ use super::{arguments::EndpointBlock, metrics::WriteMetrics};
 /// A Loki endpoint.
 pub(super) struct LokiBackend {
     pusher: PushClient,
+    uplink: Uplink,
     retries_429: bool,
     timeout: Duration,
     metrics: WriteMetrics,
@@ -33,6 +34,7 @@ impl LokiBackend {
     ) -> Result<Self, ComponentError> {
         Ok(Self {
             pusher: PushClient::new(&endpoint.push)?,
+            uplink: endpoint.push.link.uplink(),
             retries_429: endpoint.push.retry_on_http_429,
             timeout: endpoint.push.remote_timeout,
             metrics,
@@ -57,6 +59,7 @@ impl LokiBackend {
             }
         };
         let body = request.frame.bytes.clone();
+        let permit = self.uplink.acquire(&request, bytes).await;
         let started = Instant::now();
         let content = (content, request.attempt);
         let answer = self.pusher.post(url, content, tenant, body).await;
@@ -74,6 +77,7 @@ impl LokiBackend {
             ),
             Err(verdict) => verdict,
         };
+        permit.finish(&verdict);
         match &verdict {
             DeliveryVerdict::Delivered => {
                 let age = SystemTime::now().duration_since(request.accepted_at);
@@ -99,6 +103,10 @@ impl Destination for LokiBackend {
 
     fn timeout(&self) -> Option<Duration> {
         Some(self.timeout)
+    }
+
+    fn uplink(&self) -> Option<&Uplink> {
+        Some(&self.uplink)
     }
 
     fn ready(&self) -> Result<(), ComponentError> {

@@ -6,6 +6,7 @@ use common::{
     ArgumentError, ArgumentWarning,
     blocks::{
         http_client::{HttpClientArguments, url},
+        link::LinkLimits,
         push_endpoint,
         rule::RuleBlock,
         user,
@@ -74,6 +75,9 @@ pub struct EndpointBlock {
     /// Whether native histograms are sent.
     #[attr(default = false)]
     pub(super) send_native_histograms: bool,
+    /// Bandwidth limit and priorities for a slow or metered network link.
+    #[block(default)]
+    pub(super) link: LinkLimits,
     /// Settings for metric metadata.
     #[block(default)]
     pub(super) metadata_config: MetadataConfig,

@@ -15,7 +15,7 @@ use engine::{
     batch::{Codec, CodecError, OtlpFrame, Tenant, offload},
     boxed,
     delivery::{
-        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture,
+        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
         classify::{
             exemplars::newest_samples,
             rejections::ValidItemsOutcome,
@@ -51,6 +51,7 @@ const VERSION: HeaderName = HeaderName::from_static("x-prometheus-remote-write-v
 /// A remote write endpoint.
 pub(super) struct RemoteWriteBackend {
     client: HttpClient,
+    uplink: Uplink,
     url: Uri,
     /// Why the URL is invalid, if it is.
     lacks_url: Option<String>,
@@ -108,6 +109,7 @@ impl RemoteWriteBackend {
         let url = endpoint.uri();
         Ok(Self {
             client: HttpClient::new(&client)?,
+            uplink: endpoint.link.uplink(),
             lacks_url: url.as_ref().err().map(|why| format!("url {why}")),
             url: url.unwrap_or_default(),
             headers,
@@ -223,6 +225,8 @@ impl RemoteWriteBackend {
         if made.written == Written::default() {
             return ResponseClass::Known(DeliveryVerdict::Delivered);
         }
+        // Signatures and tokens could expire during this wait, so they come after it.
+        let permit = self.uplink.acquire(request, made.body.len()).await;
         let private = match self.private_headers(&request.tenant, &made.body).await {
             Ok(headers) => headers,
             Err(error) => {
@@ -236,14 +240,18 @@ impl RemoteWriteBackend {
         let answered = timeout(self.limit, posted).await;
         self.meters.seconds.observe(started.elapsed().as_secs_f64());
         self.meters.shards.dec();
-        match answered {
+        let class = match answered {
             Ok(Ok(answer)) => answer.classify(),
             Ok(Err(error)) => ResponseClass::Known(no_response(&self.client, error).await),
             Err(_) => ResponseClass::Known(DeliveryVerdict::unanswered(format!(
                 "{} did not respond within {:?}",
                 self.url, self.limit
             ))),
+        };
+        if let ResponseClass::Known(verdict) = &class {
+            permit.finish(verdict);
         }
+        class
     }
 
     async fn post(
@@ -363,6 +371,10 @@ impl Destination for RemoteWriteBackend {
 
     fn timeout(&self) -> Option<Duration> {
         Some(self.limit)
+    }
+
+    fn uplink(&self) -> Option<&Uplink> {
+        Some(&self.uplink)
     }
 
     fn ready(&self) -> Result<(), ComponentError> {

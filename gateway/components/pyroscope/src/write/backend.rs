@@ -5,7 +5,9 @@ use std::time::SystemTime;
 use common::blocks::push_endpoint::{PushClient, PushEndpoint};
 use engine::{
     batch::{RequestMetadata, Tenant},
-    delivery::{DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, classify},
+    delivery::{
+        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink, classify,
+    },
     graph::ComponentError,
     net::{body::media_type, tenant::TENANT_HEADER},
 };
@@ -37,6 +39,7 @@ pub(super) fn ingest(name: &str, query: &str, content_type: &str) -> RequestMeta
 /// A Pyroscope.
 pub(super) struct PyroscopeBackend {
     pusher: PushClient,
+    uplink: Uplink,
     /// Whether the configuration sets the tenant header.
     names_tenant: bool,
     retries_429: bool,
@@ -56,6 +59,7 @@ impl PyroscopeBackend {
         let is_tenant = |name: &String| name.eq_ignore_ascii_case(TENANT_HEADER.as_str());
         Ok(Self {
             pusher: PushClient::new(endpoint)?,
+            uplink: endpoint.link.uplink(),
             names_tenant: headers.chain(private).any(is_tenant),
             retries_429: endpoint.retry_on_http_429,
             metrics,
@@ -86,6 +90,10 @@ impl PyroscopeBackend {
         {
             content.insert(header::CONTENT_TYPE, value);
         }
+        let permit = self
+            .uplink
+            .acquire(&request, request.frame.bytes.len())
+            .await;
         let tenant = if self.names_tenant {
             Tenant::default()
         } else {
@@ -107,6 +115,7 @@ impl PyroscopeBackend {
             ),
             Err(verdict) => verdict,
         };
+        permit.finish(&verdict);
         match &verdict {
             DeliveryVerdict::Delivered => {
                 let age = SystemTime::now().duration_since(request.accepted_at);
@@ -128,6 +137,10 @@ impl PyroscopeBackend {
 impl Destination for PyroscopeBackend {
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
+    }
+
+    fn uplink(&self) -> Option<&Uplink> {
+        Some(&self.uplink)
     }
 
     fn ready(&self) -> Result<(), ComponentError> {

@@ -117,6 +117,25 @@ async fn timeout_counts_from_the_last_progress_only_for_a_corten() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn permits_follow_the_bandwidth_limit_and_priority_tenants() {
+    let settings = UplinkSettings {
+        bytes_per_second: NonZeroU64::new(1000),
+        priority_tenants: vec![Tenant::new("alerts").unwrap()],
+        ..UplinkSettings::default()
+    };
+    for (settings, expected) in [(settings, [0, 4, 2]), (UplinkSettings::default(), [0; 3])] {
+        let uplink = &Uplink::new(settings, Codec::Snappy, Duration::from_secs(1));
+        let start = Instant::now();
+        let requests = ["a", "a", "alerts"].map(|tenant| async move {
+            let permit = uplink.acquire(&request(Signal::Logs, tenant), 2000).await;
+            permit.finish(&DeliveryVerdict::Delivered);
+            start.elapsed().as_secs()
+        });
+        assert_eq!(futures::future::join_all(requests).await, expected);
+    }
+}
+
 #[test]
 fn priority_tenants_precede_signals() {
     let mut uplink = uplink(true, Codec::Gzip);
@@ -127,6 +146,6 @@ fn priority_tenants_precede_signals() {
         (Signal::Traces, "a"),
         (Signal::Logs, "a"),
     ];
-    let ranks = order.map(|(signal, tenant)| uplink.rank(&request(signal, tenant)));
+    let ranks = order.map(|(signal, tenant)| uplink.rank(signal, &Tenant::new(tenant).unwrap()));
     assert!(ranks.is_sorted_by(|one, next| one < next), "{ranks:?}");
 }
