@@ -39,11 +39,16 @@ const TIMEOUTS_MAX: u32 = 24;
 const TIMEOUT_DOUBLINGS: u32 = 3;
 
 /// The capacities below which bodies are columnar, and their zstd levels. A slower link leaves more
-/// CPU time per byte. Faster links get ordinary bodies at the fastest level.
+/// CPU time per byte. Ordinary bodies use the fastest level.
 const SLOW_CAPACITY: f64 = 5e5;
 const SLOW_LEVEL: i32 = 15;
 const MEDIUM_CAPACITY: f64 = 4e6;
 const MEDIUM_LEVEL: i32 = 9;
+
+/// On faster links, the uncompressed bytes per second that are columnar, and the length of a burst.
+/// Ordinary traffic then saves bandwidth, and a backlog is not limited by the CPU.
+const FAST_COLUMNAR_RATE: f64 = 5e6;
+const FAST_COLUMNAR_BURST: Duration = Duration::from_secs(2);
 
 /// If compression takes this long while the link has space, the CPU limits the measured capacity.
 /// Ordinary bodies are then sent for a while, which reveals the real one.
@@ -124,6 +129,8 @@ pub struct Uplink {
     scheduler: LinkScheduler,
     fallback_until: Mutex<Option<Instant>>,
     cpu_bound_until: Mutex<Option<Instant>>,
+    /// When the columnar bodies on a fast link are within their rate again.
+    columnar_until: Mutex<Instant>,
     progress: Arc<UploadProgress>,
 }
 
@@ -143,6 +150,7 @@ impl Uplink {
             receiver: Mutex::new(receiver),
             fallback_until: Mutex::default(),
             cpu_bound_until: Mutex::default(),
+            columnar_until: Mutex::new(Instant::now()),
             progress: Arc::default(),
         }
     }
@@ -183,7 +191,7 @@ impl Uplink {
             (
                 UplinkEncoding::Negotiated,
                 Codec::Zstd,
-                self.columnar_level(),
+                self.columnar_level(length),
             )
         } else {
             (UplinkEncoding::Configured, self.codec, None)
@@ -327,12 +335,21 @@ impl Uplink {
         rank.unwrap_or(signals.len()) + usize::from(is_ordinary) * (signals.len() + 1)
     }
 
-    fn columnar_level(&self) -> Option<i32> {
+    /// The zstd level for a body of this length, if it should be columnar.
+    fn columnar_level(&self, length: usize) -> Option<i32> {
         let capacity = self.scheduler.estimate().capacity;
         if capacity < SLOW_CAPACITY {
             return Some(SLOW_LEVEL);
         }
-        (capacity < MEDIUM_CAPACITY && has_expired(&self.cpu_bound_until)).then_some(MEDIUM_LEVEL)
+        if capacity < MEDIUM_CAPACITY && has_expired(&self.cpu_bound_until) {
+            return Some(MEDIUM_LEVEL);
+        }
+        let (mut until, now) = (lock(&self.columnar_until), Instant::now());
+        if *until >= now + FAST_COLUMNAR_BURST {
+            return None;
+        }
+        *until = now.max(*until) + Duration::from_secs_f64(length as f64 / FAST_COLUMNAR_RATE);
+        Some(MEDIUM_LEVEL)
     }
 
     /// Other codecs are chosen to save CPU time, so they are kept.

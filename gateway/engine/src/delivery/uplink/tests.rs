@@ -136,6 +136,20 @@ async fn permits_follow_the_bandwidth_limit_and_priority_tenants() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn fast_link_gets_columnar_bodies_up_to_a_rate() {
+    let uplink = uplink(true, Codec::Gzip);
+    uplink.scheduler.start(1 << 20).completed(8 << 20);
+    let columnar_bodies = || {
+        (0..100)
+            .filter_map(|_| uplink.columnar_level(1_250_000))
+            .count()
+    };
+    assert_eq!(columnar_bodies(), 8);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(columnar_bodies(), 4);
+}
+
 #[test]
 fn priority_tenants_precede_signals() {
     let mut uplink = uplink(true, Codec::Gzip);
