@@ -1,12 +1,19 @@
 //! Limits the requests in flight to a destination without letting one queue block the others.
 
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Once, PoisonError},
+};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
 /// Queues that can each have one request in flight while slow ones hold all shared permits. It
 /// bounds the memory of request bodies when thousands of tenants retry at once.
 const RESERVED_PERMITS: usize = 64;
+
+/// Further reserved permits for each priority on an uplink. Without them, the log backlogs of many
+/// tenants would hold all permits, and metrics would not reach the uplink's scheduler.
+const RANK_PERMITS: usize = 4;
 
 /// A request that must be decompressed to more than this size needs an additional permit. Its records
 /// can be tiny, so nothing else limits how many are queued.
@@ -20,6 +27,7 @@ const LARGE_PERMITS: usize = 4;
 pub(crate) struct DestinationPermits {
     shared: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
+    by_rank: Mutex<BTreeMap<usize, Arc<Semaphore>>>,
     large: Semaphore,
     extended: Once,
 }
@@ -64,9 +72,22 @@ impl DestinationPermits {
         Arc::new(Self {
             shared: Arc::new(Semaphore::new(requests.max(1))),
             reserved: Arc::new(Semaphore::new(RESERVED_PERMITS)),
+            by_rank: Mutex::default(),
             large: Semaphore::new(LARGE_PERMITS),
             extended: Once::new(),
         })
+    }
+
+    async fn acquire_for_rank(&self, rank: Option<usize>) -> Option<OwnedSemaphorePermit> {
+        let rank = rank?;
+        let permits = self
+            .by_rank
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(rank)
+            .or_insert_with(|| Arc::new(Semaphore::new(RANK_PERMITS)))
+            .clone();
+        permits.acquire_owned().await.ok()
     }
 
     pub(crate) fn for_queue(self: &Arc<Self>) -> QueuePermits {
@@ -103,11 +124,12 @@ impl QueuePermits {
     /// Waits for a shared permit, or for a reserved one if the queue holds none. Each queue has one
     /// waiter and the semaphores are FIFO, so queues take turns.
     pub(crate) async fn acquire(&self) -> RequestPermit {
-        self.acquire_weighted(1).await
+        self.acquire_weighted(1, None).await
     }
 
     /// Like [`QueuePermits::acquire`], but a turn lasts for up to `weight` consecutive requests.
-    pub(crate) async fn acquire_weighted(&self, weight: u32) -> RequestPermit {
+    /// `rank` is the queue's priority, if an uplink schedules its requests.
+    pub(crate) async fn acquire_weighted(&self, weight: u32, rank: Option<usize>) -> RequestPermit {
         let DestinationPermits {
             shared, reserved, ..
         } = &*self.destination;
@@ -116,7 +138,11 @@ impl QueuePermits {
             if first.is_none() {
                 first = self.first.clone().acquire_owned().await.ok();
             }
-            reserved.clone().acquire_owned().await
+            tokio::select! {
+                biased;
+                permit = reserved.clone().acquire_owned() => permit,
+                Some(permit) = self.destination.acquire_for_rank(rank) => Ok(permit),
+            }
         };
         let reused = async {
             let (sender, receiver) = oneshot::channel();
@@ -170,11 +196,28 @@ mod tests {
     }
 
     #[test]
+    fn many_queues_of_low_priority_leave_permits_for_a_higher_one() {
+        let destination = DestinationPermits::new(10);
+        let acquire = |rank| {
+            let queue = destination.for_queue();
+            queue.acquire_weighted(1, Some(rank)).now_or_never()
+        };
+        let held: Vec<_> = (0..1000).filter_map(|_| acquire(2)).collect();
+        assert_eq!(held.len(), 10 + RESERVED_PERMITS + RANK_PERMITS);
+        assert!(acquire(0).is_some());
+    }
+
+    #[test]
     fn busy_queues_send_requests_in_proportion_to_their_weights() {
         let destination = DestinationPermits::new(1);
         destination.reserved.forget_permits(RESERVED_PERMITS);
         let queues = [1, 4].map(|weight| (destination.for_queue(), weight));
-        let acquire = |index: usize| queues[index].0.acquire_weighted(queues[index].1).boxed();
+        let acquire = |index: usize| {
+            queues[index]
+                .0
+                .acquire_weighted(queues[index].1, None)
+                .boxed()
+        };
         let (mut waiting, mut sent) = ([acquire(0), acquire(1)], [0, 0]);
         for _ in 0..100 {
             let mut in_flight = Vec::new();

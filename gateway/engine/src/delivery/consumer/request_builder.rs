@@ -102,7 +102,12 @@ impl RequestBuilder {
         self.reader.persist_watermark().await;
         let tenants = consumer.ctx.services().tenants();
         let weight = tenants.weight(&consumer.context.key.tenant);
-        let permit = consumer.context.permits.acquire_weighted(weight).await;
+        let rank = consumer.context.uplink_rank();
+        let permit = consumer
+            .context
+            .permits
+            .acquire_weighted(weight, rank)
+            .await;
         self.due = Instant::now() + consumer.merge_interval();
         let PartialRequest { request, saved, .. } =
             self.partial.take().ok_or(wal::Error::Closed)?;

@@ -29,6 +29,14 @@ impl RequestSender {
         self.destination.uplink().is_some_and(condition)
     }
 
+    /// The queue's priority, if the uplink schedules its requests.
+    pub(super) fn uplink_rank(&self) -> Option<usize> {
+        let uplink = self.destination.uplink()?;
+        uplink
+            .is_scheduled()
+            .then(|| uplink.rank(self.key.signal, &self.key.tenant))
+    }
+
     fn uplink_window(&self) -> Option<u64> {
         let uplink = self.destination.uplink()?;
         uplink
