@@ -94,7 +94,7 @@ struct PeerConnection {
 #[derive(Debug)]
 struct PeerChannel {
     channel: GrpcChannel,
-    batcher: Mutex<RequestBatcher<PendingRequest>>,
+    batcher: RequestBatcher<PendingRequest>,
 }
 
 /// A queued request and the channel for its response.
@@ -167,7 +167,7 @@ impl PeerClient {
         let queue = connection.queues.entry(key).or_insert_with(|| {
             Arc::new(PeerChannel {
                 channel: connection.channel.clone(),
-                batcher: Mutex::default(),
+                batcher: RequestBatcher::default(),
             })
         });
         Ok(queue.clone())
@@ -208,35 +208,39 @@ impl PeerChannel {
         request: PeerRequest,
     ) -> oneshot::Receiver<Result<PeerAck, PeerError>> {
         let (answer, answered) = oneshot::channel();
-        let batch = self.batcher(|batcher| batcher.add(PendingRequest { request, answer }));
-        if let Some(batch) = batch {
+        if self.batcher.add(PendingRequest { request, answer }) {
             // In a separate task, because the batch holds other callers' requests and this caller
             // may be cancelled.
-            tokio::spawn(async move { self.send_batches(batch).await });
+            tokio::spawn(async move { self.send_batches().await });
         }
         answered
     }
 
     /// Sends batches until the queue is empty.
-    async fn send_batches(&self, batch: Vec<PendingRequest>) {
-        let mut next = Some(batch);
-        while let Some(batch) = next {
+    async fn send_batches(&self) {
+        let mut has_more = true;
+        while has_more {
+            let batch = self.batcher.next_batch().await;
             let (requests, responses): (Vec<_>, Vec<_>) = batch
                 .into_iter()
                 .map(|waiting| (waiting.request, waiting.answer))
                 .unzip();
             let results = self.call(requests).await;
+            // Before the responses, or a client's next request would count as concurrent.
+            has_more = self.batcher.end_call(responses.len());
             for (answer, result) in responses.into_iter().zip(results) {
                 // A caller that stopped waiting has rerouted its data.
                 let _ = answer.send(result);
             }
-            next = self.batcher(RequestBatcher::next);
         }
     }
 
     /// Makes one call and returns the result of each request.
     async fn call(&self, requests: Vec<PeerRequest>) -> Vec<Result<PeerAck, PeerError>> {
         let count = requests.len();
+        if count == 0 {
+            return Vec::new();
+        }
         let call = OutgoingCall {
             path: PathAndQuery::from_static(METHOD),
             codec: Codec::Identity,
@@ -258,10 +262,6 @@ impl PeerChannel {
             Err(CallError::Status(status)) => PeerError::Refused(wire::refusal_of(&status)),
         };
         vec![Err(not_taken); count]
-    }
-
-    fn batcher<T>(&self, action: impl FnOnce(&mut RequestBatcher<PendingRequest>) -> T) -> T {
-        action(&mut self.batcher.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

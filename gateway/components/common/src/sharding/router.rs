@@ -19,7 +19,7 @@ use engine::{
 use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
 use protos::Signal;
-use tokio::{sync::watch, time::timeout};
+use tokio::{sync::watch, task::yield_now, time::timeout};
 
 use crate::{component_metrics::counter, tenant_admission::combine};
 
@@ -314,6 +314,9 @@ impl ShardRouter {
         // The peer has validated the request, so a failure here is not the client's fault.
         let payload = self.format.decode(signal, request.body);
         let payload = payload.map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
+        // Lets the other shards of the call be validated first. Their commits then follow each other
+        // closely enough to share an fsync.
+        yield_now().await;
         let context = BatchContext {
             tenant: request.tenant,
             metadata: request.metadata,
