@@ -1,7 +1,8 @@
 //! Agrees with the other members on when a new ring takes effect for metrics.
 //!
 //! Backends reject a sample that is older than the newest of its series, so a series must not
-//! alternate between two nodes while their rings differ. After each change of the ring, a node
+//! alternate between two nodes while their rings differ. After each change of the ring, and after a
+//! [stall], a node
 //!
 //! 1. stops routing metrics, and finishes the requests and scrapes that it began under the old ring,
 //! 2. gossips the new ring's fingerprint, and waits until all members gossip the same one,
@@ -11,6 +12,7 @@
 //! delivered. [`QueueOrder`](super::QueueOrder) makes other nodes wait for those.
 
 mod report;
+mod stall;
 mod times;
 
 use std::{
@@ -29,7 +31,11 @@ use tokio_util::sync::CancellationToken;
 
 use self::report::HandoverReport;
 pub use self::times::HandoverTimes;
-pub(super) use self::{report::queue_group, times::HANDOVERS_FILE};
+pub(super) use self::{
+    report::queue_group,
+    stall::{StallDetector, StallGate},
+    times::HANDOVERS_FILE,
+};
 use super::{
     OwnershipSnapshot,
     order::{DeliverySchedule, unix_milliseconds},
@@ -47,13 +53,6 @@ const BACKLOG_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often an idle node checks whether it was stalled.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// After a stall of this length, the other members may have taken over this node's series.
-const STALL_MIN: Duration = Duration::from_secs(4);
-
-/// When a stall ends, waiting requests can be accepted before this task runs. Handovers this many
-/// milliseconds earlier ensure that one closely precedes each of them.
-const RESUME_DELAYS: [u64; 5] = [2000, 800, 300, 100, 30];
 
 /// The task that performs this node's handovers.
 pub(super) struct Handovers {
@@ -97,7 +96,11 @@ impl Handovers {
     }
 
     /// Runs until the node stops.
-    pub(super) async fn run(self, owners: watch::Receiver<Arc<OwnershipSnapshot>>) {
+    pub(super) async fn run(
+        self,
+        owners: watch::Receiver<Arc<OwnershipSnapshot>>,
+        stalls: StallDetector,
+    ) {
         let saved = self.schedule.borrow().handovers.clone();
         // A stalled disk must not delay handovers.
         let save = async {
@@ -111,18 +114,22 @@ impl Handovers {
             }
         };
         tokio::select! {
-            () = self.follow(owners) => {}
+            () = self.follow(owners, stalls) => {}
             () = save => {}
         }
     }
 
-    async fn follow(&self, mut owners: watch::Receiver<Arc<OwnershipSnapshot>>) {
+    async fn follow(
+        &self,
+        mut owners: watch::Receiver<Arc<OwnershipSnapshot>>,
+        mut stalls: StallDetector,
+    ) {
         let mut views = self.cluster.views();
         let mut current = owners.borrow_and_update().clone();
         let mut pending = Some(PendingHandover::new());
         let mut report = HandoverReport::default();
         let (mut frozen, mut is_outdated) = (self.frozen.clone(), false);
-        let (mut last_round, mut was_excluded) = (Instant::now(), false);
+        let mut was_excluded = false;
         loop {
             let latest = owners.borrow_and_update().clone();
             if !Arc::ptr_eq(&latest, &current) {
@@ -136,23 +143,20 @@ impl Handovers {
                 std::mem::replace(&mut schedule.peers, backlogs) != schedule.peers
             });
             let is_stopped = self.stopped.is_cancelled();
-            // The others can remove a stalled node and add it back while its own ring stays the
+            if stalls.begin_round(&peers) {
+                let pending = pending.get_or_insert_with(PendingHandover::new);
+                pending.deadline = Instant::now() + AGREEMENT_TIMEOUT;
+            }
+            report.stalls = stalls.count();
+            // The others can also remove a node that they cannot reach, while its own ring stays the
             // same. What it accepts afterwards must still wait for what they accepted meanwhile.
-            let has_resumed =
-                std::mem::replace(&mut last_round, Instant::now()).elapsed() >= STALL_MIN;
             let is_excluded = !peers
                 .iter()
                 .all(|peer| peer.agrees_on(current.fingerprint()));
-            if has_resumed || was_excluded && !is_excluded && pending.is_none() {
+            if was_excluded && !is_excluded && pending.is_none() {
                 let now = unix_milliseconds(SystemTime::now());
-                self.schedule.send_modify(|schedule| {
-                    if has_resumed {
-                        for delay in RESUME_DELAYS {
-                            schedule.handovers.push(now.saturating_sub(delay));
-                        }
-                    }
-                    schedule.handovers.push(now);
-                });
+                self.schedule
+                    .send_modify(|schedule| schedule.handovers.push(now));
                 is_outdated = true;
             }
             was_excluded = is_excluded && pending.is_none();
@@ -160,13 +164,15 @@ impl Handovers {
             if let Some(handover) = &pending {
                 let ring = current.fingerprint();
                 let is_released = !handover.replaced.iter().any(|old| old.is_leased());
-                let is_agreed = is_released && peers.iter().all(|peer| peer.agrees_on(ring));
+                let is_agreed =
+                    is_released && peers.iter().all(|peer| stalls.is_confirmed(peer, ring));
                 let is_over = is_agreed || is_stopped || Instant::now() >= handover.deadline;
                 if is_released || is_over {
                     report.ring = Some(ring);
                 }
                 if is_over {
                     self.complete(&current, is_agreed || is_stopped);
+                    stalls.open();
                     pending = None;
                 }
             }

@@ -29,7 +29,7 @@ use super::{
     balance,
     events::{MembershipEvents, log_admission, log_changes, log_size},
     handlers::PeerHandlers,
-    handover::{HANDOVERS_FILE, HandoverTimes, Handovers},
+    handover::{HANDOVERS_FILE, HandoverTimes, Handovers, StallDetector, StallGate},
     join::ClusterJoiner,
     metrics::ClusterMetrics,
     order::{DeliveryOrder, DeliverySchedule},
@@ -99,6 +99,7 @@ struct RunningNode {
     shared: Arc<NodeState>,
     client: PeerClient,
     order: DeliveryOrder,
+    stall_gate: StallGate,
     /// See [`Handovers::frozen`].
     frozen: watch::Sender<bool>,
     /// Cancelled when the node's components have stopped.
@@ -224,7 +225,8 @@ impl ClusterNode {
             frozen: frozen.subscribe(),
         };
         handovers.restore().await;
-        tasks.spawn(handovers.run(receiver.clone()));
+        let (stalls, stall_gate) = StallDetector::with_gate();
+        tasks.spawn(handovers.run(receiver.clone(), stalls));
         let workload = match options.balance_interval {
             Duration::ZERO => Workload::default(),
             window => {
@@ -255,6 +257,7 @@ impl ClusterNode {
             client: PeerClient::new(identity, shared.views.clone()),
             shared,
             order,
+            stall_gate,
             frozen,
             stopped,
             _tasks: tasks,
@@ -288,10 +291,19 @@ impl ClusterNode {
         self.owners.clone()
     }
 
+    /// If this process has just stalled, waits until the other members have added it back to their
+    /// rings, for a few seconds at most.
+    pub async fn wait_for_rejoin(&self) {
+        if let Some(node) = &self.node {
+            node.stall_gate.pass().await;
+        }
+    }
+
     /// Waits until the members agree on the ring, for a few seconds at most, and leases it.
     pub async fn agreed_owners(&self) -> (Arc<OwnershipSnapshot>, OwnershipLease) {
         let mut owners = self.owners();
         loop {
+            self.wait_for_rejoin().await;
             let current = {
                 let current = owners.borrow_and_update();
                 if current.is_agreed() {
@@ -311,6 +323,7 @@ impl ClusterNode {
     /// A peer may complete a handover first, and what it then forwards must not count as data from
     /// before the handover. Requests under the old ring must not wait: the handover waits for them.
     pub async fn wait_for_handover_to(&self, ring: u64) {
+        self.wait_for_rejoin().await;
         let mut owners = self.owners();
         let current = owners.borrow_and_update().clone();
         if current.fingerprint() == ring {

@@ -417,6 +417,7 @@ impl<W: Scraper> ScrapeLoop<W> {
                 if let Some(agreed) = agreed.take() {
                     agreed.await;
                 }
+                self.ctx.services().cluster().wait_for_rejoin().await;
             };
             tokio::select! {
                 biased;

@@ -136,6 +136,17 @@ impl ShardRouter {
     /// # Errors
     /// If any shard is refused. Other shards may have been stored.
     pub async fn submit(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
+        let signal = batch.signal();
+        let result = self.route(batch).await;
+        if signal == batch::Signal::Metrics {
+            // If this node stalled during the request, the client's next one could reach a member
+            // that still stores these series itself.
+            self.cluster.wait_for_rejoin().await;
+        }
+        result
+    }
+
+    async fn route(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
         let (owners, lease) = self.owners_for(&batch).await;
         let Some((me, ring)) = owners.shared() else {
             return self.store(batch).await;

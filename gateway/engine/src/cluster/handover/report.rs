@@ -16,12 +16,14 @@ const TENANT_GROUPS: u64 = 16;
 const GROUPS_MAX: usize = 128;
 
 /// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST...`, in hexadecimal, with `-`
-/// for an absent value.
+/// for an absent value. `stalls=COUNT` follows unless the count is 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HandoverReport {
     /// The fingerprint of the only ring by which it may route metrics, or `None` if it routes none.
     pub(super) ring: Option<u64>,
     pub(super) backlogs: HandoverBacklogs,
+    /// The highest [stall](super::stall) count that it has seen.
+    pub(super) stalls: u64,
 }
 
 impl HandoverReport {
@@ -73,6 +75,9 @@ impl fmt::Display for HandoverReport {
         for (group, oldest) in groups.into_iter().take(GROUPS_MAX) {
             write!(formatter, " {group:x}:{oldest:x}")?;
         }
+        if self.stalls > 0 {
+            write!(formatter, " stalls={:x}", self.stalls)?;
+        }
         Ok(())
     }
 }
@@ -88,6 +93,8 @@ impl FromStr for HandoverReport {
             word => u64::from_str_radix(word, 16).map(Some),
         };
         let (ring, changing_since) = (optional()?, optional()?);
+        let stalls = words.clone().find_map(|word| word.strip_prefix("stalls="));
+        let stalls = u64::from_str_radix(stalls.unwrap_or("0"), 16)?;
         let groups = words.filter_map(|word| {
             let (group, oldest) = word.split_once(':')?;
             let group = u32::from_str_radix(group, 16).ok()?;
@@ -97,7 +104,11 @@ impl FromStr for HandoverReport {
             changing_since,
             oldest: groups.take(GROUPS_MAX).collect(),
         };
-        Ok(Self { ring, backlogs })
+        Ok(Self {
+            ring,
+            backlogs,
+            stalls,
+        })
     }
 }
 
@@ -111,7 +122,7 @@ mod tests {
 
     #[test]
     fn reports_round_trip_and_keep_the_oldest_groups() {
-        for text in ["- -", "ab 10 2:5 1:7"] {
+        for text in ["- -", "ab 10 2:5 1:7", "ab - 2:5 stalls=1f"] {
             assert_eq!(report(text).to_string(), text);
         }
         assert_eq!(report("ab - future 1:7"), report("ab - 1:7"));
