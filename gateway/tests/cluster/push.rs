@@ -297,3 +297,36 @@ async fn backlogs_of_removed_nodes_are_delivered_before_newer_data() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resumed_node_acknowledges_samples_only_after_it_has_rejoined() {
+    let (backend, address) = OrderedBackend::start().await;
+    let ports = ports::free(4).unwrap();
+    let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
+    let cluster = TestCluster::new(2, CONFIGURATION);
+    let nodes = start_nodes(&cluster, &ports, address, &[]).await;
+    let start = jiff::Timestamp::now().as_millisecond() - 600_000;
+    let send_round = async |node: usize, round: i64| {
+        until("the samples are accepted", async || {
+            send(ports[node], start + 15_000 * round).await[0] == 204
+        })
+        .await;
+    };
+
+    nodes[1].process.pause().await.unwrap();
+    until_active(&nodes[..1]).await;
+    send_round(0, 0).await;
+    nodes[1].process.resume().unwrap();
+    send_round(1, 1).await;
+    assert_eq!(nodes[0].metric("corten_cluster_ring_members").await, 2.0);
+    send_round(0, 2).await;
+
+    backend.0.lock().unwrap().is_up = true;
+    until("the backend has stored every sample", async || {
+        let stored = backend.0.lock().unwrap();
+        let series = stored.timestamps.iter();
+        let complete = series.filter(|(labels, times)| labels.contains("pod") && times.len() == 3);
+        complete.count() == SERIES
+    })
+    .await;
+}
