@@ -90,6 +90,18 @@ pub struct BatchContext {
     /// Whether these are profiles with client-supplied timestamps. Identical bytes are then a retry
     /// of the same profiles.
     pub is_dated: bool,
+    /// Set by sources that shard their data over a cluster. It is not stored in the WAL.
+    pub takeover: SeriesTakeover,
+}
+
+/// When this node last took over series from another cluster member. Times are Unix nanoseconds, or
+/// 0 if it never has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeriesTakeover {
+    /// A series that started earlier may have been processed on another node.
+    pub time: u64,
+    /// A series that was last seen here before this time may have been on another node since.
+    pub stale_before: u64,
 }
 
 /// The batch size and timeout that `otelcol.processor.batch` sets for downstream exporters.

@@ -13,6 +13,7 @@
 
 mod report;
 mod stall;
+mod takeover;
 mod times;
 
 use std::{
@@ -29,8 +30,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::report::HandoverReport;
 pub use self::times::HandoverTimes;
+use self::{report::HandoverReport, takeover::TakeoverTracker};
 pub(super) use self::{
     report::queue_group,
     stall::{StallDetector, StallGate},
@@ -91,8 +92,11 @@ impl Handovers {
     pub(super) async fn restore(&self) {
         let handovers = HandoverTimes::load(&self.file).await;
         let peers = HandoverReport::merge(&peer_reports(&self.cluster.views().borrow()));
-        self.schedule
-            .send_replace(DeliverySchedule { handovers, peers });
+        self.schedule.send_replace(DeliverySchedule {
+            handovers,
+            peers,
+            ..DeliverySchedule::default()
+        });
     }
 
     /// Runs until the node stops.
@@ -130,6 +134,8 @@ impl Handovers {
         let mut report = HandoverReport::default();
         let (mut frozen, mut is_outdated) = (self.frozen.clone(), false);
         let mut was_excluded = false;
+        let me = views.borrow().me().to_owned();
+        let mut takeovers = TakeoverTracker::new(me, current.clone(), SystemTime::now());
         loop {
             let latest = owners.borrow_and_update().clone();
             if !Arc::ptr_eq(&latest, &current) {
@@ -144,6 +150,7 @@ impl Handovers {
             });
             let is_stopped = self.stopped.is_cancelled();
             if stalls.begin_round(&peers) {
+                takeovers.record_stall(SystemTime::now());
                 let pending = pending.get_or_insert_with(PendingHandover::new);
                 pending.deadline = Instant::now() + AGREEMENT_TIMEOUT;
             }
@@ -171,7 +178,7 @@ impl Handovers {
                     report.ring = Some(ring);
                 }
                 if is_over {
-                    self.complete(&current, is_agreed || is_stopped);
+                    self.complete(&current, &mut takeovers, is_agreed || is_stopped);
                     stalls.open();
                     pending = None;
                 }
@@ -203,16 +210,23 @@ impl Handovers {
     }
 
     /// Records a handover, and lets metrics be routed by `owners`.
-    fn complete(&self, owners: &OwnershipSnapshot, is_agreed: bool) {
+    fn complete(
+        &self,
+        owners: &Arc<OwnershipSnapshot>,
+        takeovers: &mut TakeoverTracker,
+        is_agreed: bool,
+    ) {
         if !is_agreed {
             tracing::warn!(
                 "cluster members did not agree on ownership within {AGREEMENT_TIMEOUT:?}; \
                  samples of series that moved may be delivered out of order"
             );
         }
-        let now = unix_milliseconds(SystemTime::now());
-        self.schedule
-            .send_modify(|schedule| schedule.handovers.push(now));
+        let now = SystemTime::now();
+        self.schedule.send_modify(|schedule| {
+            schedule.handovers.push(unix_milliseconds(now));
+            schedule.takeover = takeovers.record_handover(owners, now);
+        });
         owners.set_agreed();
     }
 

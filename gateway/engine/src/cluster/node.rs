@@ -37,7 +37,7 @@ use super::{
     rpc::{self, PeerClient, PeerServer},
 };
 use crate::{
-    batch::MemoryBudget,
+    batch::{MemoryBudget, SeriesTakeover},
     boxed,
     error::{ComponentError, ErrorContext},
     net::{ListenAddress, ListenerRegistry, pinned::NodeIdentity},
@@ -339,6 +339,12 @@ impl ClusterNode {
     /// a cluster, and for signals other than metrics.
     pub fn queue_order(&self, queue: &str) -> Option<QueueOrder> {
         self.node.as_ref()?.order.of_queue(queue)
+    }
+
+    /// When this node last took over series from another member.
+    pub fn last_takeover(&self) -> SeriesTakeover {
+        let takeover = self.node.as_ref().map(|node| node.order.takeover());
+        takeover.unwrap_or_default()
     }
 
     /// The times of this node's handovers.

@@ -16,6 +16,7 @@ use tokio::{
 };
 
 use super::handover::{AGREEMENT_TIMEOUT, HandoverTimes, queue_group};
+use crate::batch::SeriesTakeover;
 
 /// How long a queue waits for a backlog that makes no progress before it tries to send anyway.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -38,6 +39,8 @@ pub(super) struct DeliverySchedule {
     pub(super) handovers: HandoverTimes,
     /// The backlogs of the other nodes.
     pub(super) peers: HandoverBacklogs,
+    /// The last handover that moved series to this node.
+    pub(super) takeover: SeriesTakeover,
 }
 
 /// The state that all queues of a node share.
@@ -95,6 +98,10 @@ impl DeliveryOrder {
 
     pub(super) fn handovers(&self) -> HandoverTimes {
         self.schedule.borrow().handovers.clone()
+    }
+
+    pub(super) fn takeover(&self) -> SeriesTakeover {
+        self.schedule.borrow().takeover
     }
 
     pub(super) fn of_queue(&self, queue: &str) -> Option<QueueOrder> {

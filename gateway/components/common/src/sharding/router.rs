@@ -199,7 +199,8 @@ impl ShardRouter {
         Ok(shards.collect())
     }
 
-    async fn store(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
+    async fn store(&self, mut batch: Batch) -> Result<AcceptedBatch, Refusal> {
+        batch.context.takeover = self.cluster.last_takeover();
         self.cluster
             .workload()
             .add(self.format.size(&batch.payload));

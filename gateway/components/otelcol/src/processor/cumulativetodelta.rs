@@ -252,8 +252,13 @@ impl Component {
         let tenant = batch.context.tenant.clone();
         let deltas = self.state.tenants.of(&tenant);
         let journal = self.state.journals.of(&self.ctx, &tenant, &deltas).await?;
+        // With "keep", an evicted series would send its whole total again.
+        if self.initial_value != InitialValue::Keep {
+            self.state.tenants.forget_moved(&batch.context);
+        }
+        let tracked_since = journal.begun().max(batch.context.takeover.time);
         let first = match self.initial_value {
-            InitialValue::Auto => FirstPointPolicy::Since(journal.begun()),
+            InitialValue::Auto => FirstPointPolicy::Since(tracked_since),
             InitialValue::Keep => FirstPointPolicy::Kept,
             InitialValue::Drop => FirstPointPolicy::Dropped,
         };

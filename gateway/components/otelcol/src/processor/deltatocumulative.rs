@@ -134,6 +134,7 @@ impl Component {
 
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
+        self.tenants.forget_moved(&batch.context);
         let requires_order = self.requires_order;
         let converted = convert(&self.ctx, &batch, move |body| {
             lock(&totals).require_order(requires_order);

@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use common::clock;
 use engine::{
-    batch::{Batch, Consumer, Refusal, StagedWrites, Tenant, offload},
+    batch::{Batch, BatchContext, Consumer, Refusal, StagedWrites, Tenant, offload},
     graph::ComponentContext,
 };
 use protos::{Converted, ExpiringState, Signal, UndoableState, count_items};
@@ -27,7 +27,14 @@ const SWEEP: Duration = Duration::from_secs(60);
 
 /// The series state of each tenant.
 #[derive(Debug)]
-pub(super) struct TenantStates<S>(Mutex<HashMap<Tenant, Arc<Mutex<S>>>>);
+pub(super) struct TenantStates<S>(Mutex<HashMap<Tenant, TenantSeries<S>>>);
+
+#[derive(Debug, Default)]
+struct TenantSeries<S> {
+    series: Arc<Mutex<S>>,
+    /// The limit of the last takeover that was applied.
+    stale_before: u64,
+}
 
 impl<S> Default for TenantStates<S> {
     fn default() -> Self {
@@ -39,8 +46,20 @@ impl<S: ExpiringState> TenantStates<S> {
     pub(super) fn of(&self, tenant: &Tenant) -> Arc<Mutex<S>> {
         let mut tenants = lock(&self.0);
         match tenants.get(tenant) {
-            Some(series) => series.clone(),
-            None => tenants.entry(tenant.clone()).or_default().clone(),
+            Some(state) => state.series.clone(),
+            None => tenants.entry(tenant.clone()).or_default().series.clone(),
+        }
+    }
+
+    /// Evicts the tenant's series that another cluster member may have processed since this node
+    /// last saw them. It does so once per takeover, because a sender's timestamps can lag.
+    pub(super) fn forget_moved(&self, context: &BatchContext) {
+        let stale_before = context.takeover.stale_before;
+        if let Some(state) = lock(&self.0).get_mut(&context.tenant)
+            && state.stale_before < stale_before
+        {
+            state.stale_before = stale_before;
+            lock(&state.series).forget(stale_before);
         }
     }
 
@@ -54,12 +73,13 @@ impl<S: ExpiringState> TenantStates<S> {
     }
 
     pub(super) fn forget(&self, before: u64) {
-        let all: Vec<_> = lock(&self.0).values().cloned().collect();
+        let all: Vec<_> = lock(&self.0).values().map(|it| it.series.clone()).collect();
         for series in all {
             lock(&series).forget(before);
         }
         // Keep empty state that a request is currently using.
-        lock(&self.0).retain(|_, series| Arc::strong_count(series) > 1 || !lock(series).is_empty());
+        lock(&self.0)
+            .retain(|_, it| Arc::strong_count(&it.series) > 1 || !lock(&it.series).is_empty());
     }
 
     #[cfg(test)]

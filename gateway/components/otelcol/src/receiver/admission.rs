@@ -246,11 +246,8 @@ impl IncomingRequest {
             tenant: sender.tenant,
             metadata: sender.metadata,
             client: sender.client,
-            merging: None,
             reservation: share.settle(held),
-            origin: None,
-            own: false,
-            is_dated: false,
+            ..BatchContext::default()
         };
         let batch = Batch {
             context,

@@ -54,6 +54,7 @@ pub(crate) struct JobContext {
     exchange: ScrapeClient,
     settings: CollectorSettings,
     extra: bool,
+    is_sharded: bool,
     outlet: ScrapeOutput,
     ctx: ComponentContext,
     meters: ScrapeMetrics,
@@ -112,6 +113,7 @@ impl JobContext {
                 families: Arc::default(),
             },
             extra: arguments.extra_metrics,
+            is_sharded: arguments.clustering.as_ref().is_some_and(|it| it.enabled),
             outlet: ScrapeOutput::new(ctx, fanout(&arguments.forward_to).of(ctx)),
             ctx: ctx.clone(),
             meters: ScrapeMetrics::new(ctx),
@@ -147,9 +149,12 @@ impl JobContext {
         if items == 0 {
             return 0;
         }
+        let cluster = self.ctx.services().cluster();
+        let takeover = self.is_sharded.then(|| cluster.last_takeover());
         let batch = Batch {
             context: BatchContext {
                 origin: Some(origin),
+                takeover: takeover.unwrap_or_default(),
                 ..BatchContext::default()
             },
             payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use common::{clock, testing::decode};
 use engine::{
-    batch::{BatchContext, MemoryBudget, Tenant},
+    batch::{BatchContext, MemoryBudget, SeriesTakeover, Tenant},
     delivery::Intake,
     services::Services,
     telemetry::LogHandle,
@@ -159,4 +159,34 @@ fn invalid_arguments_are_rejected() {
         let wrong = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
         assert!(wrong.contains(expected), "{arguments}: {wrong}");
     }
+}
+
+#[tokio::test]
+async fn increase_on_another_node_is_not_counted_again() {
+    let fixture = Fixture::new("");
+    fixture.send(total("first", 1, 1)).await.unwrap();
+    let start = clock::nanoseconds();
+    let send = async |name: &str, value: i64, time: u64, takeover: SeriesTakeover| {
+        let mut point = point(&[], value, start + time);
+        point.start_time_unix_nano = start;
+        let mut batch = metrics(vec![sum(name, CUMULATIVE, true, vec![point])]);
+        batch.context.takeover = takeover;
+        let output = fixture.send(batch).await.unwrap();
+        output.split('@').next().unwrap().to_owned()
+    };
+    let none = SeriesTakeover::default();
+    assert_eq!(send("returns", 3, 1, none).await, "returns{}=+3");
+    assert_eq!(send("stays", 3, 3, none).await, "stays{}=+3");
+    let takeover = SeriesTakeover {
+        time: start + 4,
+        stale_before: start + 2,
+    };
+    assert_eq!(send("stays", 4, 5, takeover).await, "stays{}=+1");
+    for name in ["returns", "arrives"] {
+        assert_eq!(send(name, 100, 5, takeover).await, "");
+        assert_eq!(send(name, 102, 6, takeover).await, format!("{name}{{}}=+2"));
+    }
+    // A sender that lags behind loses its baseline only once.
+    assert_eq!(send("lags", 1, 0, takeover).await, "");
+    assert_eq!(send("lags", 2, 1, takeover).await, "lags{}=+1");
 }

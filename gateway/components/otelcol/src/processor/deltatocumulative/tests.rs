@@ -49,6 +49,11 @@ async fn deltas_are_accumulated() {
         send(&lenient, &[("a", 2, 5)]).await.unwrap(),
         "a{}=3@1000005"
     );
+    // A series that may have been on another node starts from zero.
+    let mut returned = metrics(vec![sum("a", DELTA, true, vec![point(&[], 1, 9)])]);
+    returned.context.takeover.stale_before = u64::MAX;
+    second.consume(returned).await.unwrap();
+    assert_eq!(output.taken.lock().unwrap().remove(0), "a{}=1@9");
     // Other metrics pass through unchanged.
     let others = metrics(vec![
         sum("total", CUMULATIVE, true, vec![point(&[], 3, 1)]),
