@@ -104,7 +104,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
          original requests",
     ),
     ("otelcol.processor.cumulativetodelta", TEMPORALITY),
-    ("otelcol.processor.deltatocumulative", TEMPORALITY),
+    (
+        "otelcol.processor.deltatocumulative",
+        "out-of-order deltas are added unless `accept_out_of_order` is false, and retries have \
+         other results; see docs/collect/metrics.md",
+    ),
     ("otelcol.processor.filter", EDGE_CASES),
     (
         "otelcol.processor.k8sattributes",

@@ -39,8 +39,8 @@ use super::{
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// Whether to add a data point that starts before its series, or is not newer than the previous
-    /// one, instead of dropping it. Alloy does not have this argument.
-    #[attr(default = false)]
+    /// one. Alloy does not have this argument, and always drops such data points.
+    #[attr(default = true)]
     accept_out_of_order: bool,
     /// How long a series is tracked after its last data point.
     #[attr(default = "5m")]

@@ -43,10 +43,10 @@ async fn deltas_are_accumulated() {
     second.tenants.forget(u64::MAX);
     assert!(second.tenants.is_empty());
     assert_eq!(send(&second, &[("a", 1, 5)]).await.unwrap(), "a{}=1@5");
-    assert_eq!(send(&second, &[("a", 2, 5)]).await.unwrap(), "");
-    let lenient = component("accept_out_of_order = true");
+    let strict = component("accept_out_of_order = false");
+    assert_eq!(send(&strict, &[("a", 2, 5)]).await.unwrap(), "");
     assert_eq!(
-        send(&lenient, &[("a", 2, 5)]).await.unwrap(),
+        send(&second, &[("a", 2, 5)]).await.unwrap(),
         "a{}=3@1000005"
     );
     // A series that may have been on another node starts from zero.
