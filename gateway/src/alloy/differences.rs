@@ -146,7 +146,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("otelcol.receiver.splunkhec", INVALID_ITEMS),
     (
         "otelcol.receiver.syslog",
-        "the length of header fields and fractional seconds is not limited",
+        "both RFCs are parsed unless `strict_protocol` is set, and the length of header fields is \
+         not limited",
     ),
     (
         "otelcol.receiver.zipkin",

@@ -623,7 +623,7 @@ fn syslog_messages_are_parsed() {
 }
 
 #[test]
-fn syslog_parser_requires_the_configured_protocol() {
+fn syslog_parser_requires_the_protocol_only_if_strict() {
     for (text, format) in [
         ("<34>Nov  4 10:13:20 host app: text", "rfc3164"),
         (
@@ -636,14 +636,13 @@ fn syslog_parser_requires_the_configured_protocol() {
         ("<34>643: *Jan  7 10:00:00.123: %SYS-5: text", "vendor"),
         ("<34>date=2026-01-07 text", "vendor"),
     ] {
-        for protocol in ["rfc3164", "rfc5424", "auto"] {
-            let operator = json!({"type": "syslog_parser", "protocol": protocol});
+        for protocol in ["rfc3164", "rfc5424"] {
+            let mut operator = json!({"type": "syslog_parser", "protocol": protocol});
+            let (_, failed) = run(operator.clone(), entry(json!(text), json!({})));
+            assert!(!failed, "{protocol}: {text}");
+            operator["strict_protocol"] = true.into();
             let (found, failed) = run(operator, entry(json!(text), json!({})));
-            assert_eq!(
-                failed,
-                protocol != format && protocol != "auto",
-                "{protocol}: {text}"
-            );
+            assert_eq!(failed, protocol != format, "{protocol}: {text}");
             let found = found.unwrap();
             assert_eq!(found.body, text);
             assert_eq!(found.attributes.get("priority").is_none(), failed);

@@ -69,10 +69,14 @@ pub struct Arguments {
     /// `"drop_quiet"`.
     #[attr(default = OnError::Send)]
     on_error: OnError,
-    /// The syslog format. `on_error` applies to messages in another format. `"auto"`, which Alloy
-    /// does not have, accepts both formats and the variants of network devices.
+    /// The syslog format. Messages in another format are parsed too, unless `strict_protocol` is
+    /// set.
     #[attr(default = SyslogProtocol::Rfc5424)]
     protocol: SyslogProtocol,
+    /// Whether `on_error` applies to messages that do not have the format in `protocol`, as it
+    /// always does in Alloy. Specific to Corten.
+    #[attr(default = false)]
+    strict_protocol: bool,
     /// The Collector's retry settings for entries that downstream components refuse.
     #[block(unused = "TCP senders are blocked until their messages are accepted")]
     retry_on_failure: Option<RetryOnFailure>,
@@ -93,9 +97,6 @@ pub struct Arguments {
 /// The syslog format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyslogProtocol {
-    /// Either RFC, or a vendor variant.
-    #[keyword("auto")]
-    Auto,
     /// RFC 3164 (BSD syslog).
     #[keyword("rfc3164")]
     Rfc3164,
@@ -239,7 +240,6 @@ impl Arguments {
         let text = |text: &str| Value::from(text);
         let mut operator = Object::default();
         let protocol = match self.protocol {
-            SyslogProtocol::Auto => "auto",
             SyslogProtocol::Rfc3164 => "rfc3164",
             SyslogProtocol::Rfc5424 => "rfc5424",
         };
@@ -252,6 +252,7 @@ impl Arguments {
         for (name, value) in [
             ("type", text("syslog_parser")),
             ("protocol", text(protocol)),
+            ("strict_protocol", self.strict_protocol.into()),
             ("location", text(&self.location)),
             ("on_error", text(on_error)),
             ("allow_skip_pri_header", self.allow_skip_pri_header.into()),
@@ -383,6 +384,7 @@ mod tests {
         let check = |text: &str| decode::<Arguments>(&format!("{text}\noutput {{ }}"));
         let tcp = "tcp {\nlisten_address = \":514\"\n}";
         let arguments = check(tcp).unwrap();
+        assert!(!arguments.strict_protocol);
         assert_eq!(
             (arguments.protocol, arguments.on_error),
             (SyslogProtocol::Rfc5424, OnError::Send)

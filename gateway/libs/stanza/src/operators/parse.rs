@@ -462,14 +462,13 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
     settings.value("max_octets");
     let format = match protocol.as_str() {
         "" => return Err(SettingError::invalid("missing field 'protocol'")),
-        "auto" => None,
-        "rfc5424" => Some(SyslogFormat::Rfc5424),
+        "rfc5424" => SyslogFormat::Rfc5424,
         "rfc3164" if is_counted || trailer.is_some() => {
             return Err(SettingError::invalid(
                 "octet_counting and non_transparent_framing are only compatible with protocol rfc5424",
             ));
         }
-        "rfc3164" => Some(SyslogFormat::Rfc3164),
+        "rfc3164" => SyslogFormat::Rfc3164,
         other => {
             return Err(SettingError::invalid(format!(
                 "unsupported protocol version: {other}"
@@ -492,7 +491,7 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
     let location = settings.text("location")?.filter(|name| !name.is_empty());
     let location = location.unwrap_or("UTC");
     let syslog = SyslogParser {
-        format,
+        format: settings.flag("strict_protocol", false)?.then_some(format),
         zone: jiff::tz::TimeZone::get(location)
             .map_err(|_| SettingError::invalid(format!("failed to load location {location}")))?,
         may_skip_priority: settings.flag("allow_skip_pri_header", false)?,
