@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use super::point_value::PointValue;
-use super::{Converted, ExpiringState, NO_VALUE, PointOutcome, convert, is_total};
+use super::{CUMULATIVE, Converted, ExpiringState, NO_VALUE, PointOutcome, convert, is_total};
 use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
@@ -55,8 +55,13 @@ impl StartTimes {
     /// Sets the start time of points that lack one. Times are in Unix nanoseconds. The body must
     /// have passed [`check`](crate::check()).
     pub fn convert(&mut self, body: &[u8], begin: StartTimePolicy, now: u64) -> Converted {
-        let counts =
-            |metric: Metric<'_>| metric.kind() == Some(MetricKind::Summary) || is_total(metric);
+        // Subtracting the first point would falsify a non-monotonic sum.
+        let keeps_values = begin != StartTimePolicy::BehindFirst;
+        let counts = |metric: Metric<'_>| {
+            metric.kind() == Some(MetricKind::Summary)
+                || is_total(metric)
+                || keeps_values && metric.temporality() == CUMULATIVE
+        };
         convert(body, None, counts, |point, series| {
             self.point(point, series, begin, now)
         })

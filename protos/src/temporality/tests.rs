@@ -381,6 +381,25 @@ fn identical_instant_points_are_all_counted() {
 }
 
 #[test]
+fn sum_without_a_value_repeats_the_total() {
+    let empty = request(Data::Sum(Sum {
+        data_points: vec![NumberDataPoint {
+            time_unix_nano: 3,
+            flags: NO_VALUE,
+            ..NumberDataPoint::default()
+        }],
+        aggregation_temporality: DELTA,
+        is_monotonic: true,
+    }));
+    let mut totals = RunningTotals::default();
+    assert_eq!(totals.convert(&empty, 1, 9).0.dropped["no_value"], 1);
+    totals.convert(&sum_of(DELTA, 5, 1, 2), 1, 9);
+    let repeated = left(&totals.convert(&empty, 1, 9).0);
+    assert_eq!(repeated.map(request), Some(sum(5, 1, 3)));
+    assert_eq!(totals.convert(&empty, 1, 9).0.dropped["no_value"], 1);
+}
+
+#[test]
 fn points_are_sorted_by_time() {
     let point = |time| NumberDataPoint {
         time_unix_nano: time,
@@ -671,14 +690,20 @@ fn existing_start_time_is_kept() {
     starts.convert(&sum(1, 0, 5), StartTimePolicy::AtFirst, 5);
     let level = request(Data::Sum(Sum {
         aggregation_temporality: CUMULATIVE,
-        data_points: vec![NumberDataPoint::default()],
+        data_points: vec![NumberDataPoint {
+            time_unix_nano: 4,
+            value: Some(number_data_point::Value::AsInt(-3)),
+            ..NumberDataPoint::default()
+        }],
         ..Sum::default()
     }));
     assert_eq!(
-        starts.convert(&level, StartTimePolicy::AtFirst, 6).body,
+        starts.convert(&level, StartTimePolicy::BehindFirst, 5).body,
         None,
-        "non-monotonic sums are not adjusted"
+        "non-monotonic sums keep their values"
     );
+    let converted = starts.convert(&level, StartTimePolicy::AtFirst, 5);
+    assert_eq!(found(&converted, CUMULATIVE), Ok((-3, 4)));
     starts.forget(6);
     assert!(starts.is_empty());
 }

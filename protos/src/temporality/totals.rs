@@ -10,7 +10,7 @@ use super::{
 };
 use crate::field::{Fields, write_fixed64};
 use crate::latest::Identity;
-use crate::metric::{DataPoint, Metric};
+use crate::metric::{DataPoint, Metric, MetricKind};
 
 /// Number of recent points per series that are checked for duplicates.
 const KNOWN: usize = 8;
@@ -113,7 +113,9 @@ impl RunningTotals {
     ) -> PointOutcome {
         let amount = PointValue::read(point).filter(|amount| !amount.is_nan());
         let Some(amount) = amount.filter(|_| point.flags() & NO_VALUE == 0) else {
-            return PointOutcome::Dropped("no_value");
+            let known = self.series.get_mut(series.as_slice());
+            let total = known.and_then(|known| known.repeat_sum(point, now));
+            return total.map_or(PointOutcome::Dropped("no_value"), PointOutcome::Changed);
         };
         let has_room = self.series.len() < series_max;
         let id: Identity = series.into();
@@ -227,6 +229,19 @@ impl SeriesTotal {
             self.sent = next;
         }
         PointOutcome::Changed(self.write(point, self.sent))
+    }
+
+    /// Returns the unchanged total for a sum's point that has no value, as the Collector does.
+    fn repeat_sum(&mut self, point: DataPoint<'_>, now: u64) -> Option<Vec<u8>> {
+        const FLAGS: u32 = 8;
+        let time = point.time_unix_nano();
+        if point.kind() != MetricKind::Sum || time <= self.sent {
+            return None;
+        }
+        (self.sent, self.seen) = (time, now);
+        let total = self.write(point, time);
+        let rest = Fields::new(&total).filter(|field| field.number != FLAGS);
+        Some(rest.flat_map(|field| field.raw).copied().collect())
     }
 
     /// Returns the part of a delta that is not already in the total.

@@ -38,8 +38,8 @@ use super::{
     series::{TenantStates, convert, forward, lock},
 };
 
-/// Arguments of `otelcol.processor.metric_start_time`. Data points that already have a start time,
-/// non-monotonic metrics and delta metrics are left unchanged.
+/// Arguments of `otelcol.processor.metric_start_time`. Data points that already have a start time
+/// and delta metrics are left unchanged. `subtract_initial_point` also skips non-monotonic sums.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
