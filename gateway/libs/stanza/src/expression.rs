@@ -99,6 +99,8 @@ enum BinaryOperator {
     Power,
     /// `??`: the left operand, unless it is nil.
     Coalesce,
+    /// `?:`: the left operand, unless it is nil or false.
+    Elvis,
 }
 
 impl Expression {
@@ -329,6 +331,16 @@ mod tests {
                 json!([1, 2, null]),
             ),
             ("groupBy(body.list, # % 2)", json!({"1": [1, 3], "0": [2]})),
+            ("groupBy(body.list, # > 1)[false]", json!([1])),
+            ("max([[.25], [[-.75]]])", json!(0.25)),
+            ("uniq([7, 7.0, 7.5])", json!([7, 7.5])),
+            (
+                "string({b: [1, 'x'], a: nil})",
+                json!("map[a:<nil> b:[1 x]]"),
+            ),
+            ("timezone('UTC').String()", json!("UTC")),
+            ("$env['body'].n", json!(5)),
+            ("[false ?: 1, nil ?: 2, true ?: 3]", json!([1, 2, true])),
             ("any([1, 'a'], # > 0)", json!(true)),
             (
                 "[bitand(6, 3), bitshl(1, 4), bitnot(0)]",

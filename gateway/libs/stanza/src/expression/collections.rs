@@ -113,7 +113,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
         let mut seen = HashSet::new();
         Ok(list(&values[0])?
             .iter()
-            .filter(|value| seen.insert(*value))
+            .filter(|value| seen.insert(normalize(value)))
             .cloned()
             .collect())
     }),
@@ -126,14 +126,23 @@ pub(super) fn list(value: &Value) -> Result<&Vec<Value>, EvalError> {
 }
 
 /// Converts a value to a map key. Keys must be strings in a log record.
-fn key(value: &Value) -> String {
+pub(super) fn key(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
+/// Converts an integral float to an integer, because `1.0` equals `1`.
+fn normalize(value: &Value) -> Cow<'_, Value> {
+    let float = value.as_f64().filter(|_| value.is_f64());
+    let integral = float.filter(|float| float.fract() == 0.0 && float.abs() < i64::MAX as f64);
+    integral.map_or(Cow::Borrowed(value), |float| {
+        Cow::Owned(Value::from(float as i64))
+    })
+}
+
 /// The elements of nested arrays, in order.
-fn leaves<'v>(values: impl IntoIterator<Item = &'v Value>) -> Vec<&'v Value> {
+pub(super) fn leaves<'v>(values: impl IntoIterator<Item = &'v Value>) -> Vec<&'v Value> {
     let mut pending: Vec<&Value> = values.into_iter().collect();
     pending.reverse();
     let mut leaves = Vec::new();

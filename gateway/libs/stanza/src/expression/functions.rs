@@ -146,19 +146,7 @@ static FUNCTIONS: &[BuiltinFunction] = &[
     }),
     function("split", (2, 3), |values| split(values, false)),
     function("splitAfter", (2, 3), |values| split(values, true)),
-    function("string", (1, 1), |values| {
-        Ok(match &*values[0] {
-            Value::String(text) => text.clone(),
-            Value::Null => "<nil>".to_owned(),
-            // Format an integral float without a fraction.
-            Value::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
-                Some(double) => double.to_string(),
-                None => number.to_string(),
-            },
-            other => time::display(other).unwrap_or_else(|| other.to_string()),
-        }
-        .into())
-    }),
+    function("string", (1, 1), |values| Ok(go_string(&values[0]).into())),
     function("toBase64", (1, 1), |values| {
         Ok(STANDARD.encode(text(&values[0])?).into())
     }),
@@ -230,6 +218,32 @@ pub(super) fn find(name: &str) -> Result<&'static BuiltinFunction, CompileError>
     })
 }
 
+/// Formats a value like Go's `%v`.
+fn go_string(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => "<nil>".to_owned(),
+        Value::Bool(flag) => flag.to_string(),
+        // Format an integral float without a fraction.
+        Value::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
+            Some(double) => double.to_string(),
+            None => number.to_string(),
+        },
+        Value::Array(values) => {
+            let values: Vec<_> = values.iter().map(go_string).collect();
+            format!("[{}]", values.join(" "))
+        }
+        Value::Object(entries) => time::display(value).unwrap_or_else(|| {
+            let mut keys: Vec<_> = entries.keys().collect();
+            keys.sort();
+            let pairs = keys
+                .into_iter()
+                .map(|key| format!("{key}:{}", go_string(&entries[key])));
+            format!("map[{}]", pairs.collect::<Vec<_>>().join(" "))
+        }),
+    }
+}
+
 fn bitwise(values: &[Cow<'_, Value>], apply: fn(i64, i64) -> i64) -> Result<Value, EvalError> {
     Ok(apply(int(&values[0])?, int(&values[1])?).into())
 }
@@ -286,13 +300,7 @@ fn trimmed(
 
 /// The minimum or maximum of numbers and arrays of numbers.
 fn extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, EvalError> {
-    let mut all = Vec::new();
-    for value in values {
-        match &**value {
-            Value::Array(values) => all.extend(values),
-            value => all.push(value),
-        }
-    }
+    let all = collections::leaves(values.iter().map(|value| &**value));
     let mut found: Option<&Value> = None;
     for value in all {
         number(value)?;

@@ -43,6 +43,7 @@ pub(super) fn tokens(source: &str) -> Result<Vec<Token>, CompileError> {
         let (token, length) = match first {
             '"' | '\'' | '`' => text(rest, first)?,
             '0'..='9' => number(rest)?,
+            '.' if rest[1..].starts_with(|next: char| next.is_ascii_digit()) => number(rest)?,
             '$' | '_' => name(rest),
             first if first.is_alphabetic() => name(rest),
             _ => {

@@ -187,6 +187,20 @@ impl ExpressionParser {
             "true" => ExpressionNode::Literal(true.into()),
             "false" => ExpressionNode::Literal(false.into()),
             "nil" => ExpressionNode::Literal(Value::Null),
+            "$env" => {
+                let names = [
+                    "body",
+                    "attributes",
+                    "resource",
+                    "timestamp",
+                    "severity",
+                    "severity_text",
+                ];
+                let pairs = names
+                    .into_iter()
+                    .map(|name| Ok((ExpressionNode::Literal(name.into()), self.variable(name)?)));
+                ExpressionNode::Object(pairs.collect::<Result<_, CompileError>>()?)
+            }
             "timestamp" => ExpressionNode::Timestamp,
             "severity" => ExpressionNode::Severity,
             "severity_text" => ExpressionNode::SeverityText,
@@ -205,7 +219,7 @@ impl ExpressionParser {
         if self.accept(":") {
             let other = self.expression()?;
             return Ok(ExpressionNode::Binary(
-                BinaryOperator::Coalesce,
+                BinaryOperator::Elvis,
                 Box::new(condition),
                 Box::new(other),
             ));

@@ -193,7 +193,10 @@ fn binary<'e>(
         BinaryOperator::Or => return new(truth(&left)? || truth(&*other.value(scope)?)?),
         BinaryOperator::And => return new(truth(&left)? && truth(&*other.value(scope)?)?),
         BinaryOperator::Coalesce if left.is_null() => return other.value(scope),
-        BinaryOperator::Coalesce => return Ok(left),
+        BinaryOperator::Elvis if matches!(*left, Value::Null | Value::Bool(false)) => {
+            return other.value(scope);
+        }
+        BinaryOperator::Coalesce | BinaryOperator::Elvis => return Ok(left),
         _ => {}
     }
     let right = other.value(scope)?;
@@ -267,7 +270,7 @@ fn calculate<'e>(operator: BinaryOperator, left: &Value, right: &Value) -> Evalu
 pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) -> Evaluated<'e> {
     let found = match (&*of, name) {
         (Value::Null, _) if is_optional => return Ok(Cow::Owned(NULL)),
-        (Value::Object(_), name) => text(name)?.to_owned(),
+        (Value::Object(_), name) => collections::key(name),
         (Value::Array(values), index) => {
             let index = place(int(index)?, values.len());
             let value = index.and_then(|index| values.get(index)).cloned();

@@ -79,7 +79,9 @@ pub(super) fn method(name: &str, arguments: usize) -> Result<Method, CompileErro
         ("Microseconds", 0) => |values| Ok((duration(&values[0])? / 1_000).into()),
         ("Nanoseconds", 0) => |values| Ok(duration(&values[0])?.into()),
         ("String", 0) => |values| {
+            // A time zone is represented by its name.
             display(&values[0])
+                .or_else(|| values[0].as_str().map(str::to_owned))
                 .map(Value::from)
                 .ok_or_else(|| format!("expected a time or duration, got {}", values[0]).into())
         },
