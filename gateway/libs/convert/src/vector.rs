@@ -4,6 +4,7 @@
 //! Vector events have fields and Loki entries have labels. Each field that is used downstream
 //! becomes a label named after its path, and each sink keeps only the labels that it configures.
 
+mod approximations;
 mod condition;
 mod remap;
 mod sinks;
@@ -19,7 +20,7 @@ use crate::{
     events,
     report::DiagnosticLevel,
     scalar::VariableSyntax,
-    table::{Converter, FieldMapping, elsewhere, ignored, unsupported},
+    table::{Converter, FieldMapping, elsewhere, ignored, inexact, unsupported},
     wiring::{DataConsumer, DataModel, PipelineWiring},
     yaml::{MapEntry, YamlNode},
 };
@@ -37,7 +38,7 @@ const FILE: &[FieldMapping] = &[
     ),
     unsupported("log_schema", "use the default field names"),
     ignored("schema", "log lines have no named fields"),
-    ignored("timezone", "set `location` in a `stage.timestamp`"),
+    inexact("timezone", "set `location` in a `stage.timestamp`"),
     ignored("expire_metrics", "internal metrics do not expire"),
     ignored("expire_metrics_secs", "internal metrics do not expire"),
     unsupported(

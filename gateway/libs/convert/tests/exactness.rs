@@ -17,6 +17,18 @@ fn check(format: Format, source: &str, cause: &str) {
     }
 }
 
+/// Asserts that `cause` fails the conversion, but does not stop a gateway that runs the file.
+#[track_caller]
+fn check_inexact(format: Format, source: &str, cause: &str) {
+    let conversion = convert(format, source, &[], |_| true);
+    let report = conversion.report(false);
+    assert!(
+        report.contains(cause) && conversion.accepted(false).is_none(),
+        "{source}\n{report}"
+    );
+    assert!(conversion.runnable(false).is_some(), "{source}\n{report}");
+}
+
 fn vector(transform: &str, sink: &str) -> String {
     format!(
         "sources:\n  in: {{type: file, include: [a.log]}}\n\
@@ -31,6 +43,8 @@ const TEXT_SINK: &str = "labels: {env: '{{ env }}'}, encoding: {codec: text}";
 fn vrl_statements() {
     for (program, cause) in [
         (". |= parse_json!(.message)", ""),
+        (r#".a = "b"; .env = upcase(.a)"#, ""),
+        ("line = parse_json!(.message); .env = line.env", ""),
         (r#".env = "prod"; del(.password)"#, ""),
         (r#".timestamp = parse_timestamp!(.at, format: "%+")"#, ""),
         (". = parse_json!(.message)", "discards the message"),
@@ -268,13 +282,7 @@ fn approximations_fail_a_conversion_but_still_run() {
         ),
         (Format::Otelcol, pushed.to_owned(), "reader"),
     ] {
-        let conversion = convert(format, &source, &[], |_| true);
-        let report = conversion.report(false);
-        assert!(
-            report.contains(cause) && conversion.accepted(false).is_none(),
-            "{source}\n{report}"
-        );
-        assert!(conversion.runnable(false).is_some(), "{source}\n{report}");
+        check_inexact(format, &source, cause);
     }
     check(Format::Fluentbit, &twice("Name modify;Set env b"), "");
     check(
@@ -282,6 +290,54 @@ fn approximations_fail_a_conversion_but_still_run() {
         &fluent_bit(&format!("{TAIL};Skip_Long_Lines Off"), "", RAW),
         "",
     );
+}
+
+#[test]
+fn vector_approximations() {
+    for (program, cause) in [
+        (". |= parse_json!(.message); .env = .host", "skips it"),
+        (r#".b = downcase!(.c); .env = "a""#, "skips it"),
+        (r#".env = "a"; .b = downcase!(.c)"#, "undoes"),
+        (r#".env = "a"; .env = .b"#, "old value"),
+        (". |= parse_logfmt!(.message)", "single quotes"),
+        (r". |= parse_regex!(.message, r''(?P<env>\w+)'')", "ASCII"),
+    ] {
+        let remap = format!("type: remap, source: '{program}'");
+        check_inexact(Format::Vector, &vector(&remap, TEXT_SINK), cause);
+    }
+    let otlp = "sources: {in: {type: opentelemetry}}\n\
+        sinks: {out: {type: opentelemetry, inputs: [in.logs], \
+        protocol: {uri: 'http://a/v1/logs', encoding: {except_fields: [password]}}}}";
+    check_inexact(Format::Vector, otlp, "except_fields");
+    let headers = "sources: {in: {type: opentelemetry, http: {headers: [a]}}}";
+    check_inexact(Format::Vector, headers, "headers");
+    check_inexact(Format::Vector, "timezone: Asia/Tokyo", "timezone");
+}
+
+#[test]
+fn fluent_bit_approximations() {
+    let pods = "Name tail;Path /var/log/containers/*.log;multiline.parser cri";
+    let output = format!("{RAW};Label_Keys $env;auto_kubernetes_labels on");
+    for (input, filter, cause) in [
+        (TAIL, "Name grep;Regex log /a/i", "flags"),
+        (TAIL, "Name modify;Set env \"a b\"", "quotes"),
+        (&format!("{TAIL};Truncate_Long_Lines On"), "", "split"),
+        (pods, "Name kubernetes", "from the beginning"),
+        (pods, "Name kubernetes;Labels Off", "`labels` is off"),
+    ] {
+        check_inexact(
+            Format::Fluentbit,
+            &fluent_bit(input, filter, &output),
+            cause,
+        );
+    }
+    for (input, cause) in [
+        (TAIL, "file name"),
+        ("Name opentelemetry;profiles_support on", "profiles_support"),
+    ] {
+        let source = fluent_bit(input, "", "Match *").replace("loki", "opentelemetry");
+        check_inexact(Format::Fluentbit, &source, cause);
+    }
 }
 
 #[test]

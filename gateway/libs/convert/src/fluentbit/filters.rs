@@ -206,6 +206,16 @@ fn grep(
     for rule in keeps.iter().chain(drops) {
         let (field, pattern) = pair(rule);
         let field = path(field);
+        let without_flags = pattern.trim_end_matches(['i', 'm', 'x']);
+        if without_flags != pattern
+            && without_flags
+                .strip_prefix('/')
+                .is_some_and(|it| it.ends_with('/'))
+        {
+            let message =
+                "flags after a pattern are not converted; write `(?i)text` instead of `/text/i`";
+            converter.report.inexact(rule.line, message);
+        }
         let problem = if syntax::pattern::translate(pattern).is_err()
             || converter.variables.are_in(pattern)
         {
@@ -286,6 +296,15 @@ fn kubernetes(
             converter.report.error(entry.line, message);
         }
     }
+    for key in ["labels", "annotations"] {
+        let prefix = format!("kubernetes.{key}.");
+        let is_used = pipeline.read.iter().any(|path| path.starts_with(&prefix));
+        if is_used && settings.get(key).is_some() && !is_on(settings, key) {
+            let message =
+                format!("`{key}` is off, but the generated configuration uses the pod's {key}");
+            converter.report.inexact(settings.line, message);
+        }
+    }
     if is_on(settings, "merge_log") {
         json(pipeline, stages);
     }
@@ -343,6 +362,11 @@ fn modify(
     for operation in operations.into_iter().chain(COPIES) {
         for rule in elements(settings, operation) {
             let (key, value) = pair(rule);
+            if key.starts_with('"') || value.starts_with('"') {
+                let message =
+                    format!("`{operation}` is not converted exactly: its quotes are kept");
+                converter.report.inexact(rule.line, message);
+            }
             let (field, is_copy) = (path(key), COPIES.contains(&operation));
             let target = if is_copy { path(value) } else { field.clone() };
             let is_used = pipeline.read.contains(&target);

@@ -183,7 +183,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
         ignored("rotate_wait", TEXT),
         inexact("skip_long_lines", "lines longer than 2 MiB are split"),
         unsupported("skip_empty_lines", "drop empty lines with a `stage.drop`"),
-        ignored("truncate_long_lines", "lines longer than 2 MiB are split"),
+        inexact("truncate_long_lines", "lines longer than 2 MiB are split"),
         ignored("static_batch_size", TEXT),
         ignored("event_batch_size", TEXT),
         ignored("file_cache_advise", TEXT),
@@ -322,6 +322,11 @@ fn pods(
     {
         let message = "`path` and `exclude_path` are not converted with the `kubernetes` filter: select the pods with rules in `discovery.relabel`";
         converter.report.error(source.settings.line, message);
+    }
+    if !is_on(source.settings, "read_from_head") {
+        let message =
+            "on the first start, existing pod logs are read from the beginning rather than the end";
+        converter.report.inexact(source.settings.line, message);
     }
     let node = "sys.env(\"NODE_NAME\")";
     let targets = events::pods(
@@ -647,7 +652,7 @@ const SERVER: &[FieldMapping] = &[
     ignored("tag_key", "Corten does not route by tag"),
     elsewhere("tag_prefix"),
     ignored("raw_traces", "traces are forwarded unchanged"),
-    ignored(
+    inexact(
         "profiles_support",
         "receive profiles with `pyroscope.receive_http`",
     ),

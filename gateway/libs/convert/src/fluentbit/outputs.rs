@@ -544,6 +544,14 @@ fn otlp(
         let message = "this output is not converted exactly: its records have other keys than \
             `log`, which the generated configuration maps to OTLP differently";
         converter.report.error(settings.line, message);
+    } else if pipeline
+        .inputs
+        .iter()
+        .any(|input| input.plugin == "tail" && output.matches(&input.tag()))
+    {
+        let message =
+            "the generated configuration adds the file name to the attributes of each record";
+        converter.report.inexact(settings.line, message);
     }
     let grpc = is_on(settings, "grpc");
     let mut client = BlockBody::default();

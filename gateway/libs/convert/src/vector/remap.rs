@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{
     VectorTopology,
+    approximations::ProgramEffects,
     condition::{operand, value_name},
     vrl::{self, VrlExpr, VrlStatement},
 };
@@ -21,7 +22,8 @@ use crate::{
 };
 
 /// Fields that sources set. A parsed line overrides them only if it has the same key.
-const SOURCE_FIELDS: [&str; 5] = ["file", "host", "hostname", "container_name", "stream"];
+pub(super) const SOURCE_FIELDS: [&str; 5] =
+    ["file", "host", "hostname", "container_name", "stream"];
 
 /// The reason why a statement is not exact. An approximation may have been added anyway.
 type Inexact = &'static str;
@@ -85,6 +87,7 @@ pub(super) fn stages(
         }
     }
     check_deleted_fields(converter, &statements);
+    let mut effects = ProgramEffects::default();
     for (line, statement) in statements {
         if matches!(&statement, VrlStatement::Do(VrlExpr::Call(call, _)) if call == "log") {
             let message = "`log` is ignored: stages do not write log messages";
@@ -98,6 +101,9 @@ pub(super) fn stages(
             } else {
                 converter.report.error(line, message);
             }
+        } else if let Some(reason) = effects.add(&statement, &vector.read) {
+            let message = format!("this statement is not converted exactly: {reason}");
+            converter.report.inexact(line, message);
         }
     }
 }

@@ -6,8 +6,8 @@ use crate::{
     events::{self, label_name, name},
     report::DiagnosticLevel,
     table::{
-        Converter, FieldMapping, also, custom, duration, elsewhere, ignored, map, sorted_object,
-        text, unsupported, within,
+        Converter, FieldMapping, also, custom, duration, elsewhere, ignored, inexact, map,
+        sorted_object, text, unsupported, within,
     },
     wiring::{DataConsumer, DataModel},
     yaml::{MapEntry, YamlNode},
@@ -512,11 +512,20 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         ),
         duration("timeout"),
     ];
+    const ALL_FIELDS: &str =
+        "all fields are sent; remove them with an `otelcol.processor.transform`";
+    const ENCODING: &[FieldMapping] = &[
+        inexact("except_fields", ALL_FIELDS),
+        inexact("only_fields", ALL_FIELDS),
+    ];
     const FIELDS: &[FieldMapping] = &[elsewhere("protocol")];
     convert_settings(converter, FIELDS, &sink.value);
     let nothing = YamlNode::default();
     let protocol = sink.value.get("protocol").unwrap_or(&nothing);
     converter.convert(PROTOCOL, protocol);
+    if let Some(encoding) = protocol.get("encoding") {
+        converter.part(ENCODING, encoding);
+    }
     let is_lines = |kind: &&str| super::sources::form(kind) == Some(DataModel::Lines);
     if vector.source_kinds(sink).iter().any(is_lines) {
         let message = "this sink is not converted exactly: the generated configuration builds \

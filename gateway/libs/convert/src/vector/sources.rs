@@ -8,7 +8,9 @@ use std::time::Duration;
 use super::{VectorTopology, block};
 use crate::{
     body::{BlockBody, list},
-    table::{Converter, FieldMapping, also, elsewhere, ignored, section, text, unsupported},
+    table::{
+        Converter, FieldMapping, also, elsewhere, ignored, inexact, section, text, unsupported,
+    },
     wiring::DataModel,
     yaml::MapEntry,
 };
@@ -172,7 +174,7 @@ fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Map
             "keepalive",
             "connections stay open until the client closes them",
         ),
-        ignored("headers", "headers are not copied to fields"),
+        inexact("headers", "headers are not copied to fields"),
     ];
     const FIELDS: &[FieldMapping] = &[
         section("grpc", SERVER),

@@ -1,6 +1,6 @@
 //! Converts Vector transforms.
 
-use super::{VectorTopology, block, condition, remap, vrl};
+use super::{VectorTopology, approximations, block, condition, remap, vrl};
 use crate::{
     body::{BlockBody, label, list, quote},
     events::{keep, label_name, name},
@@ -276,6 +276,10 @@ fn template_of(converter: &mut Converter, node: &YamlNode) -> Option<String> {
     let template = condition::template(&parsed)?;
     if condition::depends_on_types(&parsed) {
         let message = "this condition is not converted exactly: values are compared as strings, so `1` equals `\"1\"`";
+        converter.report.inexact(node.line, message);
+    }
+    if let Some(reason) = approximations::dialect_difference(&parsed) {
+        let message = format!("this condition is not converted exactly: {reason}");
         converter.report.inexact(node.line, message);
     }
     Some(template)
