@@ -24,8 +24,8 @@ use super::jwks::{KeyCache, SigningKeys};
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct JwtBlock {
-    /// The value that the token's `aud` claim must contain.
-    #[attr]
+    /// The value that the token's `aud` claim must contain. Required unless `ignore_audience` is set.
+    #[attr(default)]
     audience: String,
     /// The claim that names the tenant. For a nested claim, use a JSON pointer such as
     /// `/kubernetes.io/namespace`.
@@ -34,6 +34,10 @@ pub(super) struct JwtBlock {
     /// The tolerated difference between the issuer's clock and this host's.
     #[attr(default = "30s")]
     clock_skew: Duration,
+    /// Accepts tokens with any `aud` claim or none, such as Amazon Cognito's access tokens. Tokens
+    /// that the issuer created for other applications then also grant access.
+    #[attr(default = false)]
+    ignore_audience: bool,
     /// The exact value of the token's `iss` claim.
     #[attr]
     issuer: String,
@@ -50,10 +54,14 @@ pub(super) struct JwtBlock {
 
 impl JwtBlock {
     fn check(&self) -> Result<(), ArgumentError> {
-        for (argument, value) in [("audience", &self.audience), ("claim", &self.claim)] {
-            if value.is_empty() {
-                return Err(ArgumentError::new(argument, "must not be empty"));
-            }
+        if self.claim.is_empty() {
+            return Err(ArgumentError::new("claim", "must not be empty"));
+        }
+        if self.audience.is_empty() != self.ignore_audience {
+            return Err(ArgumentError::new(
+                "audience",
+                "or ignore_audience must be set, but not both",
+            ));
         }
         let (argument, address) = match &self.jwks_url {
             Some(address) => ("jwks_url", address),
@@ -180,6 +188,10 @@ impl JwtVerifier {
         let mut validation = Validation::new(header.alg);
         validation.set_required_spec_claims(&["aud", "exp", "iss"]);
         validation.set_audience(&[&self.block.audience]);
+        if self.block.ignore_audience {
+            validation.required_spec_claims.remove("aud");
+            validation.validate_aud = false;
+        }
         validation.set_issuer(&[&self.block.issuer]);
         validation.validate_nbf = true;
         validation.leeway = self.block.clock_skew.as_secs();
