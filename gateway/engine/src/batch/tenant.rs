@@ -24,17 +24,6 @@ impl Tenant {
         Self(Some(Self::OVERFLOW_NAME.into()))
     }
 
-    /// Validates a name that a client chose.
-    ///
-    /// # Errors
-    /// As [`Tenant::new`], or if the name is reserved.
-    pub fn from_client(name: &str) -> Result<Self, InvalidTenant> {
-        if name == Self::OVERFLOW_NAME {
-            return Err(InvalidTenant::Reserved);
-        }
-        Self::new(name)
-    }
-
     /// Validates a name. The empty name means no tenant.
     ///
     /// # Errors
@@ -59,7 +48,7 @@ impl Tenant {
     /// as it is. In any other name the invalid characters become `_`, and a hash is appended to
     /// keep different names apart.
     pub fn sanitize(name: &str) -> Self {
-        Self::from_client(name).unwrap_or_else(|_| {
+        Self::new(name).unwrap_or_else(|_| {
             let hash = format!("-{:016x}", xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
             let bytes = name.bytes().take(TENANT_LENGTH_MAX - hash.len());
             let valid = bytes.map(|byte| if is_allowed(byte) { byte } else { b'_' });
@@ -98,8 +87,6 @@ pub enum InvalidTenant {
     Character(usize),
     /// `.` or `..`.
     Path,
-    /// [`Tenant::OVERFLOW_NAME`].
-    Reserved,
 }
 
 impl fmt::Display for InvalidTenant {
@@ -113,11 +100,6 @@ impl fmt::Display for InvalidTenant {
                 formatter,
                 "tenant name has a character at byte {position} that is not a letter, a digit or \
                  one of !-_.*'()"
-            ),
-            Self::Reserved => write!(
-                formatter,
-                "tenant name {:?} is reserved for totals in metrics; use another name",
-                Tenant::OVERFLOW_NAME
             ),
             Self::Path => formatter.write_str("tenant name must not be \".\" or \"..\""),
         }
@@ -240,9 +222,8 @@ mod tests {
     }
 
     #[test]
-    fn overflow_name_is_reserved_but_readable_from_stored_data() {
-        assert_eq!(Tenant::from_client("(other)"), Err(InvalidTenant::Reserved));
-        assert_ne!(Tenant::sanitize("(other)"), Tenant::overflow());
+    fn overflow_name_is_a_valid_tenant() {
+        assert_eq!(Tenant::sanitize("(other)"), Tenant::overflow());
         assert_eq!(Tenant::new("(other)"), Ok(Tenant::overflow()));
     }
 }

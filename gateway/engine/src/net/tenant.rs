@@ -23,7 +23,7 @@ pub fn read(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tenant>, Re
     let text = value
         .to_str()
         .map_err(|_| wrong("contains non-ASCII characters".to_owned()))?;
-    Tenant::from_client(text)
+    Tenant::new(text)
         .map(Some)
         .map_err(|error| wrong(format!("is not a valid tenant: {error}")))
 }

@@ -82,9 +82,7 @@ impl TokenBlock {
                 let problem = "has a tenant name that is not a string; put numeric names in quotes";
                 return Err(invalid(problem.to_owned()));
             };
-            let tenant = Tenant::from_client(name)
-                .ok()
-                .filter(|tenant| !tenant.is_none());
+            let tenant = Tenant::new(name).ok().filter(|tenant| !tenant.is_none());
             let tenant =
                 tenant.ok_or_else(|| invalid(format!("has the invalid tenant name {name:?}")))?;
             match data_encoding::HEXLOWER_PERMISSIVE.decode(hash.trim().as_bytes()) {
