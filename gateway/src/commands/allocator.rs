@@ -36,20 +36,42 @@ pub(super) fn purge_under_pressure(budget: u64) {
 }
 
 fn watch(status: &File, budget: u64) {
-    let (mut in_use, mut previous, mut changed) = (0, 0, Instant::now());
+    let mut history = ResidentHistory::new(Instant::now());
     while let Some(mut resident) = resident_bytes(status) {
-        in_use = resident.min(in_use);
-        if std::mem::replace(&mut previous, resident) != resident {
-            changed = Instant::now();
-        }
-        let is_idle = resident > in_use && changed.elapsed() >= IDLE_TIME;
-        if is_idle || resident >= threshold(budget, in_use) {
+        if history.needs_purge(budget, resident, Instant::now()) {
             purge();
             resident = resident_bytes(status).unwrap_or(resident);
-            in_use = resident;
+            history.in_use = resident;
         }
-        let headroom = threshold(budget, in_use).saturating_sub(resident);
+        let headroom = threshold(budget, history.in_use).saturating_sub(resident);
         thread::sleep(Duration::from_micros(headroom / BYTES_PER_MICROSECOND).max(INTERVAL_MIN));
+    }
+}
+
+struct ResidentHistory {
+    /// The smallest resident size since the last purge.
+    in_use: u64,
+    previous: u64,
+    changed: Instant,
+}
+
+impl ResidentHistory {
+    fn new(now: Instant) -> Self {
+        Self {
+            in_use: 0,
+            previous: 0,
+            changed: now,
+        }
+    }
+
+    /// Records a measurement, and returns whether to purge.
+    fn needs_purge(&mut self, budget: u64, resident: u64, now: Instant) -> bool {
+        self.in_use = resident.min(self.in_use);
+        if std::mem::replace(&mut self.previous, resident) != resident {
+            self.changed = now;
+        }
+        let is_idle = resident > self.in_use && now - self.changed >= IDLE_TIME;
+        is_idle || resident >= threshold(budget, self.in_use)
     }
 }
 
@@ -101,6 +123,30 @@ mod tests {
         };
         // Other tests can reuse the block, or hold the allocator's purge lock.
         assert!((0..200).filter(|_| is_purged()).nth(10).is_some());
+    }
+
+    #[test]
+    fn idle_process_is_purged_once_after_each_burst() {
+        let start = Instant::now();
+        let mut history = ResidentHistory::new(start);
+        // The time in milliseconds, the resident size, and whether a purge is due.
+        for (time, resident, is_due) in [
+            (0, 100, false),
+            (600, 200, false),
+            (1099, 200, false),
+            (1100, 200, true),
+            (1200, 50, false),
+            (9000, 50, false),
+            (9100, 80, false),
+            (9600, 80, true),
+            (9601, 320, true),
+        ] {
+            let now = start + Duration::from_millis(time);
+            assert_eq!(history.needs_purge(256, resident, now), is_due, "{time}");
+            if is_due {
+                history.in_use = 50;
+            }
+        }
     }
 
     #[test]
