@@ -72,7 +72,7 @@ pub use field::{Field, Fields, Value};
 pub use latest::LatestPoints;
 pub use log::LogRecord;
 pub use merge::merge;
-pub use meter::{BufferCharge, MemoryMeter, RequestPart, Unmetered};
+pub use meter::{BufferCharge, MemoryMeter, RequestPart, Unmetered, json_tree_size};
 pub use metric::{DataPoint, Metric, MetricKind};
 pub use outline::SplitGranularity;
 pub use resource::{Resource, Scope, count_items, resource_attribute, resources};

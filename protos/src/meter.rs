@@ -53,6 +53,30 @@ impl BufferCharge {
     }
 }
 
+/// Estimates the peak memory of parsing `json` into a `serde_json::Value`, which can be over a
+/// hundred times its length. Returns 0 for a document that is too short to be worth scanning.
+pub fn json_tree_size(json: &[u8]) -> usize {
+    const SCANNED_BYTES_MIN: usize = 4096;
+    const VALUE: usize = size_of::<serde_json::Value>();
+    if json.len() < SCANNED_BYTES_MIN {
+        return 0;
+    }
+    let (mut size, mut is_string, mut bytes) = (2 * json.len(), false, json.iter());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_string = !is_string,
+            b'\\' => _ = bytes.next(),
+            _ if is_string => {}
+            // A container starts with capacity for several values, and is copied when it doubles.
+            b'[' | b'{' => size += 6 * VALUE,
+            b',' => size += 3 * VALUE,
+            b':' => size += VALUE,
+            _ => {}
+        }
+    }
+    size
+}
+
 /// A message of an OTLP request that can be decoded on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestPart {

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use protos::{Fields, MetricKind, otlp::Message as _, otlp::metrics::v1::Metric, write};
 
 use crate::EvalError;
+use crate::item_memory::ItemMemory;
 use crate::record::EncodedRecord;
 use crate::value::OrderedMap;
 
@@ -107,6 +108,7 @@ pub(crate) struct EvalContext<'a> {
     pub(crate) client: &'a ClientInfo,
     /// Scratch buffer for encoding values.
     pub(crate) memory: Vec<u8>,
+    pub(crate) item_memory: ItemMemory,
 }
 
 impl<'a> EvalContext<'a> {
@@ -120,6 +122,7 @@ impl<'a> EvalContext<'a> {
             addable: 0,
             client,
             memory: Vec::new(),
+            item_memory: ItemMemory::default(),
         }
     }
 

@@ -18,6 +18,7 @@ mod context;
 mod error;
 mod eval;
 mod functions;
+mod item_memory;
 mod lexer;
 mod math;
 mod measure;

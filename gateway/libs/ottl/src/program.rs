@@ -8,6 +8,7 @@ use crate::compile::{CompileTarget, CompiledStatement, belongs, infer};
 use crate::context::{ClientInfo, ContextLevel, EvalContext};
 use crate::eval::{Condition, EvalScope};
 use crate::functions::{Compile, FunctionRegistry};
+use crate::item_memory::ItemMemory;
 use crate::path::PathSyntax;
 use crate::walk::{ItemVisitor, walk};
 use crate::{CompileError, EvalError};
@@ -118,7 +119,7 @@ impl StatementSequence {
         self.apply_metered(body, client, report, &mut Unmetered)
     }
 
-    /// Like [`StatementSequence::apply`], and charges the output to `meter` while it is written.
+    /// Like [`StatementSequence::apply`], and charges the output and parsed values to `meter`.
     ///
     /// # Errors
     /// Also fails, in any error mode, if the meter denies memory.
@@ -129,13 +130,30 @@ impl StatementSequence {
         report: Report<'_>,
         meter: &mut dyn MemoryMeter,
     ) -> Result<Option<Vec<u8>>, EvalError> {
+        /// The memory for one item's parsed values that is not charged.
+        const FREE_BYTES: usize = 1 << 20;
         let mut applied = StatementVisitor {
             statements: self,
             report,
             meter,
             charge: BufferCharge::default(),
+            item_bytes_max: FREE_BYTES,
+            item_bytes: 0,
         };
-        let changed = walk(self.signal, body, client, &mut applied);
+        // Functions have no access to the meter, so an item that needs more restarts the walk.
+        let changed = loop {
+            let changed = walk(self.signal, body, client, &mut applied);
+            if applied.item_bytes <= applied.item_bytes_max {
+                break changed;
+            }
+            let added =
+                (applied.item_bytes - applied.item_bytes_max).max(applied.item_bytes_max / 2);
+            applied.item_bytes_max += added;
+            if !applied.meter.charge(added) {
+                break changed;
+            }
+        };
+        applied.meter.release(applied.item_bytes_max - FREE_BYTES);
         applied.charge.release(applied.meter);
         changed
     }
@@ -216,6 +234,10 @@ struct StatementVisitor<'s, 'r> {
     report: Report<'r>,
     meter: &'s mut dyn MemoryMeter,
     charge: BufferCharge,
+    /// The memory that is granted for one item's parsed values.
+    item_bytes_max: usize,
+    /// The memory that the last item requested.
+    item_bytes: usize,
 }
 
 impl ItemVisitor for StatementVisitor<'_, '_> {
@@ -232,17 +254,33 @@ impl ItemVisitor for StatementVisitor<'_, '_> {
     }
 
     fn visit(&mut self, _: ContextLevel, context: &mut EvalContext<'_>) -> Result<bool, EvalError> {
+        context.item_memory = ItemMemory::new(self.item_bytes_max);
+        let result = self.run_statements(context);
+        self.item_bytes = context.item_memory.requested();
+        context.item_memory.check()?;
+        result
+    }
+}
+
+impl StatementVisitor<'_, '_> {
+    fn run_statements(&mut self, context: &mut EvalContext<'_>) -> Result<bool, EvalError> {
         let StatementSequence {
             mode,
             conditions,
             statements,
             ..
         } = self.statements;
-        if !conditions.is_empty() && !matches_any(conditions, *mode, context, self.report)? {
+        let mut report = |text: &str, error: &EvalError| {
+            if context.item_memory.check().is_ok() {
+                (self.report)(text, error);
+            }
+        };
+        if !conditions.is_empty() && !matches_any(conditions, *mode, context, &mut report)? {
             return Ok(true);
         }
         for statement in statements {
             if let Err(failure) = statement.apply(context) {
+                context.item_memory.check()?;
                 let text = &statement.text;
                 match mode {
                     ErrorMode::Propagate => {

@@ -6,6 +6,7 @@ use protos::{Fields, MetricKind, Signal, write};
 
 use crate::EvalError;
 use crate::context::{ClientInfo, ContextFrame, ContextLevel, EvalContext, data_of};
+use crate::item_memory::ItemMemory;
 use crate::output::OutputWriter;
 use crate::record::EncodedRecord;
 use crate::value::{LINEAR_SEARCH_MAX, OrderedMap};
@@ -112,6 +113,7 @@ impl<'a> RequestWalker<'a, '_> {
             ));
         }
         self.context.cache = OrderedMap::default();
+        self.context.item_memory = ItemMemory::default();
         self.visitor.visit(level, &mut self.context)
     }
 

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 
 use super::editors::{inputs, target};
 use super::{OttlFunction, ParameterKind, editor, optional, required, written};
-use crate::Value;
+use crate::item_memory::{ELEMENT_BYTES, ItemMemory};
 use crate::value::{MapBuilder, OrderedMap};
+use crate::{EvalError, Value};
 
 pub(super) const TABLE: &[OttlFunction] = &[editor(
     "flatten",
@@ -21,6 +22,7 @@ pub(super) const TABLE: &[OttlFunction] = &[editor(
         let inputs = inputs(arguments, context);
         let prefix = inputs.text_or(1, "")?.into_owned();
         let mut flat = Flattener {
+            memory: inputs.memory(),
             map: MapBuilder::default(),
             seen: HashMap::new(),
             depth_max: inputs.int_or(2, i64::MAX)?,
@@ -28,9 +30,10 @@ pub(super) const TABLE: &[OttlFunction] = &[editor(
         };
         for (key, value) in entries {
             let key = join(&prefix, &key);
-            flat.add(key, value, 0);
+            flat.add(key, value, 0)?;
         }
-        target.set(context, &flat.map.into())
+        let map = flat.map;
+        target.set(context, &map.into())
     },
 )
 .checked(|arguments, _| match written(arguments, 2) {
@@ -47,7 +50,8 @@ fn join(prefix: &str, key: &str) -> String {
     }
 }
 
-struct Flattener {
+struct Flattener<'m> {
+    memory: &'m ItemMemory,
     map: MapBuilder<'static>,
     /// Number of conflicts per key.
     seen: HashMap<String, usize>,
@@ -56,12 +60,20 @@ struct Flattener {
     keeps_all: bool,
 }
 
-impl Flattener {
-    fn add(&mut self, key: String, value: Value<'static>, depth: i64) {
+impl Flattener<'_> {
+    fn add(&mut self, key: String, value: Value<'static>, depth: i64) -> Result<(), EvalError> {
+        // Each child copies the key, which the map then indexes and encodes.
+        let children = match &value {
+            Value::Map(OrderedMap(entries)) if depth < self.depth_max => entries.len(),
+            Value::List(values) if depth < self.depth_max => values.len(),
+            _ => 0,
+        };
+        self.memory
+            .charge(children * (ELEMENT_BYTES + 6 * key.len()))?;
         match value {
             Value::Map(OrderedMap(entries)) if depth < self.depth_max => {
                 for (inner, value) in entries {
-                    self.add(join(&key, &inner), value, depth + 1);
+                    self.add(join(&key, &inner), value, depth + 1)?;
                 }
             }
             Value::List(values) if depth < self.depth_max => {
@@ -69,7 +81,7 @@ impl Flattener {
                     let has_parts = matches!(value, Value::Map(_) | Value::List(_));
                     let numbered = format!("{key}.{index}");
                     if has_parts && depth + 1 < self.depth_max {
-                        self.add(numbered, value, depth + 1);
+                        self.add(numbered, value, depth + 1)?;
                     } else if self.keeps_all {
                         self.insert(key.clone(), value);
                     } else {
@@ -79,6 +91,7 @@ impl Flattener {
             }
             value => self.insert(key, value),
         }
+        Ok(())
     }
 
     fn insert(&mut self, key: String, value: Value<'static>) {

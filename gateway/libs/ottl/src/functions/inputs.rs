@@ -7,6 +7,7 @@ use regex::Regex;
 
 use super::{CompiledArgument, FunctionImpl, Glob, OttlFunction, ready, written};
 use crate::eval::{EvalScope, Expr, Lambda};
+use crate::item_memory::ItemMemory;
 use crate::value::{OrderedMap, Time};
 use crate::{EvalError, Value, coerce};
 
@@ -25,6 +26,10 @@ impl<'v> FunctionInputs<'v> {
         self.arguments
             .get(index)
             .unwrap_or(&CompiledArgument::Absent)
+    }
+
+    pub(crate) fn memory(&self) -> &'v ItemMemory {
+        &self.scope.context.item_memory
     }
 
     /// Whether an optional argument was given.

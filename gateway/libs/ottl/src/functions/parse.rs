@@ -24,8 +24,11 @@ pub(super) const TABLE: &[OttlFunction] = &[
         "ParseJSON",
         &[required("target", ParameterKind::Text)],
         |inputs| {
-            let parsed =
-                serde_json::from_str(&protos::lenient::replace_lone_surrogates(&inputs.text(0)?));
+            let text = inputs.text(0)?;
+            inputs
+                .memory()
+                .charge(protos::json_tree_size(text.as_bytes()))?;
+            let parsed = serde_json::from_str(&protos::lenient::replace_lone_surrogates(&text));
             match parsed.map_err(|error| EvalError::new(format!("invalid JSON: {error}")))? {
                 json @ (Json::Array(_) | Json::Object(_)) => Ok(from_json(json)),
                 other => {
@@ -131,6 +134,7 @@ fn parse_key_value(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
         return Err(EvalError::new("cannot parse from empty target"));
     }
     let (delimiter, pair) = (inputs.text_or(1, "=")?, inputs.text_or(2, " ")?);
+    inputs.memory().charge_split(&text, &[&*pair])?;
     let pairs = split_pairs(&text, &pair).ok_or_else(|| {
         EvalError::new(format!(
             "splitting source {text:?} into pairs failed: never reached the end of a quoted value"

@@ -7,9 +7,13 @@ mod leef;
 
 use super::{OttlFunction, ParameterKind, converter, literal_text, optional, required};
 
+/// The characters that can start a field in any of these formats.
+const SEPARATORS: &[&str] = &[" ", "\t", "\n", "|", "="];
+
 pub(super) const TABLE: &[OttlFunction] = &[
     converter("ParseCEF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
+        inputs.memory().charge_split(&text, SEPARATORS)?;
         cef::parse(&text)
     }),
     converter(
@@ -20,6 +24,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         ],
         |inputs| {
             let text = inputs.text(0)?;
+            inputs.memory().charge_split(&text, SEPARATORS)?;
             let is_combined = &*inputs.text_or(1, "clf")? == "combined";
             clf::parse(&text, is_combined)
         },
@@ -32,10 +37,12 @@ pub(super) const TABLE: &[OttlFunction] = &[
     }),
     converter("ParseELF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
+        inputs.memory().charge_split(&text, SEPARATORS)?;
         elf::parse(&text)
     }),
     converter("ParseLEEF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
+        inputs.memory().charge_split(&text, SEPARATORS)?;
         leef::parse(&text)
     }),
 ];

@@ -192,6 +192,7 @@ fn extract_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
 
 fn split(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let (text, between) = (inputs.text(0)?, inputs.text(1)?);
+    inputs.memory().charge_split(&text, &[&*between])?;
     let owned = |part: &str| Value::from(part.to_owned());
     Ok(Value::List(match &*between {
         // Split into characters, without empty strings at either end.

@@ -4,6 +4,8 @@ mod document;
 mod maps;
 mod xpath;
 
+use std::borrow::Cow;
+
 use super::{
     CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind, converter,
     literal_text, optional, required,
@@ -16,7 +18,7 @@ const TARGET: FunctionParameter = required("target", ParameterKind::Text);
 
 pub(super) const TABLE: &[OttlFunction] = &[
     converter("ParseXML", super::text::TARGET, |inputs| {
-        let text = inputs.text(0)?;
+        let text = charged_xml(inputs, 0)?;
         maps::whole(&text)
     }),
     converter("ParseSimplifiedXML", super::text::TARGET, |inputs| {
@@ -78,7 +80,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
                 return Ok("".into());
             }
             let mut document = document(inputs)?;
-            let inserted = XmlDocument::new(&inputs.text(2)?)?;
+            let inserted = XmlDocument::new(&charged_xml(inputs, 2)?)?;
             // The inserted nodes can have only one parent, so only the first match receives them.
             let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
             match places.next() {
@@ -138,8 +140,15 @@ fn read_path(arguments: &mut [CompiledArgument], default: &str) -> Result<(), St
     Ok(())
 }
 
+/// Evaluates an XML argument, and charges for its elements, text nodes and attributes.
+fn charged_xml(inputs: FunctionInputs<'_>, index: usize) -> Result<Cow<'_, str>, EvalError> {
+    let text = inputs.text(index)?;
+    inputs.memory().charge_split(&text, &["<", ">", "="])?;
+    Ok(text)
+}
+
 fn document(inputs: FunctionInputs<'_>) -> Result<XmlDocument, EvalError> {
-    let document = XmlDocument::new(&inputs.text(0)?);
+    let document = XmlDocument::new(&charged_xml(inputs, 0)?);
     document.map_err(|error| EvalError::new(format!("parse xml: {error}")))
 }
 

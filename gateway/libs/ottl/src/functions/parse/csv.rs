@@ -50,6 +50,7 @@ fn names<'v>(inputs: FunctionInputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, 
 pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     let delimiter = inputs.text_or(2, DELIMITER)?;
+    inputs.memory().charge_split(&text, &[&*delimiter])?;
     let names = names(inputs, &delimiter)?;
     let mode = inputs.text_or(4, "strict")?;
     let fields = match &*mode {
