@@ -61,8 +61,8 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use engine::{
     batch::{
-        Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, Payload, Refusal, Signal,
-        StagedWrites, Tenant, WorkingMemory,
+        Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
+        Signal, StagedWrites, Tenant, WorkingMemory,
     },
     delivery::InputBacklog,
     graph::{self, ComponentContext, ComponentError, Fanout},
@@ -74,7 +74,7 @@ use tokio_util::sync::CancellationToken;
 use super::{LogsReceiver, ReceiverExports, fanout};
 use metrics::CustomMetrics;
 use pending_blocks::PendingBlocks;
-use stage::{PipelinePass, PipelineStage, StageBuilder};
+use stage::{PipelinePass, PipelineStage, StageBuilder, StageMemory};
 use worker::TenantWorker;
 
 /// The size of the lines, each with its labels, that pass through the stages together.
@@ -366,21 +366,28 @@ impl Component {
     ) -> Result<(LokiPayload, CommitEffects), Refusal> {
         let (sets, mut pending_blocks) =
             (Rc::<sets::LabelSets>::default(), PendingBlocks::default());
-        let mut pass = PipelinePass::new(&mut pending_blocks, sets.clone());
+        let mut pass = PipelinePass::new(
+            &mut pending_blocks,
+            sets.clone(),
+            StageMemory::Request(&mut *memory),
+        );
         let mut changed = Vec::new();
         let mut run_chunk = |chunk: Vec<PipelineLine>| {
             let lines = self.pipeline.run(chunk, &mut pass);
             let entries: usize = lines.iter().map(|line| line.entry.memory_size()).sum();
             changed.extend(lines.into_iter().map(|line| (line.labels, line.entry)));
+            pass.memory.release(std::mem::take(&mut pass.added_bytes));
             // Grouping by stream copies the labels, and the next component encodes the entries.
-            memory.reserve(2 * (entries + sets.take_added_bytes()))
+            pass.memory.charge(2 * (entries + sets.take_added_bytes()))
         };
         let (mut chunk, mut bytes, mut origin) = (Vec::new(), 0, 0);
-        for stream in loki.streams() {
-            let overhead = size_of::<PipelineLine>() + stream.labels.memory_size();
+        'streams: for stream in loki.streams() {
+            let overhead = line_overhead(stream);
             for line in PipelineLine::of(stream, &sets, origin) {
                 if bytes >= CHUNK_BYTES {
-                    run_chunk(std::mem::take(&mut chunk))?;
+                    if !run_chunk(std::mem::take(&mut chunk)) {
+                        break 'streams;
+                    }
                     bytes = 0;
                 }
                 bytes += overhead + line.entry.line.len();
@@ -388,8 +395,31 @@ impl Component {
             }
             origin += stream.entries.len();
         }
-        run_chunk(chunk)?;
-        Ok((LokiPayload::gather(changed), self.effects(tenant, pass)))
+        run_chunk(chunk);
+        let effects = self.effects(tenant, pass);
+        memory.check()?;
+        Ok((LokiPayload::gather(changed), effects))
+    }
+
+    /// Stages a batch for the tenant's worker.
+    async fn enqueue(&self, batch: &Batch, loki: &LokiPayload) -> Result<StagedWrites, Refusal> {
+        let (mut memory, mut records) = (self.ctx.working_memory(batch), Vec::new());
+        for (body, lines) in stored::write_chunks(loki) {
+            // The WAL copies the records, and the worker reads them back.
+            memory.reserve(3 * body.len())?;
+            records.push((body, lines));
+        }
+        let (mut staged, mut context) = (StagedWrites::nothing(), batch.context.clone());
+        memory.attach_all(&mut context)?;
+        for (body, lines) in records {
+            staged.merge(
+                self.backlog
+                    .stage_as(Signal::Logs, &context, body, lines)
+                    .await?,
+            );
+        }
+        staged.reservations.extend(context.reservation);
+        Ok(staged)
     }
 
     /// Collects the counter updates of a pass.
@@ -407,10 +437,7 @@ impl Consumer for Component {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
             if self.waits(&batch, loki) {
-                let body = stored::write(loki, 0);
-                let (context, entries) = (&batch.context, loki.entries());
-                let backlog = &self.backlog;
-                return backlog.stage_as(Signal::Logs, context, body, entries).await;
+                return self.enqueue(&batch, loki).await;
             }
             self.wait_for_limits().await?;
             let mut memory = self.ctx.working_memory(&batch);
@@ -427,6 +454,11 @@ impl Consumer for Component {
             Ok(staged)
         })
     }
+}
+
+/// The memory of each line of `stream` in the pipeline, without its entry.
+fn line_overhead(stream: &LokiStream) -> usize {
+    size_of::<PipelineLine>() + stream.labels.memory_size()
 }
 
 /// Runs `lines` through the pipeline and groups the result by stream.

@@ -75,16 +75,25 @@ fn items(text: &str) -> Option<Vec<String>> {
 }
 
 impl PipelineStage for SplitJsonStage {
-    fn run(&self, lines: Vec<PipelineLine>, _: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
+    fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
-        for line in lines {
-            let items: Option<Vec<String>> = line
-                .text(self.source.as_deref())
-                .and_then(|text| items(&text));
+        for mut line in lines {
+            let items: Option<Vec<String>> = line.text(self.source.as_deref()).and_then(|text| {
+                // Counting allocates nothing, because the elements have no size.
+                let count = serde_json::from_str::<Vec<IgnoredAny>>(&text).ok()?.len();
+                let bytes = count * line.header_size();
+                if !pass.memory.charge(bytes) {
+                    return None;
+                }
+                pass.added_bytes += bytes;
+                items(&text)
+            });
             let Some(items) = items else {
                 out.push(line);
                 continue;
             };
+            // Otherwise each element would copy the whole array.
+            line.entry.line = String::new();
             for item in items {
                 let mut child = line.clone();
                 child.entry.line = item;

@@ -74,6 +74,11 @@ impl JsonStage {
 }
 
 impl LineStage for JsonExtractor {
+    fn scratch_bytes(&self, line: &PipelineLine) -> usize {
+        let text = line.text(self.source.as_deref());
+        text.map_or(0, |text| protos::json_tree_size(text.as_bytes()))
+    }
+
     fn apply(&self, line: &mut PipelineLine) -> bool {
         let Some(text) = line.text(self.source.as_deref()) else {
             return true;

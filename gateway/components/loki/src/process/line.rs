@@ -10,6 +10,9 @@ use super::sets::LabelSets;
 /// Each memoized change copies the label set, so further changes are applied together.
 const MEMOIZED_CHANGES_MAX: usize = 16;
 
+/// The peak memory of an extracted value in a growing map, without its strings.
+pub(super) const EXTRACTED_VALUE_BYTES: usize = 192;
+
 /// An entry being processed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PipelineLine {
@@ -80,6 +83,17 @@ impl PipelineLine {
                 origin,
                 joined: Vec::new(),
             })
+    }
+
+    /// The memory of a copy without the text, once a stage has changed its labels.
+    pub(super) fn header_size(&self) -> usize {
+        let values = self.extracted.own.iter().map(|(name, value)| match value {
+            ExtractedValue::Text(text) => EXTRACTED_VALUE_BYTES + name.len() + text.len(),
+            _ => EXTRACTED_VALUE_BYTES + name.len(),
+        });
+        let entry = self.entry.memory_size() - self.entry.line.capacity();
+        let joined = size_of_val(&self.joined[..]);
+        size_of::<Self>() + 2 * self.labels.memory_size() + entry + joined + values.sum::<usize>()
     }
 
     /// Copies everything except the text.

@@ -63,6 +63,17 @@ impl LogfmtStage {
 }
 
 impl LineStage for LogfmtExtractor {
+    fn scratch_bytes(&self, line: &PipelineLine) -> usize {
+        // Without a regex, the configuration limits the number of values.
+        let text = self
+            .regex
+            .as_ref()
+            .and_then(|_| line.text(self.source.as_deref()));
+        text.map_or(0, |text| {
+            text.len() + super::line::EXTRACTED_VALUE_BYTES * text.split_ascii_whitespace().count()
+        })
+    }
+
     fn apply(&self, line: &mut PipelineLine) -> bool {
         line.read(self.source.as_deref(), |line, text| {
             for (key, value) in LogfmtPairs::new(text) {

@@ -16,9 +16,6 @@ use super::{
     sets::LabelSets,
 };
 
-/// Total size of a tenant's pending blocks above which all are flushed.
-const BYTES_MAX: usize = 64 << 20;
-
 /// The pending blocks of all stages.
 #[derive(Default)]
 pub(super) struct PendingBlocks {
@@ -37,6 +34,7 @@ struct StageBlocks {
 struct PendingBlock {
     /// Labels, timestamp and extracted values of the joined line.
     head: LineHeader,
+    head_bytes: usize,
     text: String,
     lines: u64,
     /// Sequence numbers of the joined lines.
@@ -49,6 +47,8 @@ struct PendingBlock {
 #[derive(Default)]
 struct HeldLines {
     bytes: usize,
+    /// The size above which all blocks are flushed.
+    bytes_max: usize,
     /// Whether more input can follow. If not, all blocks are flushed after each round and nothing
     /// is tracked.
     is_streaming: bool,
@@ -66,10 +66,11 @@ struct HeldLines {
 }
 
 impl PendingBlocks {
-    /// Creates state that keeps blocks between rounds.
-    pub(super) fn streaming() -> Self {
+    /// Creates state that keeps up to `bytes_max` of blocks between rounds.
+    pub(super) fn streaming(bytes_max: usize) -> Self {
         let tracked = HeldLines {
             is_streaming: true,
+            bytes_max,
             ..HeldLines::default()
         };
         Self {
@@ -173,12 +174,17 @@ impl StageBlocksView<'_> {
     /// Gives the stream's block the labels, timestamp and values of `line`, creating the block if
     /// needed.
     pub(super) fn lead(&mut self, line: &PipelineLine) {
-        let head = line.head();
+        let (head, head_bytes) = (line.head(), line.header_size());
+        self.tracked.bytes += head_bytes;
         match self.stage.blocks.get_mut(&line.labels) {
-            Some(block) => block.head = head,
+            Some(block) => {
+                self.tracked.bytes = self.tracked.bytes.saturating_sub(block.head_bytes);
+                (block.head, block.head_bytes) = (head, head_bytes);
+            }
             None => {
                 let block = PendingBlock {
                     head,
+                    head_bytes,
                     text: String::new(),
                     lines: 0,
                     origins: Vec::new(),
@@ -238,7 +244,9 @@ impl StageBlocksView<'_> {
     /// Flushes and removes a stream's block.
     pub(super) fn end(&mut self, labels: &Arc<Labels>) -> Option<PipelineLine> {
         let line = self.cut(labels);
-        self.stage.blocks.remove(labels);
+        if let Some(block) = self.stage.blocks.remove(labels) {
+            self.tracked.bytes = self.tracked.bytes.saturating_sub(block.head_bytes);
+        }
         line
     }
 
@@ -249,7 +257,7 @@ impl StageBlocksView<'_> {
 
     /// Flushes the blocks whose deadline has passed.
     pub(super) fn due(&mut self) -> Vec<PipelineLine> {
-        if !self.tracked.is_streaming || self.tracked.bytes > BYTES_MAX {
+        if !self.tracked.is_streaming || self.tracked.bytes > self.tracked.bytes_max {
             return self.end_all();
         }
         let soonest = self.stage.soonest;

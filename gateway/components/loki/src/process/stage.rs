@@ -8,13 +8,14 @@ use std::{
 
 use common::component_metrics::counter;
 use engine::{
-    batch::CommitEffects,
+    batch::{CommitEffects, WorkingMemory},
     graph::{ComponentContext, ComponentError},
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
 };
+use protos::MemoryMeter;
 
 use super::{
     limit::BlockingLimit,
@@ -35,6 +36,11 @@ pub(super) trait LineStage: Send + Sync + 'static {
     /// Modifies a line. Returns false to drop it.
     fn apply(&self, line: &mut PipelineLine) -> bool;
 
+    /// The memory that [`LineStage::apply`] needs, if that can be many times the size of the line.
+    fn scratch_bytes(&self, _line: &PipelineLine) -> usize {
+        0
+    }
+
     /// The reason under which dropped lines are counted.
     fn reason(&self) -> Option<&DropReason> {
         None
@@ -44,9 +50,51 @@ pub(super) trait LineStage: Send + Sync + 'static {
 impl<S: LineStage> PipelineStage for S {
     fn run(&self, mut lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let before = lines.len();
-        lines.retain_mut(|line| self.apply(line));
+        lines.retain_mut(|line| {
+            let bytes = self.scratch_bytes(line);
+            if !pass.memory.charge(bytes) {
+                return true;
+            }
+            let is_kept = self.apply(line);
+            pass.memory.release(bytes);
+            is_kept
+        });
         pass.dropped(self.reason(), before - lines.len());
         lines
+    }
+}
+
+/// The memory for stages that expand a line. A stage skips a line for which a charge fails.
+pub(super) enum StageMemory<'m> {
+    /// The memory of a request, which is refused after a failed charge.
+    Request(&'m mut WorkingMemory),
+    /// The bytes that remain for queued lines, which can no longer be refused.
+    Remaining(usize),
+}
+
+impl StageMemory<'_> {
+    pub(super) fn charge(&mut self, bytes: usize) -> bool {
+        match self {
+            Self::Request(memory) => memory.charge(bytes),
+            Self::Remaining(remaining) if bytes <= *remaining => {
+                *remaining -= bytes;
+                true
+            }
+            Self::Remaining(_) => {
+                tracing::warn!(
+                    bytes,
+                    "skipping a stage for a line that needs too much memory; raise --memory.budget"
+                );
+                false
+            }
+        }
+    }
+
+    pub(super) fn release(&mut self, bytes: usize) {
+        match self {
+            Self::Request(memory) => memory.release(bytes),
+            Self::Remaining(remaining) => *remaining += bytes,
+        }
     }
 }
 
@@ -54,6 +102,9 @@ impl<S: LineStage> PipelineStage for S {
 pub(super) struct PipelinePass<'u> {
     pending_blocks: &'u mut PendingBlocks,
     sets: Rc<LabelSets>,
+    pub(super) memory: StageMemory<'u>,
+    /// The bytes charged for lines that stages have added.
+    pub(super) added_bytes: usize,
     /// Number of dropped lines by reason.
     pub(super) drops: BTreeMap<&'static str, u64>,
     /// Counter updates to apply once the output is durable.
@@ -61,10 +112,16 @@ pub(super) struct PipelinePass<'u> {
 }
 
 impl<'u> PipelinePass<'u> {
-    pub(super) fn new(pending_blocks: &'u mut PendingBlocks, sets: Rc<LabelSets>) -> Self {
+    pub(super) fn new(
+        pending_blocks: &'u mut PendingBlocks,
+        sets: Rc<LabelSets>,
+        memory: StageMemory<'u>,
+    ) -> Self {
         Self {
             pending_blocks,
             sets,
+            memory,
+            added_bytes: 0,
             drops: BTreeMap::new(),
             effects: CommitEffects::default(),
         }

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use engine::batch::{LokiEntry, LokiPayload, LokiStream};
 use prost::Message;
 
+use super::{CHUNK_BYTES, line_overhead};
+
 /// A record in the queue is corrupt.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to decode queued lines: {0}")]
@@ -64,6 +66,34 @@ pub(super) fn write(loki: &LokiPayload, known_as: u64) -> Bytes {
     });
     let streams = streams.collect();
     StoredLines { streams, known_as }.encode_to_vec().into()
+}
+
+/// Encodes lines as records that are small enough to process at once. Yields each body with its
+/// number of lines.
+pub(super) fn write_chunks(loki: &LokiPayload) -> impl Iterator<Item = (Bytes, u64)> {
+    let (mut rest, mut first) = (loki.streams(), 0_usize);
+    std::iter::from_fn(move || {
+        let (mut record, mut bytes, mut lines) = (StoredLines::default(), 0, 0);
+        while bytes < CHUNK_BYTES
+            && let Some(stream) = rest.first()
+        {
+            let (overhead, mut entries) = (line_overhead(stream), Vec::new());
+            while bytes < CHUNK_BYTES
+                && let Some(entry) = stream.entries.get(first)
+            {
+                bytes += overhead + entry.memory_size();
+                entries.push(stored(entry));
+                first += 1;
+            }
+            lines += entries.len() as u64;
+            let labels = stream.labels.iter().map(StoredPair::of).collect();
+            record.streams.push(StoredStream { labels, entries });
+            if first == stream.entries.len() {
+                (rest, first) = (&rest[1..], 0);
+            }
+        }
+        (lines > 0).then(|| (Bytes::from(record.encode_to_vec()), lines))
+    })
 }
 
 fn stored(entry: &LokiEntry) -> StoredEntry {

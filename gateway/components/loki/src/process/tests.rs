@@ -27,7 +27,11 @@ fn process(pipeline: &StagePipeline, loki: &LokiPayload) -> LokiPayload {
     for stream in loki.streams() {
         lines.extend(PipelineLine::of(stream, &sets, lines.len()));
     }
-    let mut pass = PipelinePass::new(&mut pending_blocks, sets);
+    let mut pass = PipelinePass::new(
+        &mut pending_blocks,
+        sets,
+        super::StageMemory::Remaining(usize::MAX),
+    );
     let out = super::run(pipeline, lines, &mut pass);
     pass.effects.happen();
     out
@@ -370,7 +374,7 @@ impl PipelineDriver {
     fn new(stages: &str) -> Self {
         Self {
             pipeline: pipeline(stages).unwrap(),
-            pending_blocks: PendingBlocks::streaming(),
+            pending_blocks: PendingBlocks::streaming(usize::MAX),
             next: 0,
             start: Instant::now(),
         }
@@ -385,7 +389,11 @@ impl PipelineDriver {
         self.next += lines.len();
         let now = self.start + Duration::from_secs(seconds);
         self.pending_blocks.begin(&[first], self.next, [now; 2]);
-        let mut pass = PipelinePass::new(&mut self.pending_blocks, sets);
+        let mut pass = PipelinePass::new(
+            &mut self.pending_blocks,
+            sets,
+            super::StageMemory::Remaining(usize::MAX),
+        );
         let out = super::run(&self.pipeline, lines, &mut pass);
         let entries = out.streams().iter().flat_map(|stream| &stream.entries);
         let out = entries.map(|entry| entry.line.clone()).collect();

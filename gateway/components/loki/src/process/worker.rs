@@ -27,14 +27,15 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Component,
     line::PipelineLine,
+    line_overhead,
     pending_blocks::PendingBlocks,
     run,
-    stage::PipelinePass,
+    stage::{PipelinePass, StageMemory},
     stored::{self, StoredLines},
 };
 
-/// Maximum bytes of records per round. Each round is one commit.
-const ROUND_BYTES: usize = 1 << 20;
+/// Maximum memory of the lines in a round. Each round is one commit.
+const ROUND_BYTES: usize = 2 << 20;
 
 /// Minimum wait for more records before a due block is flushed, because its continuation may still
 /// be loading from disk.
@@ -62,6 +63,13 @@ pub(super) struct TenantWorker {
     started: Instant,
 }
 
+struct DecodedRecord {
+    entry: wal::Entry,
+    context: BatchContext,
+    known_as: u64,
+    loki: LokiPayload,
+}
+
 /// Consecutive records with the same context.
 struct RecordBatch {
     context: BatchContext,
@@ -85,10 +93,10 @@ impl TenantWorker {
     pub(super) fn new(component: Arc<Component>, key: QueueKey, queue: wal::Queue) -> Self {
         Self {
             intake: Intake::behind_backlog(&component.ctx),
+            pending_blocks: PendingBlocks::streaming(memory_share(&component)),
             component,
             key,
             queue,
-            pending_blocks: PendingBlocks::streaming(),
             next: 0,
             waiting: HashMap::new(),
             written: HashMap::new(),
@@ -107,10 +115,10 @@ impl TenantWorker {
         loop {
             let entries = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                entries = self.read(&mut reader) => entries.map_err(|error| error.to_string())?,
+                entries = self.read(&mut reader) => entries?,
             };
             let is_idle = entries.is_empty();
-            let mut rounds = self.rounds(entries)?;
+            let mut rounds = self.rounds(entries);
             if rounds.is_empty() {
                 rounds.push(RecordBatch {
                     context: self.context(),
@@ -149,7 +157,10 @@ impl TenantWorker {
     }
 
     /// Reads the next records. Returns none if a block becomes due first, or shutdown begins.
-    async fn read(&mut self, reader: &mut wal::Reader) -> Result<Vec<wal::Entry>, wal::Error> {
+    async fn read(
+        &mut self,
+        reader: &mut wal::Reader,
+    ) -> Result<Vec<DecodedRecord>, ComponentError> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         while bytes < ROUND_BYTES {
@@ -169,20 +180,35 @@ impl TenantWorker {
                     }
                 },
             };
-            bytes += entry.record.payload.len();
-            entries.push(entry);
+            let (context, body) = body_of(&self.key, &entry.record)?;
+            let lines = StoredLines::read(&body)?;
+            let (known_as, loki) = (lines.known_as, lines.loki());
+            bytes += body.len();
+            for stream in loki.streams() {
+                bytes += stream.entries.len() * line_overhead(stream);
+            }
+            entries.push(DecodedRecord {
+                entry,
+                context,
+                known_as,
+                loki,
+            });
         }
         self.open += entries.len() as u64;
         Ok(entries)
     }
 
-    /// Decodes records into rounds, skipping those whose lines this worker already holds.
-    fn rounds(&mut self, entries: Vec<wal::Entry>) -> Result<Vec<RecordBatch>, ComponentError> {
+    /// Groups records into rounds, skipping those whose lines this worker already holds.
+    fn rounds(&mut self, entries: Vec<DecodedRecord>) -> Vec<RecordBatch> {
         let mut rounds: Vec<RecordBatch> = Vec::new();
-        for entry in entries {
-            let (context, body) = body_of(&self.key, &entry.record)?;
-            let lines = StoredLines::read(&body).map_err(|error| error.to_string())?;
-            if let Some(first) = self.written.remove(&lines.known_as) {
+        for DecodedRecord {
+            entry,
+            context,
+            known_as,
+            loki,
+        } in entries
+        {
+            if let Some(first) = self.written.remove(&known_as) {
                 match self.waiting.get_mut(&first) {
                     Some(position) => *position = Some(entry.position),
                     // Its lines have been flushed in the meantime.
@@ -195,7 +221,7 @@ impl TenantWorker {
             let age = entry.record.accepted_at.elapsed().unwrap_or_default();
             let arrived = Instant::now().checked_sub(age);
             let arrived = arrived.map_or(self.started, |at| at.max(self.started));
-            let record = (entry.position, lines.loki());
+            let record = (entry.position, loki);
             match rounds.last_mut() {
                 Some(round)
                     if (&round.context.metadata, round.context.merging)
@@ -211,7 +237,7 @@ impl TenantWorker {
                 }),
             }
         }
-        Ok(rounds)
+        rounds
     }
 
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
@@ -229,7 +255,8 @@ impl TenantWorker {
         let firsts: Vec<usize> = records.iter().map(|(lines, ..)| lines.start).collect();
         let times = [round.arrived, known];
         self.pending_blocks.begin(&firsts, self.next, times);
-        let mut pass = PipelinePass::new(&mut self.pending_blocks, sets);
+        let memory = StageMemory::Remaining(memory_share(&self.component));
+        let mut pass = PipelinePass::new(&mut self.pending_blocks, sets, memory);
         let loki = run(&self.component.pipeline, lines, &mut pass);
         let mut outcome = BatchOutput {
             effects: self.component.effects(&self.key.tenant, pass),
@@ -347,4 +374,9 @@ impl TenantWorker {
         self.queue.ack(position, wal::Outcome::Delivered);
         self.open -= 1;
     }
+}
+
+/// The limit for a worker's pending blocks, and for the values that its stages parse.
+fn memory_share(component: &Component) -> usize {
+    (component.ctx.services().memory().limit() / 4) as usize
 }

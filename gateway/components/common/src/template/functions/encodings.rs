@@ -109,7 +109,13 @@ fn from_json(json: Json) -> CallResult {
 }
 
 fn read_json(args: Args<'_>) -> CallResult {
+    const TREE_BYTES_MAX: usize = 32 << 20;
     let text = protos::lenient::replace_lone_surrogates(args[0].text()?);
+    if protos::json_tree_size(text.as_bytes()) > TREE_BYTES_MAX {
+        return Err(TemplateError::execute(format!(
+            "parsing the JSON needs more than {TREE_BYTES_MAX} bytes of memory"
+        )));
+    }
     let json = serde_json::from_str(&text).map_err(TemplateError::execute)?;
     from_json(json)
 }
