@@ -25,6 +25,7 @@ mod failures;
 mod families;
 mod job;
 mod limits;
+mod memory;
 mod metrics;
 mod protocol;
 mod staleness_handoff;

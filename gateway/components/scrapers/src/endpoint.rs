@@ -10,12 +10,27 @@ use http::{HeaderMap, StatusCode, Uri};
 /// Maximum size of a response. The pod list of a full node takes a few MiB.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
+/// Maximum estimated size of a parsed response.
+const TREE_BYTES_MAX: usize = 256 << 20;
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EndpointError {
     #[error("GET {0} returned {1}")]
     Status(String, StatusCode),
     #[error("invalid endpoint: expected host:port")]
     NotHostAndPort,
+    #[error("parsing it needs more than {TREE_BYTES_MAX} bytes of memory")]
+    TooManyValues,
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
+/// Parses a response, unless its values would take too much memory.
+pub(crate) fn parse_json(body: &[u8]) -> Result<serde_json::Value, EndpointError> {
+    if protos::json_tree_size(body) > TREE_BYTES_MAX {
+        return Err(EndpointError::TooManyValues);
+    }
+    Ok(serde_json::from_slice(body)?)
 }
 
 /// How to connect to a database.

@@ -97,6 +97,11 @@ impl SeriesCache {
         (self.is_known, self.has_looked_up) = (!self.entries.is_empty(), false);
     }
 
+    /// The memory in use during a scrape, with the index and spare capacity of the entries.
+    pub(super) fn memory_size(&self) -> usize {
+        self.text.len() + 2 * size_of_val(&self.entries[..])
+    }
+
     /// Compresses the buffer. No lookups are allowed until [`Self::wake`].
     pub(super) fn rest(&mut self) {
         if !(self.is_known && self.has_looked_up) {

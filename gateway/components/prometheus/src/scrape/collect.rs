@@ -19,6 +19,7 @@ use super::{
     classic::ClassicHistograms,
     families::{MetadataInterner, TargetMetadata},
     limits::{ExceededLimit, ScrapeError, ScrapeLimits},
+    memory::FREE_GROWTH_BYTES,
     staleness_handoff::ActiveSeries,
     starts::{PendingSample, StartTimestamps},
 };
@@ -66,6 +67,8 @@ pub(crate) struct ScrapeCollector {
     writer: SeriesWriter,
     /// Output size of the previous scrape, used to size the next buffer.
     written_bytes: usize,
+    /// The memory that the last successful scrape used.
+    good_memory_size: usize,
     /// Number of the current scrape, starting at 1.
     scrape: u32,
     /// Number of the last successful, non-empty scrape.
@@ -136,6 +139,7 @@ impl ScrapeCollector {
             cache: SeriesCache::default(),
             writer: SeriesWriter::new(),
             written_bytes: 0,
+            good_memory_size: 0,
             scrape: 0,
             good: 0,
             time: 0,
@@ -484,6 +488,7 @@ impl ScrapeCollector {
         if self.settings.honor_metadata {
             self.known.write(&mut self.writer);
         }
+        self.good_memory_size = self.memory_size();
         Ok(self.counts)
     }
 
@@ -491,6 +496,13 @@ impl ScrapeCollector {
     pub(super) fn fail(&mut self) -> ScrapeCounts {
         self.writer.take();
         self.end(|_| true);
+        // Only a successful scrape compacts the cache, so failing ones would grow it indefinitely.
+        if self.memory_size() > self.good_memory_size + FREE_GROWTH_BYTES / 2 {
+            self.cache = SeriesCache::default();
+            self.exemplars = HashMap::new();
+            self.classic = ClassicHistograms::default();
+            self.starts = StartTimestamps::default();
+        }
         self.counts
     }
 
@@ -562,9 +574,13 @@ impl ScrapeCollector {
         self.writer.take()
     }
 
-    /// Size of the output so far, in bytes.
-    pub(super) fn written_bytes(&self) -> usize {
-        self.writer.len()
+    /// The memory of the cached series and the output so far.
+    pub(super) fn memory_size(&self) -> usize {
+        self.cache.memory_size() + self.writer.len()
+    }
+
+    pub(super) fn good_memory_size(&self) -> usize {
+        self.good_memory_size
     }
 
     /// Takes the output as a remote write request. This is the last call of a scrape.

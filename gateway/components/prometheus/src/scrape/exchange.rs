@@ -4,7 +4,10 @@ use std::io::Write;
 
 use bytes::Bytes;
 use common::{blocks::http_client::HttpClient, scrape::target::ResolvedTarget};
-use engine::telemetry::{MetricsEndpoints, TIMEOUT_HEADER};
+use engine::{
+    batch::MemoryBudget,
+    telemetry::{MetricsEndpoints, TIMEOUT_HEADER},
+};
 use flate2::write::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
@@ -13,6 +16,7 @@ use protos::prometheus::exposition::{Options, Parser};
 use super::{
     collect::ScrapeCollector,
     limits::{ExceededLimit, ScrapeError},
+    memory::ScrapeMemory,
     protocol::{ScrapeProtocol, format, is_gzip},
 };
 
@@ -22,14 +26,14 @@ const INFLATE_BYTES: usize = 4096;
 /// Chunk size for parsing an in-process exporter's output, because the parser copies its input.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Hard limit on the output of one scrape. Without it, an endless response would use memory until
-/// the timeout.
-const WRITTEN_BYTES_MAX: usize = 512 << 20;
+/// The number of entries between two checks of the scrape's memory.
+const ENTRIES_PER_CHECK: usize = 64;
 
 /// Request settings shared by all targets of a job.
 #[derive(Debug)]
 pub(super) struct ScrapeClient {
     pub(super) client: HttpClient,
+    pub(super) budget: MemoryBudget,
     pub(super) metrics_endpoints: MetricsEndpoints,
     pub(super) headers: HeaderMap,
     pub(super) fallback: ScrapeProtocol,
@@ -72,6 +76,7 @@ impl ScrapeClient {
         let mut reader = ResponseReader {
             parser: Parser::new(format, self.options),
             bytes_max: self.body_bytes_max,
+            memory: ScrapeMemory::new(&self.budget, collector.good_memory_size()),
         };
         let is_gzip = is_gzip(text(header::CONTENT_ENCODING))?;
         let mut inflater = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
@@ -111,6 +116,7 @@ impl ScrapeClient {
         let mut reader = ResponseReader {
             parser: Parser::new(format(exhibit.content_type, self.fallback)?, self.options),
             bytes_max: self.body_bytes_max,
+            memory: ScrapeMemory::new(&self.budget, collector.good_memory_size()),
         };
         for piece in exhibit.body.chunks(PIECE_BYTES) {
             reader.parse_chunk(piece, collector)?;
@@ -142,6 +148,7 @@ fn inflate(
 /// Parses a response incrementally.
 struct ResponseReader {
     parser: Parser,
+    memory: ScrapeMemory,
     bytes_max: u64,
 }
 
@@ -165,21 +172,14 @@ impl ResponseReader {
 
     fn drain(&mut self, collector: &mut ScrapeCollector) -> Result<(), ScrapeError> {
         loop {
-            let next = self.parser.next_expecting(collector.expected());
-            let Some(entry) = next.map_err(|error| error.to_string())? else {
-                break;
-            };
-            collector.add_entry(&entry)?;
+            self.memory.cover(collector.memory_size())?;
+            for _ in 0..ENTRIES_PER_CHECK {
+                let next = self.parser.next_expecting(collector.expected());
+                let Some(entry) = next.map_err(|error| error.to_string())? else {
+                    return Ok(());
+                };
+                collector.add_entry(&entry)?;
+            }
         }
-        if collector.written_bytes() > WRITTEN_BYTES_MAX {
-            return Err(ScrapeError::over(
-                ExceededLimit::Body,
-                format!(
-                    "scraped series exceed {WRITTEN_BYTES_MAX} bytes: set sample_limit or \
-                     body_size_limit"
-                ),
-            ));
-        }
-        Ok(())
     }
 }

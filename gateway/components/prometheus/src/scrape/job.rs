@@ -85,6 +85,7 @@ impl JobContext {
         Self {
             exchange: ScrapeClient {
                 client,
+                budget: ctx.services().memory().clone(),
                 metrics_endpoints: ctx.services().metrics_endpoints().clone(),
                 headers,
                 fallback: arguments.scrape_fallback_protocol,

@@ -14,14 +14,16 @@ use common::{
 };
 use engine::{
     batch::{
-        Batch, BatchContext, Codec, LabeledProfile, Labels, MemoryBudget, Payload, ProfileContent,
-        PyroscopePayload, offload,
+        Batch, BatchContext, Codec, LabeledProfile, Labels, MemoryBudget, MemoryReservation,
+        Payload, ProfileContent, PyroscopePayload, offload,
     },
-    graph::{ComponentContext, ComponentError, Fanout},
+    graph::{ComponentContext, ComponentError, ErrorContext, Fanout},
 };
 use http::HeaderMap;
+use http_body_util::BodyExt;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use protos::pprof::Delta;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::kinds::{Counted, counted};
@@ -90,17 +92,28 @@ impl ProfileScrapeJob {
         }
     }
 
-    async fn fetch(&self, target: &ResolvedTarget) -> Result<Bytes, ComponentError> {
-        let (headers, limit) = (HeaderMap::new(), target.timeout);
-        let answer = self
-            .client
-            .get_whole(&target.url, &headers, limit, ANSWER_BYTES_MAX);
-        let (head, body) = answer.await?.into_parts();
-        if head.status.is_success() {
-            Ok(body)
-        } else {
-            Err(format!("server returned HTTP status {}", head.status).into())
+    async fn fetch(
+        &self,
+        target: &ResolvedTarget,
+        reservation: &mut MemoryReservation,
+    ) -> Result<Bytes, ComponentError> {
+        let response = self.client.get(&target.url, &HeaderMap::new()).await?;
+        if !response.status().is_success() {
+            return Err(format!("server returned HTTP status {}", response.status()).into());
         }
+        let (mut body, mut profile) = (response.into_body(), Vec::<u8>::new());
+        while let Some(frame) = body.frame().await {
+            let frame = frame.context("failed to read the profile")?;
+            let data = frame.into_data().unwrap_or_default();
+            if profile.len() + data.len() > ANSWER_BYTES_MAX {
+                return Err(format!("the profile is larger than {ANSWER_BYTES_MAX} bytes").into());
+            }
+            // The buffer is copied when it grows.
+            reservation.grow(2 * data.len() as u64)?;
+            profile.extend_from_slice(&data);
+        }
+        reservation.shrink_to(profile.len() as u64);
+        Ok(profile.into())
     }
 }
 
@@ -155,7 +168,10 @@ impl Scraper for ProfileScrapeJob {
         _time: i64,
     ) -> Result<(), ComponentError> {
         memory.made = None;
-        let profile = self.fetch(target).await?;
+        let mut reservation = self.memory.empty_reservation(None);
+        let fetched = timeout(target.timeout, self.fetch(target, &mut reservation)).await;
+        let profile =
+            fetched.map_err(|_| format!("scrape timed out after {:?}", target.timeout))??;
         let (budget, counted) = (self.memory.clone(), memory.counted);
         let length = profile.len();
         let mut delta = memory.delta.take().or_else(|| counted.map(Delta::new));

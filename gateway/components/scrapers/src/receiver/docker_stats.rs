@@ -220,7 +220,7 @@ impl DockerScraper {
         if json.is_empty() {
             return Ok(Value::Null);
         }
-        serde_json::from_slice::<Value>(&json).context("invalid Docker API response")
+        crate::endpoint::parse_json(&json).context("invalid Docker API response")
     }
 }
 

@@ -198,7 +198,7 @@ fn default_to_service_account(client: &mut HttpClientArguments) {
 
 async fn get_json(endpoint: &HttpEndpoint, scrape: &Scrape) -> Result<Value, ComponentError> {
     let body = endpoint.get(scrape.timeout).await?;
-    serde_json::from_slice::<Value>(&body).context("invalid kubelet response")
+    crate::endpoint::parse_json(&body).context("invalid kubelet response")
 }
 
 #[cfg(test)]

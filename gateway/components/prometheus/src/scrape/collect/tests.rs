@@ -600,3 +600,15 @@ fn zero_sample_is_inserted_at_start_timestamp() {
     let (_, _, lines) = scrape(&mut collector, 3000, &reset);
     assert_eq!(lines[4], "h_count 0@2500 1@3000");
 }
+
+#[test]
+fn failing_scrapes_do_not_accumulate_series() {
+    let (mut collector, value) = (ScrapeCollector::new(settings()), "v".repeat(100_000));
+    for time in 1..=40 {
+        let text = format!("m{time}{{a=\"{value}\"}} 1\ninvalid\n");
+        assert!(scrape(&mut collector, time, &text).0.is_err());
+        collector.cache.wake();
+        assert!(collector.memory_size() < FREE_GROWTH_BYTES);
+    }
+    assert_eq!(scrape(&mut collector, 41, "m 1\n").0, Ok(()));
+}
