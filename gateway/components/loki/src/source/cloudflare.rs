@@ -17,7 +17,8 @@
 //!
 //! The position is stored in the same WAL commit as the entries. Cloudflare makes logs available
 //! after a minute, and keeps them for a week if log retention is enabled for the zone. Failed
-//! requests are retried indefinitely, whereas Alloy stops after five attempts.
+//! requests are retried indefinitely, whereas Alloy stops after five attempts. A range that exceeds a
+//! quarter of `--memory.budget` is forwarded in parts, which a retry can duplicate.
 
 use std::{
     collections::BTreeMap,
@@ -33,11 +34,13 @@ use common::{
 };
 use engine::{
     batch::{Labels, LokiEntry, LokiPayload},
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
+    net::client::PooledBody,
     relabel::RelabelRules,
 };
 use futures::future::try_join_all;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::AUTHORIZATION};
+use http_body_util::BodyExt;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use serde::Deserialize;
 use syntax::Secret;
@@ -63,9 +66,11 @@ const DELAY: Duration = Duration::from_secs(60);
 /// Maximum time range of one request.
 const RANGE_MAX: Duration = Duration::from_secs(3600);
 
-/// Response timeout and size limit, enough for one minute of a busy zone.
+/// How long a response may make no progress.
 const TIMEOUT: Duration = Duration::from_secs(120);
-const RESPONSE_BYTES_MAX: usize = 512 << 20;
+
+/// Maximum size of one log entry. Real ones take a few kilobytes.
+const LINE_BYTES_MAX: usize = 2 << 20;
 
 /// Delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -303,7 +308,7 @@ impl ZonePoller<'_> {
         let parts = parts
             .into_iter()
             .map(|(from, until)| self.fetch_range(from, until));
-        let mut lines = try_join_all(parts).await?.concat();
+        let mut lines: Vec<_> = try_join_all(parts).await?.into_iter().flatten().collect();
         lines.sort_by_key(|entry| entry.timestamp_nanoseconds);
         Ok(lines)
     }
@@ -333,12 +338,15 @@ impl ZonePoller<'_> {
             .map_err(|_| "api_token is not a valid HTTP header value".to_owned())?;
         token.set_sensitive(true);
         let headers = HeaderMap::from_iter([(AUTHORIZATION, token)]);
-        let answer = client.get_whole(&url, &headers, TIMEOUT, RESPONSE_BYTES_MAX);
-        let answer = answer.await?;
-        let body = answer.body();
-        match answer.status() {
-            StatusCode::OK => Ok(lines(body)),
+        let response = timeout(TIMEOUT, client.get(&url, &headers)).await;
+        let (head, mut stream) = response
+            .context("Cloudflare did not respond")??
+            .into_parts();
+        match head.status {
+            StatusCode::OK => self.read_lines(stream).await,
             status => {
+                let mut body = Vec::new();
+                while body.len() < 500 && read_more(&mut stream, &mut body).await? {}
                 let message = String::from_utf8_lossy(&body[..body.len().min(500)]);
                 if message.contains(TOO_EARLY) {
                     tracing::warn!(
@@ -352,6 +360,32 @@ impl ZonePoller<'_> {
                 Err(format!("Cloudflare returned {status}: {message}").into())
             }
         }
+    }
+
+    /// Reads a response. Entries that exceed the worker's part of the memory budget are forwarded
+    /// before the position moves, so a retry duplicates them.
+    async fn read_lines(&self, mut body: PooledBody) -> Result<Vec<LokiEntry>, ComponentError> {
+        let budget = self.component.ctx.services().memory().limit();
+        let bytes_max = budget / 4 / u64::from(self.component.arguments.workers.max(1));
+        let (mut buffer, mut entries, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while read_more(&mut body, &mut buffer).await? {
+            let end = buffer.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
+            for entry in lines(&buffer[..end]) {
+                bytes += entry.memory_size() as u64;
+                entries.push(entry);
+            }
+            buffer.drain(..end);
+            if buffer.len() > LINE_BYTES_MAX {
+                return Err(format!("a log entry is larger than {LINE_BYTES_MAX} bytes").into());
+            }
+            if bytes > bytes_max {
+                entries.sort_by_key(|entry| entry.timestamp_nanoseconds);
+                self.forward(std::mem::take(&mut entries), Vec::new()).await;
+                bytes = 0;
+            }
+        }
+        entries.extend(lines(&buffer));
+        Ok(entries)
     }
 
     /// Forwards entries in batches, committing the position with the last batch.
@@ -386,6 +420,16 @@ impl ZonePoller<'_> {
             sleep(Duration::ZERO).await;
         }
     }
+}
+
+/// Appends the next part of a response to `buffer`. Returns false at its end.
+async fn read_more(body: &mut PooledBody, buffer: &mut Vec<u8>) -> Result<bool, ComponentError> {
+    let action = "failed to read Cloudflare's response";
+    let Some(frame) = timeout(TIMEOUT, body.frame()).await.context(action)? else {
+        return Ok(false);
+    };
+    buffer.extend_from_slice(&frame.context(action)?.into_data().unwrap_or_default());
+    Ok(true)
 }
 
 /// Splits a time range into parts of whole seconds.
