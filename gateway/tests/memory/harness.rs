@@ -1,6 +1,6 @@
 //! Runs a gateway under a memory cap while it receives larger and larger inputs.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use axum::{Router, body::Body};
 use bytes::Bytes;
@@ -15,6 +15,9 @@ use crate::{pipelines::EXPORTERS, transport::Transport};
 
 /// The budget of the short form, which is a quarter of the default.
 const SHORT_BUDGET_MIB: u64 = 64;
+
+/// The environment variable that selects the long form, and sets its budget.
+const BUDGET_VARIABLE: &str = "CORTEN_MEMORY_BUDGET_MIB";
 
 /// The tenants that send each input concurrently.
 const TENANTS: [&str; 3] = ["a", "b", "c"];
@@ -36,25 +39,9 @@ pub(crate) async fn assert_bounded(
     input: impl Fn(usize) -> Vec<u8>,
 ) {
     let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
-    let long_form = std::env::var("CORTEN_MEMORY_BUDGET_MIB").ok();
-    let budget_mib = long_form
-        .as_ref()
-        .map_or(SHORT_BUDGET_MIB, |mib| mib.parse().unwrap());
-    let config = format!("{pipeline}\n{EXPORTERS}")
-        .replace("PORT", &address.port().to_string())
-        // The same proportion as between the defaults.
-        .replace("BODY_LIMIT", &format!("{}MiB", budget_mib * 20 / 256))
-        .replace("BACKEND", &start_backend().await);
-    let budget = format!("--memory.budget={budget_mib}MiB");
-    let flags = [&*budget, "--stability.level=experimental"];
-    let mut environment = vec![("TOKIO_WORKER_THREADS", "2")];
-    if long_form.is_none() {
-        // The gateway purges freed memory from a thread, so its peak depends on the scheduler.
-        // Purging at once tests only the charging, and gives the same result on a busy host.
-        environment.push(("MIMALLOC_PURGE_DELAY", "0"));
-    }
-    let gateway = Gateway::start_in(directory.path(), &config, &flags, &environment);
-    let (gateway, address) = (gateway.await.unwrap(), address.to_string());
+    let pipeline = pipeline.replace("PORT", &address.port().to_string());
+    let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+    let address = address.to_string();
     let tenants = match transport {
         Transport::File(_) | Transport::Kafka(_) => &TENANTS[..1],
         _ => &TENANTS[..],
@@ -87,7 +74,7 @@ pub(crate) async fn assert_bounded(
             }
         }
     };
-    let is_bounded = || peak_mib(&gateway) <= 2 * budget_mib;
+    let is_bounded = || peak_mib(&gateway) <= 2 * budget_mib();
     let cap = async {
         while is_bounded() {
             sleep(POLL_INTERVAL).await;
@@ -107,6 +94,34 @@ pub(crate) async fn assert_bounded(
     );
     assert!(is_bounded(), "{summary}");
     assert!(!gateway.log().contains("panicked"), "{}", gateway.log());
+}
+
+pub(crate) fn budget_mib() -> u64 {
+    std::env::var(BUDGET_VARIABLE).map_or(SHORT_BUDGET_MIB, |mib| mib.parse().unwrap())
+}
+
+pub(crate) async fn start_gateway(
+    directory: &Path,
+    pipeline: &str,
+    variables: &[(&str, &str)],
+) -> Gateway {
+    let budget_mib = budget_mib();
+    let config = format!("{pipeline}\n{EXPORTERS}")
+        // The same proportion as between the defaults.
+        .replace("BODY_LIMIT", &format!("{}MiB", budget_mib * 20 / 256))
+        .replace("BACKEND", &start_backend().await);
+    let budget = format!("--memory.budget={budget_mib}MiB");
+    let flags = [&*budget, "--stability.level=experimental"];
+    let mut environment = vec![("TOKIO_WORKER_THREADS", "2")];
+    environment.extend_from_slice(variables);
+    if std::env::var(BUDGET_VARIABLE).is_err() {
+        // The gateway purges freed memory from a thread, so its peak depends on the scheduler.
+        // Purging at once tests only the charging, and gives the same result on a busy host.
+        environment.push(("MIMALLOC_PURGE_DELAY", "0"));
+    }
+    Gateway::start_in(directory, &config, &flags, &environment)
+        .await
+        .unwrap()
 }
 
 /// Starts a backend that accepts any request, and returns its URL.
@@ -131,7 +146,7 @@ async fn is_drained(gateway: &Gateway) -> bool {
 
 /// The peak resident memory without the pages of the executable, which the kernel can reclaim and
 /// which are much larger in an unoptimised build.
-fn peak_mib(gateway: &Gateway) -> u64 {
+pub(crate) fn peak_mib(gateway: &Gateway) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", gateway.process.id())).unwrap();
     let kibibytes = |name| {
         let value = status.lines().find_map(|line| line.strip_prefix(name));

@@ -9,5 +9,6 @@ mod harness;
 mod inputs;
 mod pipelines;
 mod processors;
+mod pulling;
 mod receivers;
 mod transport;

@@ -53,6 +53,59 @@ async fn loki_process() {
 }
 
 #[tokio::test]
+async fn loki_process_with_queued_lines() {
+    let stages = r#"stage.multiline {
+            firstline     = "."
+            max_wait_time = "10ms"
+        }
+        stage.logfmt { mapping = { id = "" } }
+        stage.labels { values = { id = "" } }
+        stage.label_drop { values = ["path"] }"#;
+    let pipeline =
+        loki_receiver("loki.process.test.receiver") + &forwarding("loki.process", stages, LOKI);
+    assert_bounded(&pipeline, LOKI_PUSH, COPIES, stream).await;
+}
+
+#[tokio::test]
+async fn loki_stages_that_parse_one_line() {
+    for (stage, template) in [
+        (
+            r#"stage.json { expressions = { b = "" } }"#,
+            r#"{"a":[...]}"#,
+        ),
+        ("stage.split_json { }", "[...]"),
+    ] {
+        let pipeline =
+            loki_receiver("loki.process.test.receiver") + &forwarding("loki.process", stage, LOKI);
+        assert_bounded(&pipeline, LOKI_RAW, TINY / 4, |count| {
+            json(template, "[0]", count)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn ottl_functions_that_parse_one_item() {
+    for (call, template, element) in [
+        ("ParseJSON(body)", r#"{"LONG":[...]}"#, "[0]"),
+        (r#"Split(body, "")"#, "...", "abc"),
+        ("ParseXML(body)", "<a>...</a>", "<b/>"),
+    ] {
+        let statements = format!(r#"[`set(cache["a"], {call})`, `flatten(cache)`]"#);
+        let arguments =
+            format!("log_statements {{\ncontext = \"log\"\nstatements = {statements}\n}}");
+        let pipeline = through("logs", "otelcol.processor.transform", &arguments, "logs");
+        let input = |count: usize| {
+            otlp(
+                "shop",
+                field(2, field(5, field(1, json(template, element, count)))),
+            )
+        };
+        assert_bounded(&pipeline, LOGS, TINY / 4, input).await;
+    }
+}
+
+#[tokio::test]
 async fn attributes() {
     let action = format!(
         "action {{\nkey = \"a\"\naction = \"insert\"\nvalue = \"{:01000}\"\n}}",

@@ -12,20 +12,15 @@ use crate::{
 
 /// Sources that fetch their input from a system that the operator chose.
 const PULLING: &[&str] = &[
-    "loki.source.cloudflare",
     "loki.source.docker",
     "loki.source.journal",
     "loki.source.kubernetes",
     "loki.source.kubernetes_events",
     "loki.source.podlogs",
-    "otelcol.receiver.awss3",
-    "otelcol.receiver.docker_stats",
     "otelcol.receiver.hostmetrics",
     "otelcol.receiver.httpcheck",
     "otelcol.receiver.k8s_cluster",
     "otelcol.receiver.k8sobjects",
-    "otelcol.receiver.kubeletstats",
-    "otelcol.receiver.nginx",
     "otelcol.receiver.postgresql",
     "otelcol.receiver.redis",
 ];
@@ -35,6 +30,7 @@ fn every_receiver_has_a_test_or_pulls_its_input() {
     let tests = [
         include_str!("pipelines.rs"),
         include_str!("processors.rs"),
+        include_str!("pulling.rs"),
         include_str!("receivers.rs"),
     ]
     .concat();
