@@ -17,6 +17,7 @@
 //! ```
 
 mod encoded;
+mod hinted;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -372,10 +373,9 @@ fn labels(attributes: &[KeyValue], resource: &[KeyValue]) -> BTreeMap<String, St
         (find(attributes, RESOURCES), resource),
         (find(attributes, ATTRIBUTES), attributes),
     ] {
-        for name in hint.into_iter().flat_map(names) {
-            if let Some(value) = nested(of, &name) {
-                labels.insert(name, plain(Some(value)));
-            }
+        let Some(hint) = hint else { continue };
+        for (name, value) in hinted::attributes(of, names(hint)) {
+            labels.insert(name, plain(Some(value)));
         }
     }
     labels
@@ -396,23 +396,6 @@ fn names(hint: &AnyValue) -> Vec<String> {
                 .collect()
         }
     }
-}
-
-/// Finds an attribute by name, or by a dotted path into nested maps.
-fn nested<'a>(attributes: &'a [KeyValue], name: &str) -> Option<&'a AnyValue> {
-    if let Some(value) = find(attributes, name) {
-        return Some(value);
-    }
-    let points = name.match_indices('.').map(|(at, _)| at);
-    let mut points: Vec<usize> = points.collect();
-    points.reverse();
-    points.into_iter().find_map(|at| {
-        let outer = nested(attributes, &name[..at])?;
-        match &outer.value {
-            Some(Value::KvlistValue(inner)) => nested(&inner.values, &name[at + 1..]),
-            _ => None,
-        }
-    })
 }
 
 /// Sanitizes a name into a valid Prometheus label name.

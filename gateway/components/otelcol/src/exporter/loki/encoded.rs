@@ -30,6 +30,9 @@ use crate::decoded::with_item;
 /// Limits the buffers, which are not charged to the memory budget.
 const RECORD_BYTES_MAX: usize = 32 << 10;
 
+/// Limits the time, because the hint is scanned once per attribute.
+const HINT_BYTES_MAX: usize = 256;
+
 /// Field numbers of `LogRecord`.
 const SEVERITY_NUMBER_FIELD: u32 = 2;
 const ATTRIBUTES_FIELD: u32 = 6;
@@ -147,7 +150,7 @@ impl<'a> EncodedConverter<'a> {
             }
         }
         let hinted = match self.attributes.iter().find(|pair| pair.key == ATTRIBUTES) {
-            Some(hint) => string_value(hint.value)?,
+            Some(hint) => string_value(hint.value).filter(|hint| hint.len() <= HINT_BYTES_MAX)?,
             None => "",
         };
         for pair in &self.attributes {
