@@ -68,6 +68,8 @@ pub struct BenchOptions {
     pub in_flight: usize,
     /// Items per second, or `None` for the maximum rate.
     pub rate: Option<f64>,
+    /// Whether to replay realistic requests, whose items are counted instead of tracked.
+    pub is_realistic: bool,
 }
 
 /// One measurement.
@@ -122,10 +124,15 @@ pub async fn run(
     let mut table = ResultTable::default();
     for signal in &options.signals {
         for items in &options.items {
-            let generator = Arc::new(RequestGenerator::new(RequestProfile::new(*signal, *items)));
+            let profile = RequestProfile::new(*signal, *items);
+            let generator = Arc::new(if options.is_realistic {
+                RequestGenerator::realistic(profile)
+            } else {
+                RequestGenerator::new(profile)
+            });
             for encoding in &options.encodings {
                 let replay = match encoding {
-                    BodyEncoding::Identity => None,
+                    BodyEncoding::Identity if !options.is_realistic => None,
                     other => Some(compress(&generator, *other)?),
                 };
                 let load = LoadConfig {

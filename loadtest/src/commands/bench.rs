@@ -45,6 +45,9 @@ pub(crate) struct Arguments {
     /// Items per second. The default is the maximum rate.
     #[arg(long)]
     rate: Option<f64>,
+    /// Send multi-span traces with random IDs and Kubernetes attributes instead of numbered items.
+    #[arg(long)]
+    realistic: bool,
     /// Measure only Corten with this many nodes: independent (`apart`), and routing data to its
     /// owner (`clustered`).
     #[arg(long, requires = "gateway", value_parser = units::count)]
@@ -131,6 +134,7 @@ impl Arguments {
             connections: self.connections,
             in_flight: self.in_flight,
             rate: self.rate,
+            is_realistic: self.realistic,
         };
         let table = bench::run(&options, &mut stdout()).await?;
         super::print(&format!("\n{}", table.to_markdown()))?;

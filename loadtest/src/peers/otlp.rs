@@ -199,6 +199,7 @@ async fn measure(
         in_flight,
     } = requests;
     let bench = bench::BenchOptions {
+        is_realistic: false,
         systems: systems.to_vec(),
         signals: vec![signal],
         items: vec![items],
