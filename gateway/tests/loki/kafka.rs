@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rdkafka::{
     ClientConfig,
+    message::{Header, OwnedHeaders},
     mocking::MockCluster,
     producer::{FutureProducer, FutureRecord},
 };
@@ -92,4 +93,51 @@ async fn each_record_is_read_once_across_kills() {
     assert_eq!(lines(&loki, 1), ["three"]);
     assert_eq!(loki.lines(), 5);
     drop(gateway);
+}
+
+#[tokio::test]
+async fn record_header_names_the_tenant_under_the_tenancy_policy() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let mock = MockCluster::new(1).unwrap();
+    mock.create_topic("events", 1, 1).unwrap();
+    let brokers = mock.bootstrap_servers();
+    let producer: FutureProducer = ClientConfig::new()
+        .set("bootstrap.servers", &brokers)
+        .create()
+        .unwrap();
+    for (key, value) in [
+        ("X-Scope-OrgID", "denied"),
+        ("x-scope-orgid", "a"),
+        ("team", "b"),
+    ] {
+        let headers = OwnedHeaders::new().insert(Header {
+            key,
+            value: Some(value),
+        });
+        let record = FutureRecord::<(), str>::to("events")
+            .headers(headers)
+            .payload(value);
+        producer.send(record, Duration::ZERO).await.unwrap();
+    }
+    let policy = r#"
+        tenancy {
+            allowed_tenants = ["a", "rest"]
+            default_tenant = "rest"
+        }"#;
+    let config = config(&address, &brokers) + policy;
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+    loki.until_lines(2).await;
+    for (tenant, line) in [("a", "a"), ("rest", "b")] {
+        assert_eq!(
+            loki.stream(tenant, r#"{from="events;0", job="kafka"}"#)[0].1,
+            line
+        );
+    }
+    assert!(
+        gateway
+            .says("/metrics", r#"tenant="denied",outcome="refused""#)
+            .await
+    );
+    assert_eq!(loki.lines(), 2);
 }

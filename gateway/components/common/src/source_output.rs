@@ -4,17 +4,22 @@ use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 
 use engine::{
     batch::{
-        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, MemoryReservation,
-        Payload, Refusal, RefusalKind, Tenant,
+        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Consumer, LokiPayload,
+        MemoryReservation, Payload, Refusal, RefusalKind, Tenant,
     },
-    delivery::Intake,
+    delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, Fanout},
     services::Services,
+    tenancy::TenantGuard,
 };
 use protos::Signal;
 use tokio::time::sleep;
 
-use crate::receivers::loki::{LogsReceiver, fanout};
+use crate::{
+    identity::ClientIdentity,
+    receivers::loki::{LogsReceiver, fanout},
+    tenant_admission,
+};
 
 /// The output of a log source.
 #[derive(Clone, Debug)]
@@ -22,6 +27,8 @@ pub struct SourceOutput {
     intake: Intake,
     outputs: Fanout,
     services: Services,
+    /// Set if the tenancy policy applies to the source.
+    tenant: Option<Tenant>,
 }
 
 /// The number of lines that a source dropped itself, by reason.
@@ -70,6 +77,7 @@ impl SourceOutput {
             intake: Intake::new(ctx),
             outputs,
             services: ctx.services().clone(),
+            tenant: None,
         }
     }
 
@@ -78,6 +86,15 @@ impl SourceOutput {
     pub fn without_backpressure(&self) -> Self {
         Self {
             intake: self.intake.clone().without_backpressure(),
+            ..self.clone()
+        }
+    }
+
+    /// The same output for the data of a tenant, to which the tenancy policy and its limits apply.
+    #[must_use]
+    pub fn for_tenant(&self, tenant: Tenant) -> Self {
+        Self {
+            tenant: Some(tenant),
             ..self.clone()
         }
     }
@@ -142,13 +159,14 @@ impl SourceOutput {
                 *items,
             );
         }
-        let with = CommitEffectsConsumer {
+        let with: Arc<dyn Consumer> = Arc::new(CommitEffectsConsumer {
             consumer: self.outputs.clone(),
             appends: Vec::new(),
             effects,
-        };
+        });
         loop {
             let context = BatchContext {
+                tenant: self.tenant.clone().unwrap_or_default(),
                 reservation: attached.reservation.clone(),
                 ..BatchContext::default()
             };
@@ -156,10 +174,14 @@ impl SourceOutput {
                 context,
                 payload: payload.clone(),
             };
-            let submitted = self
-                .intake
-                .submit_noting(&with, batch, attached.notes.clone());
-            let Err(refusal) = submitted.await else {
+            let submitted = if self.tenant.is_some() {
+                Box::pin(self.admit(with.clone(), batch, attached)).await
+            } else {
+                self.intake
+                    .submit_noting(&*with, batch, attached.notes.clone())
+                    .await
+            };
+            let Err(refusal) = submitted else {
                 return Ok(());
             };
             match refusal.kind {
@@ -168,6 +190,20 @@ impl SourceOutput {
                 _ => return Err(refusal),
             }
         }
+    }
+
+    async fn admit(
+        &self,
+        outputs: Arc<dyn Consumer>,
+        batch: Batch,
+        attached: &AttachedState,
+    ) -> Result<AcceptedBatch, Refusal> {
+        let intake = &self.intake;
+        let guard = TenantGuard::new(intake.tenants(), intake.component(), outputs);
+        // The data of this sender cannot name tenants, so the position moves in a single commit.
+        let sender = ClientIdentity::default();
+        let store = |batch| intake.submit_noting(&guard, batch, attached.notes.clone());
+        tenant_admission::admit(intake, batch, &sender, store).await
     }
 
     /// Counts dropped lines when there is no batch to commit the count with.

@@ -5,12 +5,13 @@ mod tls;
 use std::{sync::Arc, time::Duration};
 
 use engine::{
+    batch::Tenant,
     graph::{ComponentContext, ComponentError, Health},
     net::listener::has_port,
     relabel::{PatternError, search},
 };
 use kafka::{
-    consumer::{AssignmentStrategy, TopicSubscription},
+    consumer::{AssignmentStrategy, ConsumedRecord, TopicSubscription},
     sasl::{SaslMechanism, TokenProvider},
 };
 use regex::Regex;
@@ -45,6 +46,16 @@ pub enum KafkaArgumentError {
         pattern: String,
         source: PatternError,
     },
+}
+
+/// Returns the tenant in a record's `header`. The producer cannot be told about an invalid name, so
+/// such a name is sanitized instead of refused.
+pub fn record_tenant(record: &ConsumedRecord, header: &str) -> Tenant {
+    let mut headers = record.headers.iter();
+    let found = headers.find(|(name, _)| !header.is_empty() && name.eq_ignore_ascii_case(header));
+    found.map_or_else(Tenant::default, |(_, value)| {
+        Tenant::sanitize(&String::from_utf8_lossy(value))
+    })
 }
 
 /// Minimum and maximum backoff after a failure.

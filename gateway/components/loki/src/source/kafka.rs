@@ -16,8 +16,9 @@
 //! ```
 //!
 //! Offsets are stored in the same WAL commit as the entries and only then committed to the group,
-//! so a crash neither loses nor duplicates lines. While Kafka is unreachable, the component is
-//! unhealthy and keeps reconnecting. A new group starts at the oldest records. Kafka 2.1 and later,
+//! so a crash loses no lines, and duplicates them only if a batch has several tenants. While Kafka
+//! is unreachable, the component is unhealthy
+//! and keeps reconnecting. A new group starts at the oldest records. Kafka 2.1 and later,
 //! Redpanda and Azure Event Hubs are supported.
 
 use std::{
@@ -31,15 +32,16 @@ use common::{
     blocks::http_client::TlsConfig,
     component_metrics::counter,
     kafka::{
-        azure_tokens, check_brokers, keep_reading, strategy_warning, tls_provider, tls_warnings,
-        wanted, with_password,
+        azure_tokens, check_brokers, keep_reading, record_tenant, strategy_warning, tls_provider,
+        tls_warnings, wanted, with_password,
     },
 };
 use engine::{
-    batch::{Labels, LokiEntry, LokiPayload},
-    graph::{self, ComponentContext, ComponentError, Health},
+    batch::{Labels, LokiEntry, LokiPayload, Tenant},
+    graph::{self, ComponentContext, ComponentError, Health, TenantRole},
     relabel::RelabelRules,
 };
+use futures::future::join_all;
 use kafka::{
     ClusterSettings, KafkaError, PartitionEnd, PartitionId,
     consumer::{
@@ -97,6 +99,10 @@ pub struct Arguments {
     /// without a key.
     #[attr(default)]
     relabel_rules: RelabelRules,
+    /// The record header that names the tenant. The default is `X-Scope-OrgID` with a `tenancy`
+    /// block, and no header without one. If empty, no header is read. Specific to Corten.
+    #[attr]
+    tenant_header: Option<String>,
     /// Whether to use the record's timestamp instead of the time at which it is read.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
@@ -308,6 +314,11 @@ impl graph::Component for Component {
         Ok(Self { arguments, ctx })
     }
 
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        let header = arguments.tenant_header.as_ref();
+        TenantRole::of_receiver(header.is_some_and(|name| !name.is_empty()))
+    }
+
     fn exports(&self) -> Exports {
         Exports {}
     }
@@ -339,6 +350,7 @@ struct RecordConverter {
     group: String,
     outlet: SourceOutput,
     keeps_time: bool,
+    tenant_header: Option<String>,
     positions: PositionStore<2>,
     state: Mutex<ConverterState>,
     entries: Counter,
@@ -363,6 +375,7 @@ impl RecordConverter {
             group: group.to_owned(),
             outlet: SourceOutput::new(ctx, &arguments.forward_to),
             keeps_time: arguments.use_incoming_timestamp,
+            tenant_header: arguments.tenant_header.clone(),
             positions,
             state: Mutex::new(ConverterState {
                 labeler: EntryLabeler::with_job(ctx, labels, rules),
@@ -392,11 +405,38 @@ impl RecordConverter {
         position.to([committed, next.cast_unsigned()])
     }
 
-    fn gather(&self, read: Vec<(PartitionId, FetchedRecords)>) -> (LokiPayload, Drops) {
+    fn tenant_header(&self) -> &str {
+        match &self.tenant_header {
+            Some(name) => name,
+            None if self
+                .ctx
+                .services()
+                .tenants()
+                .policy(self.ctx.id())
+                .is_some() =>
+            {
+                "X-Scope-OrgID"
+            }
+            None => "",
+        }
+    }
+
+    async fn forward(&self, tenant: Tenant, loki: LokiPayload, attached: AttachedState) {
+        let (output, lines) = (self.outlet.for_tenant(tenant), loki.entries());
+        let forwarded = output.forward(loki, attached).await;
+        forwarded.unwrap_or_else(PipelineRefused::skip);
+        self.entries.inc_by(lines);
+    }
+
+    fn gather(
+        &self,
+        read: Vec<(PartitionId, FetchedRecords)>,
+    ) -> (Vec<(Tenant, LokiPayload)>, Drops) {
+        let header = self.tenant_header();
         let mut state = self.state();
         let state = &mut *state;
         state.times.catch_up();
-        let (mut lines, mut drops) = (Vec::new(), Drops::new());
+        let (mut lines, mut drops) = (BTreeMap::<Tenant, Vec<_>>::new(), Drops::new());
         for (partition, read) in read {
             for record in read.records {
                 let Some(labels) = labels(state, &self.group, &partition, &record) else {
@@ -407,6 +447,7 @@ impl RecordConverter {
                     *drops.entry("empty_labels").or_default() += 1;
                     continue;
                 }
+                let tenant = record_tenant(&record, header);
                 let entry = LokiEntry {
                     timestamp_nanoseconds: if self.keeps_time {
                         record.timestamp.saturating_mul(1_000_000)
@@ -416,10 +457,13 @@ impl RecordConverter {
                     line: String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),
                     metadata: Vec::new(),
                 };
-                lines.push((labels, entry));
+                lines.entry(tenant).or_default().push((labels, entry));
             }
         }
-        (LokiPayload::gather(lines), drops)
+        let payloads = lines
+            .into_iter()
+            .map(|(tenant, lines)| (tenant, LokiPayload::gather(lines)));
+        (payloads.collect(), drops)
     }
 }
 
@@ -486,22 +530,26 @@ impl RecordHandler for RecordConverter {
         let notes = read.iter();
         let notes = notes.flat_map(|(partition, read)| self.notes(partition, read.next));
         let notes: Vec<(wal::PersistentCounter, u64)> = notes.collect();
-        let (loki, drops) = self.gather(read);
-        let lines = loki.entries();
-        if lines == 0 && drops.is_empty() {
+        let (mut payloads, drops) = self.gather(read);
+        let Some((tenant, loki)) = payloads.pop() else {
+            self.outlet.dropped(drops);
             for (tally, change) in notes {
                 tally.add(change);
             }
             return;
+        };
+        // The position moves with the last tenant, once the lines of all others are durable.
+        let mut others = Vec::new();
+        for (tenant, loki) in payloads {
+            others.push(self.forward(tenant, loki, AttachedState::default()));
         }
+        join_all(others).await;
         let attached = AttachedState {
             notes,
             drops,
             ..AttachedState::default()
         };
-        let forwarded = self.outlet.forward(loki, attached).await;
-        forwarded.unwrap_or_else(PipelineRefused::skip);
-        self.entries.inc_by(lines);
+        self.forward(tenant, loki, attached).await;
     }
 
     fn committed(&self, partition: &PartitionId, next: i64) {

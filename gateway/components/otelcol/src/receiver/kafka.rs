@@ -37,7 +37,7 @@ use std::{
 
 use common::{
     ArgumentError, ArgumentWarning,
-    kafka::{check_brokers, keep_reading, strategy_warning, wanted},
+    kafka::{check_brokers, keep_reading, record_tenant, strategy_warning, wanted},
 };
 use encoding::RecordEncoding;
 use engine::{
@@ -724,7 +724,7 @@ impl RecordHandler for RecordForwarder {
         let (mut groups, mut bytes) = (BTreeMap::<Tenant, RecordGroup>::new(), 0);
         for (partition, read) in &read {
             for record in &read.records {
-                let tenant = group::tenant(record, &self.tenant_header);
+                let tenant = record_tenant(record, &self.tenant_header);
                 let Some((request, items)) = self.request(&tenant, partition, record).await else {
                     continue;
                 };

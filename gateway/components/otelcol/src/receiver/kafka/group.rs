@@ -4,22 +4,12 @@
 use bytes::Bytes;
 use engine::batch::{
     Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, RequestMetadata,
-    StagedWrites, Tenant,
+    StagedWrites,
 };
 use kafka::{PartitionId, consumer::ConsumedRecord};
 
 /// The metadata keys for a record's position, named as in the Collector.
 const POSITION_KEYS: [&str; 3] = ["kafka.topic", "kafka.partition", "kafka.offset"];
-
-/// Returns the tenant in a record's `header`. The producer cannot be told about an invalid name, so
-/// such a name is sanitized instead of refused.
-pub(super) fn tenant(record: &ConsumedRecord, header: &str) -> Tenant {
-    let mut headers = record.headers.iter();
-    let found = headers.find(|(name, _)| !header.is_empty() && name.eq_ignore_ascii_case(header));
-    found.map_or_else(Tenant::default, |(_, value)| {
-        Tenant::sanitize(&String::from_utf8_lossy(value))
-    })
-}
 
 /// Returns a record's headers and position as metadata.
 pub(super) fn metadata(partition: &PartitionId, record: &ConsumedRecord) -> RequestMetadata {
@@ -109,6 +99,8 @@ impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
 mod tests {
     use std::sync::Mutex;
 
+    use common::kafka::record_tenant;
+    use engine::batch::Tenant;
     use protos::Signal;
 
     use super::*;
@@ -134,10 +126,10 @@ mod tests {
     #[test]
     fn tenant_comes_from_the_configured_header() {
         let record = record(0, &[("x-scope-orgid", "a"), ("team", "b/c"), ("", "d")]);
-        assert_eq!(tenant(&record, "X-Scope-OrgID").as_str(), "a");
-        assert_eq!(tenant(&record, "team"), Tenant::sanitize("b/c"));
+        assert_eq!(record_tenant(&record, "X-Scope-OrgID").as_str(), "a");
+        assert_eq!(record_tenant(&record, "team"), Tenant::sanitize("b/c"));
         assert_eq!(
-            [tenant(&record, "absent"), tenant(&record, "")],
+            [record_tenant(&record, "absent"), record_tenant(&record, "")],
             <[Tenant; 2]>::default()
         );
     }
