@@ -7,12 +7,10 @@ use tokio::time::Instant;
 
 use crate::{WRITE_TIMEOUT_MAX, envelope::ChunkId};
 
-/// The incomplete payloads of one partition.
+/// The incomplete payloads of one queue in one partition.
 #[derive(Default)]
 pub(crate) struct ChunkAssembler {
     payloads: HashMap<u64, PartialPayload>,
-    /// The offset after the last message that was read.
-    pub(crate) position: i64,
 }
 
 struct PartialPayload {
@@ -53,16 +51,15 @@ impl ChunkAssembler {
     }
 
     /// Discards the chunks of failed writes, and of payloads that another node has delivered.
-    /// `committed` and `end` are offsets of the partition that were fetched after `fetched`.
+    /// `position` is the queue's next offset, and `end` is the partition's end after `fetched`.
     ///
     /// Elapsed time alone is not enough, because reading can pause between two chunks for hours.
-    pub(crate) fn expire(&mut self, fetched: Instant, committed: i64, end: i64) {
+    pub(crate) fn expire(&mut self, fetched: Instant, position: i64, end: i64) {
         self.payloads.retain(|_, partial| {
             if fetched > partial.first_read + 2 * WRITE_TIMEOUT_MAX {
                 partial.deadline.get_or_insert(end);
             }
-            let reached = self.position.max(committed);
-            partial.deadline.is_none_or(|deadline| reached < deadline)
+            partial.deadline.is_none_or(|deadline| position < deadline)
         });
     }
 }
@@ -107,8 +104,7 @@ mod tests {
             (later, 11, 20, Some(10)),
             (later, 20, 30, None),
         ] {
-            chunks.position = position;
-            chunks.expire(fetched, 10, end);
+            chunks.expire(fetched, position, end);
             assert_eq!(chunks.first_offset(), expected);
         }
     }

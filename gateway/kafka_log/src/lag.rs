@@ -75,10 +75,8 @@ async fn measure(log: &KafkaLog, name: &Arc<str>, count: i32) -> Result<[i64; 3]
         for (total, offset) in totals.iter_mut().zip([end, recent, start]) {
             *total += (offset - committed).max(0);
         }
-        if let Some(topic) = &topic
-            && let Some(chunks) = lock(&topic.window.chunks).get_mut(&partition)
-        {
-            chunks.expire(fetched, committed, end);
+        if let Some(topic) = &topic {
+            topic.window.expire(&partition, fetched, start, end);
         }
     }
     Ok(totals)

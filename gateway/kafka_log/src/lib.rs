@@ -11,6 +11,7 @@
 
 mod assembly;
 mod copies;
+mod cursor;
 mod envelope;
 mod lag;
 mod log;

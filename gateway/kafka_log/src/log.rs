@@ -173,6 +173,7 @@ impl KafkaLog {
                 destination: destination.clone(),
                 family,
                 stop: stop.clone(),
+                copying: tokio::sync::Mutex::default(),
             };
             let task = tasks.spawn(reader.run());
             readers.insert(

@@ -10,17 +10,22 @@ use kafka::{
     KafkaError, PartitionEnd, PartitionId,
     consumer::{
         self, AssignmentStrategy, ConsumerOptions, DeliveryWindow, FetchLimits, FetchedRecords,
-        RecordHandler, TopicSubscription,
+        OffsetReader, RecordHandler, TopicSubscription,
     },
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     KafkaLog, copies,
+    cursor::ReadPass,
     envelope::{Envelope, EnvelopeError},
     lock,
     topic::LogTopic,
+    window::PartitionBatch,
 };
 
 /// The backoff after a failure.
@@ -29,6 +34,15 @@ const BACKOFF: Duration = Duration::from_secs(1);
 /// How long removing the copies of revoked partitions may delay reading.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How often deferred queues are checked for space.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long catching up stays with the oldest or the newest deferred queues.
+const CATCH_UP_TURN: Duration = Duration::from_secs(1);
+
+/// How long an unused catch-up consumer keeps its connections and buffers.
+const CATCH_UP_IDLE: Duration = Duration::from_secs(60);
+
 /// A member of a destination's consumer group.
 pub(crate) struct TopicReader {
     pub(crate) log: Arc<KafkaLog>,
@@ -36,14 +50,8 @@ pub(crate) struct TopicReader {
     pub(crate) destination: Arc<str>,
     pub(crate) family: PayloadFamily,
     pub(crate) stop: CancellationToken,
-}
-
-struct DecodedMessage {
-    partition: PartitionId,
-    offset: i64,
-    tag: u64,
-    key: QueueKey,
-    record: wal::Record,
+    /// Held from selecting records until they are in the WAL, which keeps them in order.
+    pub(crate) copying: Mutex<()>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -69,11 +77,58 @@ impl TopicReader {
             .await;
         while !stop.is_cancelled() {
             let exists = lock(&self.topic.state).exists;
-            if exists && let Err(error) = consumer::run(cluster, &options, self, stop).await {
-                self.failed(&error);
+            if exists {
+                self.topic.window.clear();
+                tokio::select! {
+                    result = consumer::run(cluster, &options, self, stop) => {
+                        if let Err(error) = result {
+                            self.failed(&error);
+                        }
+                    }
+                    () = Box::pin(self.catch_up()) => {}
+                }
             }
             stop.run_until_cancelled(sleep(BACKOFF)).await;
         }
+    }
+
+    /// Reads the messages of deferred queues whenever they have space.
+    async fn catch_up(&self) {
+        loop {
+            sleep(CATCH_UP_INTERVAL).await;
+            if !self.topic.window.catch_up_offsets(true).is_empty()
+                && let Err(error) = self.read_deferred().await
+            {
+                tracing::warn!(topic = self.topic.name, "failed to read a backlog: {error}");
+                self.failed(&error);
+                sleep(BACKOFF).await;
+            }
+        }
+    }
+
+    /// Alternates between the oldest queues, which lets the others join one scan, and the newest,
+    /// which must not wait for a long backlog.
+    async fn read_deferred(&self) -> Result<(), KafkaError> {
+        let mut options = self.options();
+        // Waiting for a large fetch would keep this consumer behind the group member.
+        options.fetch.bytes_min = 1;
+        let mut reader = OffsetReader::start(&self.log.settings.cluster, &options)?;
+        let (mut oldest, mut turn_start) = (true, Instant::now());
+        while turn_start.elapsed() < CATCH_UP_IDLE {
+            let from = self.topic.window.catch_up_offsets(oldest);
+            if from.is_empty() {
+                sleep(CATCH_UP_INTERVAL).await;
+                continue;
+            }
+            let mut read;
+            (reader, read) = reader.read(from.clone()).await?;
+            read.retain(|(id, _)| from.contains_key(id));
+            self.store(read, |id| ReadPass::CatchUp(from[id])).await;
+            if turn_start.elapsed() >= CATCH_UP_TURN {
+                (oldest, turn_start) = (!oldest, Instant::now());
+            }
+        }
+        Ok(())
     }
 
     fn options(&self) -> ConsumerOptions {
@@ -105,69 +160,88 @@ impl TopicReader {
 
     fn decode(
         &self,
-        read: Vec<(PartitionId, FetchedRecords)>,
-    ) -> Result<Vec<DecodedMessage>, EnvelopeError> {
-        let (window, mut decoded) = (&self.topic.window, Vec::new());
-        let mut assemblers = lock(&window.chunks);
-        for (partition, fetched) in read {
-            let chunks = assemblers.entry(partition.clone()).or_default();
-            for message in fetched.records {
-                let (key, envelope) = match Envelope::read(&message, self.family) {
-                    Err(error @ EnvelopeError::Invalid) => {
-                        if (self.topic.counters.invalid.inc() + 1).is_power_of_two() {
-                            let (topic, offset) = (self.topic.name.as_str(), message.offset);
-                            tracing::warn!(
-                                topic,
-                                partition = partition.number,
-                                offset,
-                                "skipping a Kafka message: {error}"
-                            );
-                        }
-                        continue;
+        partition: PartitionId,
+        fetched: FetchedRecords,
+        pass: ReadPass,
+    ) -> Result<PartitionBatch, EnvelopeError> {
+        let mut messages = Vec::with_capacity(fetched.records.len());
+        for message in fetched.records {
+            match Envelope::read(&message, self.family) {
+                Ok((key, envelope)) => messages.push((key, envelope, message)),
+                Err(error @ EnvelopeError::Invalid) => {
+                    let is_new = matches!(pass, ReadPass::Head);
+                    if is_new && (self.topic.counters.invalid.inc() + 1).is_power_of_two() {
+                        let (topic, offset) = (self.topic.name.as_str(), message.offset);
+                        tracing::warn!(
+                            topic,
+                            partition = partition.number,
+                            offset,
+                            "skipping a Kafka message: {error}"
+                        );
                     }
-                    result => result?,
-                };
-                let (mut offset, mut payload) = (message.offset, message.value.unwrap_or_default());
-                if let Some(id) = envelope.chunk {
-                    let Some(joined) = chunks.add(id, offset, payload) else {
-                        continue;
-                    };
-                    (offset, payload) = joined;
-                    lock(&window.copying).push((partition.clone(), offset));
                 }
-                let mut record = envelope.into_record(payload, message.timestamp);
-                decoded.push(DecodedMessage {
-                    partition: partition.clone(),
-                    offset,
-                    key,
-                    tag: copies::tag(&mut record),
-                    record,
-                });
+                Err(error) => return Err(error),
             }
-            chunks.position = fetched.next;
         }
-        Ok(decoded)
+        Ok(PartitionBatch {
+            partition,
+            pass,
+            messages,
+            end: fetched.next,
+        })
     }
 
-    async fn copy(&self, messages: &[DecodedMessage]) -> Result<(), CopyError> {
+    /// Copies the messages that the window selects, and retries until all are in the WAL.
+    async fn store(
+        &self,
+        read: Vec<(PartitionId, FetchedRecords)>,
+        pass_of: impl Fn(&PartitionId) -> ReadPass,
+    ) {
+        let _copying = self.copying.lock().await;
+        let mut batches = Vec::new();
+        for (partition, fetched) in read {
+            let pass = pass_of(&partition);
+            match self.decode(partition, fetched, pass) {
+                Ok(batch) => batches.push(batch),
+                Err(error) => {
+                    // Skipping would lose data. This member times out, and other nodes take over.
+                    self.report(Some(error.to_string()));
+                    std::future::pending::<()>().await;
+                }
+            }
+        }
+        let records = self.topic.window.select(batches);
+        let (mut rest, mut batch) = (&records[..], records.len());
+        while !rest.is_empty() {
+            batch = batch.min(rest.len());
+            match self.copy(&rest[..batch]).await {
+                Ok(()) => rest = &rest[batch..],
+                // A small or nearly full WAL can still admit a part.
+                Err(_) if batch > 1 => batch /= 2,
+                Err(error) => {
+                    self.report(Some(error.to_string()));
+                    sleep(BACKOFF).await;
+                }
+            }
+        }
+        self.report(None);
+    }
+
+    async fn copy(&self, records: &[(QueueKey, wal::Record)]) -> Result<(), CopyError> {
         let (mut queues, mut appends) = (Vec::new(), Vec::new());
-        for message in messages {
+        for (key, record) in records {
             // The window is the limit. The queue's own could drop data that is safe in Kafka.
-            let queue = self.queue(&message.key).await?.unlimited();
+            let queue = self.queue(key).await?.unlimited();
             appends.push(wal::Append {
                 queues: (&queue).into(),
-                record: message.record.clone(),
+                record: record.clone(),
             });
             queues.push(queue);
         }
         let wal = self.log.ctx.services().wal();
         wal.commit_sharing(None, appends, Vec::new()).await?;
-        for (message, queue) in messages.iter().zip(queues) {
-            let (partition, record) = (message.partition.clone(), &message.record);
-            let bytes = (record.payload.len() + record.attributes.len()) as u64;
-            self.topic
-                .window
-                .add(queue, partition, message.offset, message.tag, bytes);
+        for ((key, record), queue) in records.iter().zip(queues) {
+            self.topic.window.copied(key, queue);
             self.topic.counters.read.inc_by(record.items);
         }
         Ok(())
@@ -215,12 +289,14 @@ impl RecordHandler for TopicReader {
 
     async fn revoked(&self, partitions: Vec<PartitionId>) {
         let services = self.log.ctx.services();
+        let _copying = self.copying.lock().await;
+        let undelivered = self.topic.window.revoke(&partitions);
         // After a reload, the topic may have no reader on any node.
         if self.stop.is_cancelled() && !services.listeners().is_shutting_down() {
             return;
         }
         let removal = async {
-            for (queue, tags) in self.topic.window.tags_of(&partitions) {
+            for (queue, tags) in undelivered {
                 if let Err(error) = copies::remove(services, &queue, tags).await {
                     tracing::warn!(
                         queue = queue.name(),
@@ -234,28 +310,6 @@ impl RecordHandler for TopicReader {
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
-        let messages = match self.decode(read) {
-            Ok(messages) => messages,
-            Err(error) => {
-                // Skipping would lose data. This member times out, and other nodes take over.
-                self.report(Some(error.to_string()));
-                std::future::pending().await
-            }
-        };
-        let (mut rest, mut batch) = (&messages[..], messages.len());
-        while !rest.is_empty() {
-            batch = batch.min(rest.len());
-            match self.copy(&rest[..batch]).await {
-                Ok(()) => rest = &rest[batch..],
-                // A small or nearly full WAL can still admit a part.
-                Err(_) if batch > 1 => batch /= 2,
-                Err(error) => {
-                    self.report(Some(error.to_string()));
-                    sleep(BACKOFF).await;
-                }
-            }
-        }
-        lock(&self.topic.window.copying).clear();
-        self.report(None);
+        self.store(read, |_| ReadPass::Head).await;
     }
 }

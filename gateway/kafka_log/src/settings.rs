@@ -45,7 +45,7 @@ pub struct KafkaLogSettings {
     pub session_timeout: Duration,
     /// Whether data goes to the local WAL when a write fails.
     pub falls_back: bool,
-    /// The undelivered bytes of a destination at which its reader pauses.
+    /// The undelivered bytes of a queue at which its further messages stay in Kafka.
     pub window_bytes: u64,
 }
 

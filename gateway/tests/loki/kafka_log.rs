@@ -3,10 +3,7 @@
 
 use rdkafka::mocking::MockCluster;
 use serde_json::json;
-use test_support::{
-    ReceiverGateway, free_port,
-    loki::{Loki, ResponseMode},
-};
+use test_support::{ReceiverGateway, free_port, loki::Loki};
 
 fn config(address: &str, brokers: &str, settings: &str) -> String {
     format!(
@@ -39,14 +36,15 @@ fn config(address: &str, brokers: &str, settings: &str) -> String {
     )
 }
 
+const TENANTS: [&str; 2] = ["blocked", "team"];
 const JOBS: [&str; 4] = ["a", "b", "c", "d"];
 
 /// Pushes a line to each stream, and returns the status.
-async fn push(gateway: &ReceiverGateway, line: &str) -> u16 {
+async fn push(gateway: &ReceiverGateway, tenant: &str, line: &str) -> u16 {
     let streams = JOBS.map(|job| json!({ "stream": { "job": job }, "values": [["1", line]] }));
     let headers = [
         ("content-type", "application/json"),
-        ("x-scope-orgid", "team"),
+        ("x-scope-orgid", tenant),
     ];
     let body = json!({ "streams": streams }).to_string();
     gateway
@@ -57,7 +55,7 @@ async fn push(gateway: &ReceiverGateway, line: &str) -> u16 {
 }
 
 #[tokio::test]
-async fn backlog_survives_the_loss_of_the_disk() {
+async fn backlog_of_a_blocked_tenant_delays_no_other_and_survives_the_loss_of_the_disk() {
     let (loki, address) = Loki::start().await;
     let mock = MockCluster::new(2).unwrap();
     mock.create_topic("lines", 3, 2).unwrap();
@@ -69,22 +67,29 @@ async fn backlog_survives_the_loss_of_the_disk() {
         "last".to_owned(),
     ];
 
-    loki.set(ResponseMode::Down);
+    loki.lock().blocked_tenant = Some("blocked".to_owned());
     let gateway = ReceiverGateway::start(disks[0].path(), &config, free_port()).await;
-    for line in &lines {
-        assert_eq!(push(&gateway, line).await, 204);
+    for (index, line) in lines.iter().enumerate() {
+        for tenant in TENANTS {
+            assert_eq!(push(&gateway, tenant, line).await, 204);
+        }
+        loki.until_lines(JOBS.len() * (index + 1)).await;
     }
-    // The mock has received a request, so the node has copied lines to its WAL.
-    loki.until(|loki| !loki.lock().answers.is_empty()).await;
     // Stopping commits every offset that the node considers safe.
     gateway.end().await;
 
-    loki.set(ResponseMode::Well);
+    loki.lock().blocked_tenant = None;
     let _gateway = ReceiverGateway::start(disks[1].path(), &config, free_port()).await;
-    loki.until_lines(JOBS.len() * lines.len()).await;
-    for job in JOBS {
-        let entries = loki.stream("team", &format!("{{job={job:?}}}"));
-        assert!(entries.iter().map(|(_, line, _)| line).eq(&lines), "{job}");
+    loki.until_lines(TENANTS.len() * JOBS.len() * lines.len())
+        .await;
+    for tenant in TENANTS {
+        for job in JOBS {
+            let entries = loki.stream(tenant, &format!("{{job={job:?}}}"));
+            assert!(
+                entries.iter().map(|(_, line, _)| line).eq(&lines),
+                "{tenant} {job}"
+            );
+        }
     }
 }
 
@@ -103,7 +108,7 @@ async fn unreplicated_topic_causes_backpressure_or_fallback() {
                 .says("/api/v0/web/components/kafka_log", error)
                 .await
         );
-        assert_eq!(push(&gateway, "line").await, status);
+        assert_eq!(push(&gateway, "team", "line").await, status);
         loki.until_lines(lines).await;
     }
 }

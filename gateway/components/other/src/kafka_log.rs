@@ -72,7 +72,7 @@ pub struct Arguments {
     /// Topic names that replace the default ones, by destination.
     #[attr(default)]
     topics: BTreeMap<String, String>,
-    /// The amount of undelivered data per destination at which a node stops reading from Kafka.
+    /// The amount of undelivered data that a node copies from Kafka per destination, signal and tenant.
     #[attr(default = "32MiB")]
     window_size: ByteSize,
     /// How long a request waits for the in-sync replicas.

@@ -68,6 +68,9 @@ impl Loki {
 
 impl StoreState<Arrived> {
     fn ingest(&mut self, tenant: &str, request: &[u8]) -> (StatusCode, &'static str) {
+        if self.blocked_tenant.as_deref() == Some(tenant) {
+            return (StatusCode::SERVICE_UNAVAILABLE, "tenant is blocked");
+        }
         match self.mood {
             ResponseMode::Down => return (StatusCode::SERVICE_UNAVAILABLE, "empty ring"),
             ResponseMode::Busy => {

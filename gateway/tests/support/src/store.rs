@@ -30,6 +30,8 @@ pub struct MockStore<T>(Arc<Mutex<StoreState<T>>>);
 #[derive(Debug)]
 pub struct StoreState<T> {
     pub mood: ResponseMode,
+    /// A tenant for which the mock Loki is down.
+    pub blocked_tenant: Option<String>,
     /// Items by tenant and labels, in arrival order.
     pub taken: BTreeMap<(String, String), Vec<T>>,
     /// The status of each response, with the uncompressed size of its request.
@@ -47,6 +49,7 @@ impl<T: Clone + Send + 'static> MockStore<T> {
     pub async fn serve(routes: Router<Self>) -> (Self, String) {
         let store = Self(Arc::new(Mutex::new(StoreState {
             mood: ResponseMode::Well,
+            blocked_tenant: None,
             taken: BTreeMap::new(),
             answers: Vec::new(),
         })));

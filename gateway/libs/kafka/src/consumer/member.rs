@@ -10,15 +10,16 @@ use std::{
 };
 
 use rdkafka::{
-    Message, Offset, TopicPartitionList,
+    Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer},
 };
 use tokio::{sync::mpsc::UnboundedSender, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ConsumedRecord, ConsumerOptions, DeliveryWindow, FetchedRecords,
+    ConsumerOptions, DeliveryWindow, FetchedRecords, OffsetCommit,
     rebalance::{GroupConsumer, Rebalance, RebalanceSlot},
+    records::poll_batch,
 };
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, PartitionId,
@@ -26,12 +27,6 @@ use crate::{
     partition::{offsets, to_list},
     tls::TlsOptions,
 };
-
-/// How long a poll waits for the first record of a batch.
-const POLL_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// The size at which a batch is complete.
-const BATCH_BYTES: usize = 4 << 20;
 
 /// How often to look for new topics that match a pattern, as in Alloy.
 const TOPIC_INTERVAL: Duration = Duration::from_secs(30);
@@ -68,7 +63,13 @@ pub(super) enum MemberEvent {
 struct PartitionProgress {
     /// The offset after the last processed record.
     next: Option<i64>,
-    committed: Option<i64>,
+    committed: Option<OffsetCommit>,
+}
+
+/// Progress that could not be committed before its partition was revoked.
+struct FailedCommit {
+    previous: Option<OffsetCommit>,
+    attempted: OffsetCommit,
 }
 
 pub(super) struct GroupMember {
@@ -86,7 +87,8 @@ pub(super) struct GroupMember {
     assigned: BTreeMap<PartitionId, PartitionProgress>,
     /// Revoked partitions whose last commit failed. If one is assigned again and no other member has
     /// committed to it, the processed records are not read again.
-    uncommitted: BTreeMap<PartitionId, PartitionProgress>,
+    uncommitted: BTreeMap<PartitionId, FailedCommit>,
+    commits_metadata: bool,
     has_joined: bool,
     has_failed: bool,
 }
@@ -116,6 +118,7 @@ impl GroupMember {
             partition_counts: BTreeMap::new(),
             assigned: BTreeMap::new(),
             uncommitted: BTreeMap::new(),
+            commits_metadata: true,
             has_joined: false,
             has_failed: false,
         })
@@ -124,11 +127,10 @@ impl GroupMember {
     /// Consumes until the member is stopped or must be replaced.
     pub(super) fn run(mut self) -> Result<(), KafkaError> {
         let result = self.consume();
-        wait_until(LEAVE_WAIT, || self.first_pending().is_empty());
+        let partitions: Vec<_> = self.assigned.keys().cloned().collect();
+        wait_until(LEAVE_WAIT, || self.drain(&partitions));
         self.commit();
-        self.send(MemberEvent::Revoked(
-            self.assigned.keys().cloned().collect(),
-        ));
+        self.send(MemberEvent::Revoked(partitions));
         result
     }
 
@@ -169,7 +171,9 @@ impl GroupMember {
                 self.report_assignment();
             }
             if last_commit.elapsed() >= self.options.commit_interval {
-                self.skip_transaction_markers()?;
+                if self.window.is_none() {
+                    self.skip_transaction_markers()?;
+                }
                 self.commit();
                 last_commit = Instant::now();
             }
@@ -186,9 +190,10 @@ impl GroupMember {
         Ok(())
     }
 
-    fn first_pending(&self) -> BTreeMap<PartitionId, i64> {
-        let pending = self.window.as_ref().map(|window| window.first_pending());
-        pending.unwrap_or_default()
+    fn drain(&self, partitions: &[PartitionId]) -> bool {
+        self.window
+            .as_ref()
+            .is_none_or(|window| window.drain(partitions))
     }
 
     fn apply_backpressure(&mut self) -> Result<(), KafkaError> {
@@ -280,45 +285,15 @@ impl GroupMember {
         has_grown
     }
 
-    /// Returns the queued records, up to the next error or rebalance.
     fn poll(&mut self) -> BTreeMap<PartitionId, FetchedRecords> {
-        let mut batch = BTreeMap::<_, FetchedRecords>::new();
-        let (mut bytes, mut topic) = (0, Arc::<str>::from(""));
-        while bytes < BATCH_BYTES {
-            let timeout = if batch.is_empty() {
-                POLL_TIMEOUT
-            } else {
-                Duration::ZERO
-            };
-            let message = match self.consumer.poll(timeout) {
-                Some(Ok(message)) => message,
-                Some(Err(error)) => {
-                    let error = self
-                        .consumer
-                        .context()
-                        .recent_error()
-                        .unwrap_or_else(|| error.into());
-                    // A topic may be created later.
-                    if error.code != ErrorCode::UnknownTopicOrPartition {
-                        self.has_failed = true;
-                        self.send(MemberEvent::Failed(error));
-                    }
-                    break;
-                }
-                None => break,
-            };
-            if *topic != *message.topic() {
-                topic = message.topic().into();
+        let (batch, error) = poll_batch(&self.consumer);
+        if let Some(error) = error {
+            let error = self.consumer.context().recent_error().unwrap_or(error);
+            // A topic may be created later.
+            if error.code != ErrorCode::UnknownTopicOrPartition {
+                self.has_failed = true;
+                self.send(MemberEvent::Failed(error));
             }
-            let record = ConsumedRecord::copy_of(&message);
-            bytes += record.bytes();
-            let partition = PartitionId {
-                topic: topic.clone(),
-                number: message.partition(),
-            };
-            let fetched = batch.entry(partition).or_default();
-            fetched.next = record.offset + 1;
-            fetched.records.push(record);
         }
         batch
     }
@@ -358,24 +333,39 @@ impl GroupMember {
         Ok(())
     }
 
+    /// The progress of assigned partitions that differs from their last commit.
+    fn due_commits(&self) -> BTreeMap<PartitionId, OffsetCommit> {
+        let mut delivered = self.window.as_ref().map(|window| window.commits());
+        let changed = self.assigned.iter().filter_map(|(id, progress)| {
+            let mut commit = match &mut delivered {
+                Some(delivered) => delivered.remove(id)?,
+                None => OffsetCommit::at(progress.next?),
+            };
+            if !self.commits_metadata {
+                commit.metadata.clear();
+            }
+            (Some(&commit) != progress.committed.as_ref()).then(|| (id.clone(), commit))
+        });
+        changed.collect()
+    }
+
     /// Commits the offsets that have changed. It blocks, because `rdkafka` does not report the result
     /// of an asynchronous commit.
     fn commit(&mut self) {
-        let pending = self.first_pending();
-        let changed = self.assigned.iter().filter_map(|(id, progress)| {
-            let mut next = progress.next?;
-            if let Some(first) = pending.get(id) {
-                // A record from an earlier assignment can precede the committed offset.
-                next = next.min(progress.committed.unwrap_or_default().max(*first));
-            }
-            (Some(next) != progress.committed).then(|| (id.clone(), next))
-        });
-        let changed: BTreeMap<_, _> = changed.collect();
+        let changed = self.due_commits();
         if changed.is_empty() || self.consumer.assignment_lost() {
             return;
         }
-        let list = to_list(changed.keys(), |id| Offset::Offset(changed[id]));
+        let list = to_list(changed.keys(), |id| Offset::Offset(changed[id].offset));
+        for (mut element, commit) in list.elements().into_iter().zip(changed.values()) {
+            if !commit.metadata.is_empty() {
+                element.set_metadata(&commit.metadata);
+            }
+        }
         if let Err(error) = self.consumer.commit(&list, CommitMode::Sync) {
+            if error.rdkafka_error_code() == Some(ErrorCode::OffsetMetadataTooLarge) {
+                self.commits_metadata = false;
+            }
             if error.rdkafka_error_code() != Some(ErrorCode::RebalanceInProgress) {
                 self.consumer
                     .context()
@@ -383,9 +373,10 @@ impl GroupMember {
             }
             return;
         }
-        for (partition, next) in changed {
+        for (partition, commit) in changed {
+            let next = commit.offset;
             if let Some(progress) = self.assigned.get_mut(&partition) {
-                progress.committed = Some(next);
+                progress.committed = Some(commit);
             }
             self.send(MemberEvent::Committed(partition, next));
         }
@@ -428,10 +419,18 @@ impl GroupMember {
             let (reply, start) = mpsc::channel();
             self.send(MemberEvent::Start(partition.clone(), committed, reply));
             let mut next = start.recv().unwrap_or(committed);
-            if let Some(earlier) = self.uncommitted.remove(&partition)
-                && earlier.committed == committed
-            {
-                next = next.max(earlier.next);
+            let mut committed = committed.map(OffsetCommit::at);
+            // The metadata of other groups is not read, because `rdkafka` panics unless it is UTF-8.
+            if let (Some(commit), Some(_)) = (&mut committed, &self.window) {
+                commit.metadata = element.metadata().to_owned();
+            }
+            let failed = self.uncommitted.remove(&partition);
+            let failed = failed.filter(|failed| failed.previous == committed);
+            let attempted = failed.map(|failed| failed.attempted);
+            next = next.max(attempted.as_ref().map(|commit| commit.offset));
+            let commit = attempted.or_else(|| committed.clone()).unwrap_or_default();
+            if let Some(head) = self.open_window(&partition, &commit) {
+                next = next.and(Some(head));
             }
             starts.insert(partition, PartitionProgress { next, committed });
         }
@@ -445,6 +444,7 @@ impl GroupMember {
             && let Ok(resolved) = self.consumer.offsets_for_times(new, self.settings.timeout)
         {
             for (partition, offset) in offsets(&resolved) {
+                self.open_window(&partition, &OffsetCommit::at(offset));
                 starts
                     .entry(partition)
                     .and_modify(|progress| progress.next = Some(offset));
@@ -453,21 +453,32 @@ impl GroupMember {
         Ok(starts)
     }
 
+    fn open_window(&self, partition: &PartitionId, commit: &OffsetCommit) -> Option<i64> {
+        // Once the handler is dropped, the window can belong to another member.
+        let window = self.window.as_ref().filter(|_| !self.events.is_closed())?;
+        Some(window.open(partition, commit))
+    }
+
     fn revoke(&mut self, list: TopicPartitionList) -> Result<(), KafkaError> {
         let revoked: Vec<_> = list.elements().iter().map(PartitionId::of).collect();
         wait_until(REVOKE_WAIT, || {
-            let pending = self.first_pending();
-            self.stop.is_cancelled() || !revoked.iter().any(|id| pending.contains_key(id))
+            self.stop.is_cancelled() || self.drain(&revoked)
         });
         self.commit();
-        let pending = self.first_pending();
+        let mut failed = self.due_commits();
         self.send(MemberEvent::Revoked(revoked.clone()));
         for partition in revoked {
             if let Some(progress) = self.assigned.remove(&partition)
-                && progress.next != progress.committed
-                && !pending.contains_key(&partition)
+                && let Some(attempted) = failed.remove(&partition)
             {
-                self.uncommitted.insert(partition, progress);
+                let previous = progress.committed;
+                self.uncommitted.insert(
+                    partition,
+                    FailedCommit {
+                        previous,
+                        attempted,
+                    },
+                );
             }
         }
         self.has_joined = false;

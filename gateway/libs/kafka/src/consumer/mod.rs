@@ -6,6 +6,7 @@
 //! further.
 
 mod member;
+mod offset_reader;
 mod options;
 mod rebalance;
 mod records;
@@ -13,6 +14,7 @@ mod records;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use member::{GroupMember, MemberEvent};
+pub use offset_reader::OffsetReader;
 pub use options::{AssignmentStrategy, ConsumerOptions, FetchLimits, Matches, TopicSubscription};
 use rebalance::RebalanceSlot;
 pub use records::{ConsumedRecord, FetchedRecords};
@@ -24,13 +26,37 @@ use crate::{ClusterSettings, KafkaError, PartitionId, context::CallbackContext, 
 /// How long a stopping member may take to finish its batch, commit and leave the group.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A group's progress in one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OffsetCommit {
+    /// All records before this offset are processed.
+    pub offset: i64,
+    /// A string that Kafka stores with the offset. It is omitted if the brokers reject its size.
+    pub metadata: String,
+}
+
+impl OffsetCommit {
+    fn at(offset: i64) -> Self {
+        Self {
+            offset,
+            metadata: String::new(),
+        }
+    }
+}
+
 /// The records that a handler has accepted but not delivered. It is called on the polling thread.
 pub trait DeliveryWindow: Send + Sync {
     /// Whether fetching must pause. The member stays in its group meanwhile.
     fn is_full(&self) -> bool;
 
-    /// The lowest undelivered offset of each partition that has one. Commits do not pass it.
-    fn first_pending(&self) -> BTreeMap<PartitionId, i64>;
+    /// Starts tracking an assigned partition from a commit, and returns the offset to fetch.
+    fn open(&self, partition: &PartitionId, commit: &OffsetCommit) -> i64;
+
+    /// Prepares for the revocation of partitions, and returns whether their records are delivered.
+    fn drain(&self, partitions: &[PartitionId]) -> bool;
+
+    /// The progress that is safe to commit for each partition.
+    fn commits(&self) -> BTreeMap<PartitionId, OffsetCommit>;
 }
 
 /// Processes consumed records.

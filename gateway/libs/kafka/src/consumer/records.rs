@@ -1,9 +1,26 @@
 //! Consumed records.
 
-use std::{cell::Cell, panic, sync::Once};
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    panic,
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use rdkafka::message::{BorrowedHeaders, BorrowedMessage, Headers, Message};
+use rdkafka::{
+    consumer::{BaseConsumer, ConsumerContext},
+    message::{BorrowedHeaders, BorrowedMessage, Headers, Message},
+};
+
+use crate::{KafkaError, PartitionId};
+
+/// How long a poll waits for the first record of a batch.
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The size at which a batch is complete.
+const BATCH_BYTES: usize = 4 << 20;
 
 /// A consumed record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,8 +46,41 @@ pub struct FetchedRecords {
     pub next: i64,
 }
 
+/// Returns the queued records, up to the next error or rebalance.
+pub(super) fn poll_batch<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+) -> (BTreeMap<PartitionId, FetchedRecords>, Option<KafkaError>) {
+    let mut batch = BTreeMap::<PartitionId, FetchedRecords>::new();
+    let (mut bytes, mut topic) = (0, Arc::<str>::from(""));
+    while bytes < BATCH_BYTES {
+        let timeout = if batch.is_empty() {
+            POLL_TIMEOUT
+        } else {
+            Duration::ZERO
+        };
+        let message = match consumer.poll(timeout) {
+            Some(Ok(message)) => message,
+            Some(Err(error)) => return (batch, Some(error.into())),
+            None => break,
+        };
+        if *topic != *message.topic() {
+            topic = message.topic().into();
+        }
+        let record = ConsumedRecord::copy_of(&message);
+        bytes += record.bytes();
+        let partition = PartitionId {
+            topic: topic.clone(),
+            number: message.partition(),
+        };
+        let fetched = batch.entry(partition).or_default();
+        fetched.next = record.offset + 1;
+        fetched.records.push(record);
+    }
+    (batch, None)
+}
+
 impl ConsumedRecord {
-    pub(super) fn copy_of(message: &BorrowedMessage<'_>) -> Self {
+    fn copy_of(message: &BorrowedMessage<'_>) -> Self {
         let headers = message.headers().into_iter();
         Self {
             offset: message.offset(),
@@ -44,7 +94,7 @@ impl ConsumedRecord {
     }
 
     /// The approximate size in memory.
-    pub(super) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         let headers = self
             .headers
             .iter()
