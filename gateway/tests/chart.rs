@@ -363,3 +363,39 @@ fn invalid_values_are_rejected_by_name() {
         );
     }
 }
+
+#[test]
+fn manifests_suit_parent_charts_and_argo_cd() {
+    if !has_helm() {
+        return;
+    }
+    let on = json!({"enabled": true});
+    let values = json!({"enabled": true, "autoscaling": on, "networkPolicy": on});
+    let release = HelmRelease::render(&values);
+    for manifest in &release.0 {
+        let kind = manifest["kind"].as_str().unwrap();
+        let has_namespace = manifest["metadata"]["namespace"] == "telemetry";
+        assert_ne!(has_namespace, kind.starts_with("Cluster"), "{kind}");
+    }
+    let claim = &release.get("StatefulSet")["spec"]["volumeClaimTemplates"][0];
+    assert_eq!(claim["kind"], "PersistentVolumeClaim");
+}
+
+#[test]
+fn admin_authentication_does_not_depend_on_indentation() {
+    if !has_helm() {
+        return;
+    }
+    for (config, is_added) in [
+        (
+            "otelcol.receiver.otlp \"a\" {\nhttp { }\noutput { }\n}",
+            true,
+        ),
+        ("/*\nhttp { }\n*/", true),
+        ("// {\n  http { }", false),
+    ] {
+        let release = HelmRelease::render(&json!({"config": config}));
+        let has_token = release.config().contains("CORTEN_ADMIN_TOKEN");
+        assert_eq!(has_token, is_added, "{config}");
+    }
+}

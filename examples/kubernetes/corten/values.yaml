@@ -80,6 +80,7 @@ extraVolumes: []
 extraVolumeMounts: []
 
 # The ports of your receivers. If there are none, the chart creates no Service for clients.
+# A port can also have a protocol (TCP or UDP) and an appProtocol, such as grpc for an Istio gateway.
 ports:
   - name: otlp-grpc
     port: 4317
@@ -91,6 +92,10 @@ service:
   annotations: {}
   # For example, PreferDualStack.
   ipFamilyPolicy: ""
+  # For the types LoadBalancer and NodePort. Local preserves the addresses of clients.
+  externalTrafficPolicy: ""
+  # The CIDR ranges that may connect to a LoadBalancer. Empty allows all sources.
+  loadBalancerSourceRanges: []
 
 # The write-ahead log's volume in statefulset mode.
 storage:
@@ -173,7 +178,7 @@ rbac:
   namespaces: []
   # Allow reading pod logs through the API server.
   podLogs: true
-  # Allow scraping kubelet and cAdvisor metrics, and discovery.kubelet.
+  # Allow scraping kubelet and cAdvisor metrics, discovery.kubelet and otelcol.receiver.kubeletstats.
   kubelet: true
   # Allow reading Secrets and ConfigMaps in these namespaces, for remote.kubernetes.* and for monitors with credentials.
   secretNamespaces: []

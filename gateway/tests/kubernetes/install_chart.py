@@ -39,12 +39,18 @@ ALL_FEATURES = {
     "ipv6": True,
     "networkPolicy": {"enabled": True},
     "podSecurityContext": {"runAsUser": None, "fsGroup": None},
+    "ports": [{"name": "otlp", "port": 4317, "appProtocol": "grpc"}],
     "rbac": {
         "extraRules": [{"apiGroups": ["batch"], "resources": ["cronjobs"], "verbs": ["get"]}],
         "namespaces": ["default"],
         "secretNamespaces": ["features"],
     },
-    "service": {"ipFamilyPolicy": "PreferDualStack"},
+    "service": {
+        "type": "LoadBalancer",
+        "ipFamilyPolicy": "PreferDualStack",
+        "externalTrafficPolicy": "Local",
+        "loadBalancerSourceRanges": ["192.0.2.0/24"],
+    },
 }
 
 
@@ -114,6 +120,7 @@ def install(namespace: str, level: str, pods: int, values: dict[str, Any]) -> No
 def check_permissions() -> None:
     for namespace, request, expected in [
         ("tier", "get nodes --subresource=metrics", "yes"),
+        ("tier", "get nodes --subresource=stats", "yes"),
         ("tier", "watch pods -A", "yes"),
         ("tier", "get secrets -n tier", "no"),
         ("features", "watch pods -A", "no"),

@@ -20,13 +20,26 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if or (eq .Values.mode "statefulset") .Values.daemonSet.clustering }}true{{ end -}}
 {{- end -}}
 
+{{/*
+Non-empty if the configuration has a top-level `http` block. Receivers have nested blocks of that name, so this counts
+the braces outside strings and comments.
+*/}}
+{{- define "corten.hasHttpBlock" -}}
+{{- $depth := 0 -}}
+{{- $code := regexReplaceAll `"(\\.|[^"\\])*"|\x60[^\x60]*\x60|//.*|(?s:/\*.*?\*/)` .Values.config " " -}}
+{{- range regexFindAll `[\w.]*\s*\{|\}` $code -1 -}}
+{{- if and (eq $depth 0) (regexMatch `^http\s*\{` .) }}true{{ end -}}
+{{- $depth = add $depth (ternary -1 1 (eq . "}")) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Non-empty if the chart adds authentication. A configuration can have only one `http` block, in Alloy's syntax. */}}
 {{- define "corten.adminAuth" -}}
 {{- $converted := false -}}
 {{- range .Values.extraArgs -}}
 {{- if and (hasPrefix "--config.format" .) (ne . "--config.format=alloy") }}{{ $converted = true }}{{ end -}}
 {{- end -}}
-{{- $hasBlock := regexMatch `(?m)^http\s*\{` .Values.config -}}
+{{- $hasBlock := include "corten.hasHttpBlock" . -}}
 {{- if and .Values.admin.auth.enabled (not $converted) (not $hasBlock) }}true{{ end -}}
 {{- end -}}
 

@@ -6,6 +6,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: {{ include "corten.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "corten.labels" . | nindent 4 }}
 spec:
   scaleTargetRef:

@@ -24,7 +24,7 @@ rules:
   {{- end }}
   {{- if .Values.rbac.kubelet }}
   - apiGroups: [""]
-    resources: ["nodes/metrics", "nodes/pods"]
+    resources: ["nodes/metrics", "nodes/pods", "nodes/stats"]
     verbs: ["get"]
   {{- end }}
   - apiGroups: ["apps"]

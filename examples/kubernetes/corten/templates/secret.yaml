@@ -5,6 +5,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "corten.labels" . | nindent 4 }}
 data:
   {{- /* An upgrade keeps the existing token. */}}

@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "corten.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "corten.labels" . | nindent 4 }}
   {{- with .Values.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -11,6 +12,12 @@ spec:
   type: {{ .Values.service.type }}
   {{- with .Values.service.ipFamilyPolicy }}
   ipFamilyPolicy: {{ . }}
+  {{- end }}
+  {{- with .Values.service.externalTrafficPolicy }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- if eq .Values.mode "daemonset" }}
   # Clients connect to the agent on their own node.
@@ -23,6 +30,9 @@ spec:
       port: {{ .port }}
       targetPort: {{ .name }}
       protocol: {{ .protocol | default "TCP" }}
+      {{- with .appProtocol }}
+      appProtocol: {{ . }}
+      {{- end }}
     {{- end }}
 ---
 {{- end }}
@@ -31,6 +41,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "corten.name" . }}-cluster
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "corten.labels" . | nindent 4 }}
 spec:
   clusterIP: None

@@ -3,6 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "corten.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "corten.labels" . | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}

@@ -7,6 +7,7 @@ apiVersion: apps/v1
 kind: {{ ternary "DaemonSet" "StatefulSet" $isAgent }}
 metadata:
   name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "corten.labels" . | nindent 4 }}
 spec:
   {{- if not $isAgent }}
@@ -26,7 +27,10 @@ spec:
     whenDeleted: Retain
     whenScaled: Retain
   volumeClaimTemplates:
-    - metadata:
+    # The API server adds the type if it is omitted, which Argo CD reports as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: storage
       spec:
         accessModes: ["ReadWriteOnce"]
