@@ -61,8 +61,14 @@ impl RequestSender {
 
     /// The size up to which records are merged.
     pub(super) fn merge_bytes(&self) -> u64 {
+        // Requests with the same series cannot overlap, so one must fill the window.
+        let requests = if self.payload_format.is_ordered() {
+            1
+        } else {
+            2
+        };
         self.uplink_window()
-            .map_or_else(|| self.link.merge_bytes(), |window| window / 2)
+            .map_or_else(|| self.link.merge_bytes(), |window| window / requests)
     }
 
     /// The size above which a single record is split.
