@@ -30,6 +30,7 @@
 # make bench-pipelines  CPU of common pipelines relative to forwarding; ARGS="--alloy PATH" compares with Alloy
 # make tenants       isolation between tenants, and the cost of 10,000 tenants; ARGS=--rows=flood selects rows
 # make tenant-faults one tenant misbehaves in every way at once, with kills
+# make rebalance     a new node behind HAProxy gets its share of gRPC and HTTP clients; needs haproxy
 # make edge          an edge node over a slow, lossy link: throughput, wire size, priorities; ARGS="--rows size" selects rows
 # make scaling       reports components whose CPU time grows faster than their input
 # make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
@@ -165,6 +166,12 @@ tenant-faults: build
 .PHONY: edge
 edge: build
 	PYTHONPATH=gateway/tests python3 -B gateway/tests/edge/measure.py $(CORTEN) $(ARGS)
+
+.PHONY: rebalance
+rebalance: build
+	python3 -m venv target/rebalance
+	target/rebalance/bin/pip install --quiet -r gateway/tests/sdk/python/requirements.txt
+	PYTHONPATH=gateway/tests target/rebalance/bin/python -B gateway/tests/edge/rebalance.py $(CORTEN)
 
 scaling: build
 	PYTHONPATH=gateway/tests python3 -B gateway/tests/scaling/measure.py $(CORTEN) $(ARGS)

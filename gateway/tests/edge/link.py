@@ -15,18 +15,21 @@ from collections import deque
 
 REMOTE = "192.0.2.2"
 PORT = 14317
+# The gateway's ports for OTLP, Loki and remote write.
+PORTS = (PORT, 13100, 19090)
 TUNSETIFF, IFF_TUN_NO_PI = 0x400454CA, 0x1001
 # The bottleneck drops packets that would queue for longer than this many seconds.
 QUEUE_SECONDS = 0.5
 
 
 class ShapedLink:
-    """Limits the rate towards PORT. Latency and loss apply in both directions."""
+    """Limits the rate towards PORTS. Latency and loss apply in both directions."""
 
-    def __init__(self, kbits: int, round_trip: float, loss: float) -> None:
+    def __init__(self, kbits: int, round_trip: float, loss: float, seed: int) -> None:
         self.rate, self.delay, self.loss = kbits * 125, round_trip / 2, loss
+        self.random = random.Random(seed)
         processes = multiprocessing.get_context("fork")
-        # Bytes towards PORT without TCP retransmissions: whole IP packets, and their payload.
+        # Bytes towards PORTS without TCP retransmissions: whole IP packets, and their payload.
         self.packet_bytes = processes.RawValue("q")
         self.payload_bytes = processes.RawValue("q")
         self.drops_responses = processes.RawValue("b")
@@ -54,7 +57,7 @@ class ShapedLink:
         up: deque[tuple[float, bytes]] = deque()
         down: deque[tuple[float, bytes]] = deque()
         ends: dict[int, int] = {}
-        busy_until, chance = 0.0, random.Random(1).random
+        busy_until, chance = 0.0, self.random.random
         while True:
             now = time.monotonic()
             for queue in (up, down):
@@ -72,7 +75,7 @@ class ShapedLink:
                 continue
             if packet[0] != 0x45 or packet[9] != 6:
                 continue
-            if int.from_bytes(packet[22:24], "big") == PORT:
+            if int.from_bytes(packet[22:24], "big") in PORTS:
                 self.count(packet, ends)
                 if busy_until - now < QUEUE_SECONDS:
                     busy_until = max(busy_until, now) + len(packet) / self.rate

@@ -17,7 +17,7 @@ import telemetry
 from link import PORT, REMOTE, ShapedLink
 
 EXAMPLE = Path(__file__).resolve().parents[3] / "examples/edge"
-EDGE, GATEWAY, OTLP = 12345, 12355, 4318
+EDGE, GATEWAY, OTLP, PUSH_OTLP = 12345, 12355, 4318, 4328
 EXPORTER = "otelcol.exporter.otlp.gateway"
 TENANTS = ["red", "blue"]
 
@@ -57,9 +57,9 @@ def compressed(signal: str, items: int) -> bytes:
     return gzip.compress(telemetry.request(signal, items), 6)
 
 
-def send(signal: str, body: bytes, tenant: str = TENANTS[0]) -> None:
+def send(signal: str, body: bytes, tenant: str = TENANTS[0], port: int = OTLP) -> None:
     headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "gzip", "X-Scope-OrgID": tenant}
-    call(OTLP, f"/v1/{signal}", body, headers)
+    call(port, f"/v1/{signal}", body, headers)
 
 
 def drain() -> float:
@@ -88,15 +88,20 @@ def queue_backlog(size: float, signals: list[str]) -> int:
 
 
 @contextlib.contextmanager
-def site(options: argparse.Namespace, kbits: int, loss: float = 0.01, block: str = "") -> Iterator[ShapedLink]:
-    """Runs both nodes, with `block` added to the edge node's exporter. The data stays in the gateway's WAL."""
+def site(
+    options: argparse.Namespace, kbits: int, loss: float = 0.01, block: str = "", **components: str
+) -> Iterator[ShapedLink]:
+    """Runs both nodes, with `block` added to the edge node's exporter and `components` to each named node.
+
+    The data stays in the gateway's WAL.
+    """
     with contextlib.ExitStack() as stack:
         work = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        link = stack.enter_context(contextlib.closing(ShapedLink(kbits, 0.2, loss)))
+        link = stack.enter_context(contextlib.closing(ShapedLink(kbits, 0.2, loss, options.seed)))
         subprocess.run([EXAMPLE / "certificates.sh", f"IP:{REMOTE}"], cwd=work, check=True, capture_output=True)
         for name, port, extra in (("gateway", GATEWAY, ""), ("edge", EDGE, block)):
             config = (EXAMPLE / f"{name}.alloy").read_text().replace("\tclient {", extra + "\nclient {")
-            (work / f"{name}.alloy").write_text(config + 'logging { level = "error" }\n')
+            (work / f"{name}.alloy").write_text(config + components.get(name, "") + 'logging { level = "error" }\n')
             flags = [f"--storage.path={name}", f"--server.http.listen-addr=127.0.0.1:{port}"]
             command = [options.corten, "run", f"{name}.alloy", *flags]
             process = subprocess.Popen(command, cwd=work, env={"GATEWAY_ENDPOINT": f"{REMOTE}:{PORT}"})
@@ -125,8 +130,16 @@ def measure_drain(options: argparse.Namespace) -> Results:
 
 
 def measure_size(options: argparse.Namespace) -> Results:
+    for kbits in options.kbits:
+        yield from compare_sizes(options, kbits)
+
+
+def compare_sizes(options: argparse.Namespace, kbits: int) -> Results:
     """Compares TCP payload, including TLS and HTTP/2, with the gzipped bodies alone."""
-    with site(options, 2000, loss=0) as link:
+    with site(options, kbits, loss=0) as link:
+        # The compression depends on the link's rate, which the exporter measures during a backlog.
+        queue_backlog(link.rate * 2, options.signals)
+        drain()
         # Items per request, requests, and the seconds between them. Without an interval they are a backlog.
         shapes = [(5, 100, 0.03), (5, 300, 0), (50, 100, 0), (512, 24, 0)]
         for signal, (items, requests, interval) in itertools.product(["logs", "traces", "metrics"], shapes):
@@ -137,7 +150,8 @@ def measure_size(options: argparse.Namespace) -> Results:
                     time.sleep(interval)
             drain()
             saved = 1 - (link.payload_bytes.value - before) / sum(map(len, bodies))
-            yield saved >= 0.4, f"{signal}, {items} per request, {'live' if interval else 'backlog'}: {saved:.0%} below gzip"
+            shape = f"{signal}, {items} per request, {'live' if interval else 'backlog'}"
+            yield saved >= 0.4, f"{kbits} kbit/s, {shape}: {saved:.0%} below gzip"
 
 
 def measure_priority(options: argparse.Namespace) -> Results:
@@ -160,6 +174,22 @@ def measure_limit(options: argparse.Namespace) -> Results:
         yield 55 < rate < 67, f"{rate:.0f} KiB/s with a limit of 64 KiB/s"
 
 
+def measure_push(options: argparse.Namespace) -> Results:
+    """Sends through loki.write and prometheus.remote_write, each with a bandwidth limit."""
+    configs = {name: (Path(__file__).parent / f"push-{name}.alloy").read_text() for name in ("edge", "gateway")}
+    with site(options, 2000, **configs) as link:
+        for signal, receiver in (("logs", "loki.source.api"), ("metrics", "prometheus.receive_http")):
+            bodies = [compressed(signal, 512) for _ in range(12 if signal == "logs" else 60)]
+            start, before = time.monotonic(), link.payload_bytes.value
+            for body in bodies:
+                send(signal, body, port=PUSH_OTLP)
+            drain()
+            rate = (link.payload_bytes.value - before) / (time.monotonic() - start) / 1024
+            items = total(GATEWAY, "corten_ledger_items_total", component=f"{receiver}.push", outcome="accepted")
+            text = f"{receiver} gets {rate:.0f} KiB/s with a limit of 24 KiB/s"
+            yield 18 < rate < 27 and items >= 512 * len(bodies), text
+
+
 def measure_outage(options: argparse.Namespace) -> Results:
     with site(options, 2000) as link:
         items = queue_backlog(link.rate * 10, options.signals)
@@ -177,6 +207,7 @@ MEASUREMENTS = {
     "size": measure_size,
     "priority": measure_priority,
     "limit": measure_limit,
+    "push": measure_push,
     "outage": measure_outage,
 }
 
@@ -185,9 +216,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("corten", type=os.path.abspath)
     parser.add_argument("--rows", nargs="+", choices=MEASUREMENTS, default=list(MEASUREMENTS))
-    parser.add_argument("--kbits", nargs="+", type=int, default=[256, 2000, 100_000], help="link rates for drain")
+    parser.add_argument("--kbits", nargs="+", type=int, default=[256, 2000, 100_000], help="link rates for drain and size")
     parser.add_argument("--seconds", type=int, default=90, help="gzipped size of the backlog, in time on the link")
     parser.add_argument("--signals", nargs="+", choices=["logs", "traces", "metrics"], default=["logs", "traces"])
+    parser.add_argument("--seed", type=int, default=1, help="selects the packets that are lost")
     parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if not options.in_namespace:
