@@ -363,7 +363,7 @@ impl Compiler {
         let mut arguments = self.arguments(at, function, &call.arguments)?;
         if let Some(check) = function.check {
             check(&mut arguments, self.target.compile)
-                .map_err(|message| CompileError::new(at, message))?;
+                .map_err(|error| CompileError::new(at, error.to_string()))?;
         }
         Ok(FunctionCall {
             function,

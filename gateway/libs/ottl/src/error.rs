@@ -46,6 +46,59 @@ impl CompileError {
     }
 }
 
+/// The arguments of a function call have the right types but invalid values.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CheckError {
+    /// The arguments violate a constraint that is specific to the function.
+    #[error("{0}")]
+    Invalid(Cow<'static, str>),
+    /// A literal would fail on every item.
+    #[error(transparent)]
+    Literal(EvalError),
+    #[error("failed to load location {0}: unknown time zone {0}")]
+    UnknownZone(String),
+    #[error(transparent)]
+    TimeFormat(#[from] TimeFormatError),
+    #[error(transparent)]
+    Locale(#[from] LocaleError),
+    #[error(transparent)]
+    XPath(#[from] XPathError),
+}
+
+impl CheckError {
+    pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::Invalid(message.into())
+    }
+}
+
+/// A language tag is unknown.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unsupported locale '{0}', value must be a supported BCP 47 language tag")]
+pub(crate) struct LocaleError(pub(crate) String);
+
+/// An XPath expression is invalid or unsupported.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid xpath {path:?} at character {position}")]
+pub(crate) struct XPathError {
+    pub(crate) path: String,
+    /// The 1-based position of the error.
+    pub(crate) position: usize,
+}
+
+/// A CSV record is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CsvError {
+    /// The input has no record.
+    #[error("no csv lines found")]
+    Empty,
+    /// A quoted field is not closed, or contains an unescaped quote.
+    #[error("read csv line: extraneous or missing \" in quoted-field")]
+    UnbalancedQuote,
+    /// An unquoted field contains a quote.
+    #[error("read csv line: bare \" in non-quoted-field")]
+    BareQuote,
+}
+
 /// A statement or condition failed on an item.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -71,6 +124,12 @@ impl From<String> for EvalError {
 impl From<&'static str> for EvalError {
     fn from(message: &'static str) -> Self {
         Self::new(message)
+    }
+}
+
+impl From<CsvError> for EvalError {
+    fn from(error: CsvError) -> Self {
+        Self::new(error.to_string())
     }
 }
 

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use regex::Regex;
 
 use crate::context::{ContextLevel, EvalContext};
+use crate::error::CheckError;
 use crate::eval::{EvalScope, Expr, Lambda};
 use crate::path::{PathKey, ResolvedPath, pick};
 use crate::{EvalError, RegexError, Value};
@@ -38,7 +39,7 @@ pub use parse::{csv_fields, split_pairs};
 pub(crate) use replace::Glob;
 pub use time::parse_duration;
 
-/// Compiles a regular expression in Go's syntax, or returns an error message.
+/// Compiles a regular expression in Go's syntax.
 pub type Compile = fn(&str) -> Result<Regex, RegexError>;
 
 /// A function that statements can call.
@@ -51,7 +52,7 @@ pub(crate) struct OttlFunction {
 }
 
 /// Validates arguments at compile time.
-pub(crate) type Check = fn(&mut [CompiledArgument], Compile) -> Result<(), String>;
+pub(crate) type Check = fn(&mut [CompiledArgument], Compile) -> Result<(), CheckError>;
 pub(crate) type Convert = for<'v> fn(FunctionInputs<'v>) -> Result<Value<'v>, EvalError>;
 pub(crate) type Edit = fn(&[CompiledArgument], &mut EvalContext<'_>) -> Result<(), EvalError>;
 

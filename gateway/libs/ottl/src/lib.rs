@@ -34,7 +34,7 @@ mod walk;
 
 pub use clock::{now, set_clock};
 pub use context::{ClientInfo, ContextLevel};
-pub use error::{CompileError, EvalError, RegexError, TimeFormatError, TimeParseError};
+pub use error::{CompileError, CsvError, EvalError, RegexError, TimeFormatError, TimeParseError};
 pub use functions::{
     Compile, aggregate_points, csv_fields, parse_duration, point_attributes, split_pairs,
 };

@@ -3,6 +3,7 @@
 use super::editors::{inputs, target};
 use super::{CompiledArgument, OttlFunction, ParameterKind, editor, optional, required};
 use crate::context::EvalContext;
+use crate::error::CheckError;
 use crate::eval::EvalScope;
 use crate::{EvalError, Value, coerce};
 
@@ -17,10 +18,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
         append,
     )
     .checked(|arguments, _| match arguments {
-        [_, CompiledArgument::Absent, CompiledArgument::Absent] => Err(
-            "at least one of the optional arguments ('value' or 'values') must be provided"
-                .to_owned(),
-        ),
+        [_, CompiledArgument::Absent, CompiledArgument::Absent] => Err(CheckError::invalid(
+            "at least one of the optional arguments ('value' or 'values') must be provided",
+        )),
         _ => Ok(()),
     }),
     editor(

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use super::{
     FunctionInputs, OttlFunction, ParameterKind, converter, literal_text, optional, required,
 };
+use crate::error::CheckError;
 use crate::tree::ComparisonOperator;
 use crate::value::{MapBuilder, OrderedMap, compare};
 use crate::{EvalError, Value, coerce};
@@ -97,9 +98,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
     )
     .checked(|arguments, _| match literal_text(arguments, 1) {
         None | Some("asc" | "desc") => Ok(()),
-        Some(order) => Err(format!(
+        Some(order) => Err(CheckError::invalid(format!(
             "invalid arguments: {order}. Order should be either \"asc\" or \"desc\""
-        )),
+        ))),
     }),
 ];
 

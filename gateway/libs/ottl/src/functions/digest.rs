@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::text::TARGET;
 use super::{FunctionInputs, OttlFunction, ParameterKind, converter, optional, required};
+use crate::error::CheckError;
 use crate::path::hex;
 use crate::{EvalError, Value};
 
@@ -81,9 +82,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
         },
     )
     .checked(|arguments, _| match super::literal_text(arguments, 1) {
-        Some(encoding) if base64(encoding).is_none() && charset(encoding).is_none() => {
-            Err(format!("unsupported encoding '{encoding}'"))
-        }
+        Some(encoding) if base64(encoding).is_none() && charset(encoding).is_none() => Err(
+            CheckError::invalid(format!("unsupported encoding '{encoding}'")),
+        ),
         _ => Ok(()),
     }),
     converter("UUID", &[], |_| {

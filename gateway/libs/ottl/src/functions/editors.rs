@@ -10,6 +10,7 @@ use super::{
     ready, required, written,
 };
 use crate::context::EvalContext;
+use crate::error::CheckError;
 use crate::eval::{EvalScope, Expr};
 use crate::path::ResolvedPath;
 use crate::record::EncodedAttribute;
@@ -86,12 +87,12 @@ pub(super) const TABLE: &[OttlFunction] = &[
             _ => 0,
         };
         match *limit {
-            limit if limit < 0 => Err(format!(
+            limit if limit < 0 => Err(CheckError::invalid(format!(
                 "invalid limit for limit function, {limit} cannot be negative"
-            )),
-            limit if limit < first => Err(format!(
+            ))),
+            limit if limit < first => Err(CheckError::invalid(format!(
                 "invalid limit for limit function, {limit} cannot be less than number of priority attributes {first}"
-            )),
+            ))),
             _ => Ok(()),
         }
     }),
@@ -102,9 +103,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
     )
     .checked(|arguments, _| match literal_text(arguments, 2) {
         Some("insert" | "update" | "upsert") | None => Ok(()),
-        Some(other) => Err(format!(
+        Some(other) => Err(CheckError::invalid(format!(
             "invalid value for strategy, {other}, must be 'insert', 'update' or 'upsert'"
-        )),
+        ))),
     }),
     editor("stringify_all", &[TARGET], |arguments, context| {
         target(arguments)?.update(context, |_, value| match value {
@@ -125,12 +126,12 @@ pub(super) const TABLE: &[OttlFunction] = &[
     .checked(|arguments, _| {
         let marker = literal_text(arguments, 3).unwrap_or_default().len() as i64;
         match written(arguments, 1) {
-            Some(Value::Int(limit)) if *limit < 0 => Err(format!(
+            Some(Value::Int(limit)) if *limit < 0 => Err(CheckError::invalid(format!(
                 "invalid limit for truncate_all function, {limit} cannot be negative"
-            )),
-            Some(Value::Int(limit)) if marker > *limit => Err(format!(
+            ))),
+            Some(Value::Int(limit)) if marker > *limit => Err(CheckError::invalid(format!(
                 "invalid truncation marker for truncate_all function, length of marker {marker} cannot be greater than limit {limit}"
-            )),
+            ))),
             _ => Ok(()),
         }
     }),

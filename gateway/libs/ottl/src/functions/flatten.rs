@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::editors::{inputs, target};
 use super::{OttlFunction, ParameterKind, editor, optional, required, written};
+use crate::error::CheckError;
 use crate::item_memory::{ELEMENT_BYTES, ItemMemory};
 use crate::value::{MapBuilder, OrderedMap};
 use crate::{EvalError, Value};
@@ -37,9 +38,9 @@ pub(super) const TABLE: &[OttlFunction] = &[editor(
     },
 )
 .checked(|arguments, _| match written(arguments, 2) {
-    Some(Value::Int(depth)) if *depth < 1 => Err(format!(
+    Some(Value::Int(depth)) if *depth < 1 => Err(CheckError::invalid(format!(
         "invalid depth '{depth}' for flatten function, must be greater than 0"
-    )),
+    ))),
     _ => Ok(()),
 })];
 

@@ -12,6 +12,7 @@ use super::{
     Compile, CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, converter, optional,
     required,
 };
+use crate::error::CheckError;
 use crate::value::OrderedMap;
 use crate::{EvalError, Value, coerce};
 
@@ -49,7 +50,7 @@ enum CaptureType {
 }
 
 /// Compiles the pattern at load time if it is a literal.
-fn prepare(arguments: &mut [CompiledArgument], compile: Compile) -> Result<(), String> {
+fn prepare(arguments: &mut [CompiledArgument], compile: Compile) -> Result<(), CheckError> {
     let Some(CompiledArgument::Value(pattern)) = arguments.get(1) else {
         return Ok(());
     };
@@ -64,10 +65,11 @@ fn prepare(arguments: &mut [CompiledArgument], compile: Compile) -> Result<(), S
     let names_only = matches!(super::written(arguments, 2), Some(Value::Bool(true)));
     let prepared = match pattern.literal() {
         Some(Value::Text(source)) => {
-            CompiledArgument::ready(GrokPattern::new(source, names_only, &definitions, compile)?)
+            let compiled = GrokPattern::new(source, names_only, &definitions, compile);
+            CompiledArgument::ready(compiled.map_err(CheckError::invalid)?)
         }
         _ => {
-            known(&definitions)?;
+            known(&definitions).map_err(CheckError::invalid)?;
             CompiledArgument::PatternOf(pattern.clone(), compile)
         }
     };

@@ -1,6 +1,7 @@
 //! Type tests and type conversions.
 
 use super::{FunctionInputs, OttlFunction, ParameterKind, converter, required};
+use crate::error::CheckError;
 use crate::value::{IdKind, OrderedMap};
 use crate::{EvalError, Value};
 
@@ -38,9 +39,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
         coalesce,
     )
     .checked(|arguments, _| match arguments.first() {
-        Some(super::CompiledArgument::List(values)) if values.is_empty() => {
-            Err("Coalesce requires at least one argument".to_owned())
-        }
+        Some(super::CompiledArgument::List(values)) if values.is_empty() => Err(
+            CheckError::invalid("Coalesce requires at least one argument"),
+        ),
         _ => Ok(()),
     }),
     converter(

@@ -15,6 +15,7 @@ use protos::otlp::metrics::v1::{Metric, metric::Data};
 use super::{OttlFunction, ParameterKind, converter, required};
 use crate::EvalError;
 use crate::context::EvalContext;
+use crate::error::CheckError;
 
 /// Functions of the metric context.
 pub(super) const METRIC: &[&[OttlFunction]] = &[
@@ -163,6 +164,8 @@ const CHECK_TEMPORALITY: super::Check = |arguments, _| {
     let name = super::literal_text(arguments, 0).unwrap_or_default();
     match temporality(name) {
         Some(_) => Ok(()),
-        None => Err(format!("unknown aggregation temporality: {name}")),
+        None => Err(CheckError::invalid(format!(
+            "unknown aggregation temporality: {name}"
+        ))),
     }
 };

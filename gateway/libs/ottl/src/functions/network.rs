@@ -9,6 +9,7 @@ use sha1::{Digest, Sha1};
 use super::{
     CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, converter, optional, required,
 };
+use crate::error::CheckError;
 use crate::{EvalError, Value, coerce};
 
 pub(super) const TABLE: &[OttlFunction] = &[
@@ -45,7 +46,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         let mut known = Vec::with_capacity(networks.len());
         for network in networks {
             if let Some(Value::Text(network)) = network.literal() {
-                known.push(parse_network(network)?);
+                known.push(parse_network(network).map_err(CheckError::invalid)?);
             }
         }
         if known.len() == networks.len() {

@@ -11,6 +11,7 @@ use serde_json::Value as Json;
 use super::{
     FunctionInputs, OttlFunction, ParameterKind, converter, literal_text, optional, required,
 };
+use crate::error::CheckError;
 use crate::value::{MapBuilder, OrderedMap};
 use crate::{EvalError, Value};
 
@@ -119,11 +120,15 @@ const CHECK_DELIMITERS: super::Check = |arguments, _| {
     let delimiter = literal_text(arguments, 1).unwrap_or("=");
     let pair = literal_text(arguments, 2).unwrap_or(" ");
     match (delimiter, pair) {
-        ("", _) => Err("delimiter cannot be set to an empty string".to_owned()),
-        (_, "") => Err("pair delimiter cannot be set to an empty string".to_owned()),
-        (one, other) if one == other => Err(format!(
-            "pair delimiter {other:?} cannot be equal to delimiter {one:?}"
+        ("", _) => Err(CheckError::invalid(
+            "delimiter cannot be set to an empty string",
         )),
+        (_, "") => Err(CheckError::invalid(
+            "pair delimiter cannot be set to an empty string",
+        )),
+        (one, other) if one == other => Err(CheckError::invalid(format!(
+            "pair delimiter {other:?} cannot be equal to delimiter {one:?}"
+        ))),
         _ => Ok(()),
     }
 };

@@ -10,6 +10,7 @@ use super::{
     editor, literal_text, optional, required,
 };
 use crate::context::EvalContext;
+use crate::error::CheckError;
 use crate::value::MapBuilder;
 use crate::{EvalError, Value};
 
@@ -90,9 +91,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
 
 const IS_MODE: Check = |arguments, _| match literal_text(arguments, 1) {
     Some("key" | "value") | None => Ok(()),
-    Some(mode) => Err(format!(
+    Some(mode) => Err(CheckError::invalid(format!(
         "invalid mode {mode}, must be either 'key' or 'value'"
-    )),
+    ))),
 };
 
 /// Computes the replacement for a whole value.

@@ -6,6 +6,7 @@ mod elf;
 mod leef;
 
 use super::{OttlFunction, ParameterKind, converter, literal_text, optional, required};
+use crate::error::CheckError;
 
 /// The characters that can start a field in any of these formats.
 const SEPARATORS: &[&str] = &[" ", "\t", "\n", "|", "="];
@@ -31,9 +32,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
     )
     .checked(|arguments, _| match literal_text(arguments, 1) {
         None | Some("clf" | "combined") => Ok(()),
-        Some(format) => Err(format!(
+        Some(format) => Err(CheckError::invalid(format!(
             "invalid format {format:?}: must be \"clf\" or \"combined\""
-        )),
+        ))),
     }),
     converter("ParseELF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;

@@ -6,6 +6,7 @@ use super::editors::inputs;
 use super::{OttlFunction, ParameterKind, converter, editor, literal_text, optional, required};
 use crate::Value;
 use crate::context::ContextFrame;
+use crate::error::CheckError;
 use crate::measure::adjusted_count;
 use crate::record::EncodedRecord;
 
@@ -58,14 +59,20 @@ pub(super) const EDITORS: &[OttlFunction] = &[editor(
     match numbers.as_deref() {
         Ok([1, 37..=43] | [1, 37..=42, _] | [1, 43, 0]) => {}
         Ok(_) => {
-            return Err(format!(
+            return Err(CheckError::invalid(format!(
                 "unsupported semconv version {version:?}: must be between 1.37.0 and 1.43.0"
-            ));
+            )));
         }
-        Err(_) => return Err(format!("failed to parse semconv version {version:?}")),
+        Err(_) => {
+            return Err(CheckError::invalid(format!(
+                "failed to parse semconv version {version:?}"
+            )));
+        }
     }
     match literal_text(arguments, 1) {
-        Some("") => Err("originalSpanNameAttribute cannot be an empty string".to_owned()),
+        Some("") => Err(CheckError::invalid(
+            "originalSpanNameAttribute cannot be an empty string",
+        )),
         _ => Ok(()),
     }
 })];

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::{FunctionInputs, OttlFunction, ParameterKind, converter, optional, required};
+use crate::error::CheckError;
 use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
@@ -33,9 +34,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
     )
     .checked(|arguments, _| match super::literal_text(arguments, 1) {
         Some("lower" | "upper" | "snake" | "camel") => Ok(()),
-        Some(other) => Err(format!(
+        Some(other) => Err(CheckError::invalid(format!(
             "invalid case: {other}, allowed cases are: lower, upper, snake, camel"
-        )),
+        ))),
         None => Ok(()),
     }),
     converter("ToLowerCase", TARGET, |inputs| {
@@ -90,7 +91,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         Some(super::CompiledArgument::Pattern(pattern))
             if pattern.capture_names().flatten().count() == 0 =>
         {
-            Err(NO_GROUP.to_owned())
+            Err(CheckError::invalid(NO_GROUP))
         }
         _ => Ok(()),
     }),

@@ -7,6 +7,7 @@ use super::{
     optional, required,
 };
 use crate::clock;
+use crate::error::CheckError;
 use crate::strftime::{self, Locale, TimeFormat};
 use crate::value::Time;
 use crate::{EvalError, Value};
@@ -174,10 +175,10 @@ fn in_units(nanoseconds: i64, unit: i64) -> f64 {
 }
 
 /// Compiles the format argument of `Time` and `FormatTime`.
-fn format(arguments: &[CompiledArgument]) -> Result<TimeFormat, String> {
+fn format(arguments: &[CompiledArgument]) -> Result<TimeFormat, CheckError> {
     match literal_text(arguments, 1) {
-        None | Some("") => Err("format cannot be nil".to_owned()),
-        Some(format) => TimeFormat::new(format).map_err(|error| error.to_string()),
+        None | Some("") => Err(CheckError::invalid("format cannot be nil")),
+        Some(format) => Ok(TimeFormat::new(format)?),
     }
 }
 
@@ -189,7 +190,7 @@ struct TimeParseOptions {
 }
 
 impl TimeParseOptions {
-    fn new(arguments: &[CompiledArgument]) -> Result<Self, String> {
+    fn new(arguments: &[CompiledArgument]) -> Result<Self, CheckError> {
         let layout = literal_text(arguments, 1).unwrap_or_default();
         Ok(Self {
             format: format(arguments)?,
@@ -209,12 +210,11 @@ fn ends_with_literal_z(format: &str) -> bool {
 
 /// Looks up a time zone. The default is UTC if the format implies it, and the host's zone
 /// otherwise.
-fn location(name: &str, format: &str) -> Result<TimeZone, String> {
+fn location(name: &str, format: &str) -> Result<TimeZone, CheckError> {
     match name {
         "" if ends_with_literal_z(format) => Ok(TimeZone::UTC),
         "" => Ok(TimeZone::system()),
-        name => TimeZone::get(name)
-            .map_err(|_| format!("failed to load location {name}: unknown time zone {name}")),
+        name => TimeZone::get(name).map_err(|_| CheckError::UnknownZone(name.to_owned())),
     }
 }
 

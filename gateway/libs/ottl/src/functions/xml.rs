@@ -11,6 +11,7 @@ use super::{
     literal_text, optional, required,
 };
 use crate::EvalError;
+use crate::error::CheckError;
 use document::{NodeKind as Node, ROOT, XmlDocument};
 use xpath::{XPath, XPathMatch};
 
@@ -134,7 +135,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
 ];
 
 /// Compiles the XPath argument, or `default` if it is absent.
-fn read_path(arguments: &mut [CompiledArgument], default: &str) -> Result<(), String> {
+fn read_path(arguments: &mut [CompiledArgument], default: &str) -> Result<(), CheckError> {
     let given = literal_text(arguments, 1).filter(|path| !path.is_empty());
     arguments[1] = CompiledArgument::ready(XPath::new(given.unwrap_or(default))?);
     Ok(())

@@ -3,6 +3,7 @@
 use std::{collections::HashMap, sync::LazyLock};
 
 use super::FormatPart;
+use crate::error::LocaleError;
 
 /// The names of one locale: tab-separated columns of pipe-separated names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +22,7 @@ impl Locale {
     ///
     /// # Errors
     /// Fails if the language is unknown.
-    pub(crate) fn new(tag: &str) -> Result<Self, String> {
+    pub(crate) fn new(tag: &str) -> Result<Self, LocaleError> {
         // Fast path: this runs for each item, and the tag almost always matches exactly.
         if let Some(found) = LOCALES.get(tag) {
             return Ok(*found);
@@ -33,9 +34,7 @@ impl Locale {
                 return Ok(*found);
             }
             let Some((language, _)) = wanted.rsplit_once('-') else {
-                return Err(format!(
-                    "unsupported locale '{tag}', value must be a supported BCP 47 language tag"
-                ));
+                return Err(LocaleError(tag));
             };
             wanted = language;
         }

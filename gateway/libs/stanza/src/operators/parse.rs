@@ -265,7 +265,8 @@ pub(crate) fn csv(settings: &OperatorSettings<'_>) -> Result<Change, SettingErro
             let fields = if ignores_quotes {
                 text.split(delimiter).map(str::to_owned).collect()
             } else {
-                csv_fields(text, delimiter, is_lazy).map_err(EntryError::invalid)?
+                csv_fields(text, delimiter, is_lazy)
+                    .map_err(|error| EntryError::invalid(error.to_string()))?
             };
             named(&names, fields.into_iter().map(Value::from).collect())
         }),

@@ -14,6 +14,7 @@ use protos::otlp::{Message, common::v1::KeyValueList};
 use super::{DELTA, attributes_mut, text_attribute};
 use crate::EvalError;
 use crate::context::EvalContext;
+use crate::error::CheckError;
 use crate::functions::editors::inputs;
 use crate::functions::{
     Check, CompiledArgument, OttlFunction, ParameterKind, editor, literal_text, optional, required,
@@ -22,10 +23,10 @@ use crate::functions::{
 const NAMES: [&str; 6] = ["sum", "mean", "min", "max", "median", "count"];
 
 const CHECK: Check = |arguments, _| match literal_text(arguments, 0) {
-    Some(name) if !NAMES.contains(&name) => Err(format!(
+    Some(name) if !NAMES.contains(&name) => Err(CheckError::invalid(format!(
         "invalid aggregation function: '{name}', valid options: {}",
         NAMES.join(", ")
-    )),
+    ))),
     _ => Ok(()),
 };
 

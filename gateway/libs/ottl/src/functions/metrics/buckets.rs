@@ -5,6 +5,7 @@ use protos::otlp::metrics::v1::{
 };
 
 use crate::context::{ContextFrame, EvalContext};
+use crate::error::CheckError;
 use crate::functions::editors::inputs;
 use crate::functions::{
     CompiledArgument, OttlFunction, ParameterKind, editor, literal_text, optional, required,
@@ -23,13 +24,13 @@ pub(super) const METRIC: &[OttlFunction] = &[editor(
 )
 .checked(|arguments, _| {
     if matches!(arguments.get(1), Some(CompiledArgument::List(bounds)) if bounds.is_empty()) {
-        return Err("explicit bounds cannot be empty: []".to_owned());
+        return Err(CheckError::invalid("explicit bounds cannot be empty: []"));
     }
     match literal_text(arguments, 0) {
         Some("" | "upper" | "midpoint" | "random" | "uniform") | None => Ok(()),
-        Some(name) => Err(format!(
+        Some(name) => Err(CheckError::invalid(format!(
             "invalid conversion function: {name}, must be one of [upper, midpoint, random, uniform]"
-        )),
+        ))),
     }
 })];
 
@@ -44,12 +45,12 @@ pub(super) const DATA_POINT: &[OttlFunction] = &[editor(
 .checked(|arguments, _| match literal_text(arguments, 1) {
     None | Some("remove_explicit_bound") => Ok(()),
     Some("limit_buckets") => match written(arguments, 0) {
-        Some(value) => limit_of(value).map(drop).map_err(|error| error.to_string()),
+        Some(value) => limit_of(value).map(drop).map_err(CheckError::Literal),
         None => Ok(()),
     },
-    Some(method) => Err(format!(
+    Some(method) => Err(CheckError::invalid(format!(
         "unsupported method {method:?}, expected \"remove_explicit_bound\" or \"limit_buckets\""
-    )),
+    ))),
 })];
 
 /// Converts an exponential histogram to one with explicit bounds.

@@ -9,6 +9,7 @@ use protos::otlp::metrics::v1::{
 use super::add;
 use super::convert::sibling;
 use crate::context::EvalContext;
+use crate::error::CheckError;
 use crate::functions::editors::inputs;
 use crate::functions::{
     CompiledArgument, OttlFunction, ParameterKind, editor, optional, required, written,
@@ -27,7 +28,9 @@ pub(super) const TABLE: &[OttlFunction] = &[editor(
     let percentile = written(arguments, 0).map(coerce::double_like);
     match percentile {
         Some(Ok(Some(number))) if number > 0.0 && number < 100.0 => Ok(()),
-        _ => Err("percentile must be greater than 0 and less than 100".to_owned()),
+        _ => Err(CheckError::invalid(
+            "percentile must be greater than 0 and less than 100",
+        )),
     }
 })];
 

@@ -2,20 +2,23 @@
 
 use std::borrow::Cow;
 
+use crate::error::CheckError;
 use crate::functions::{Check, CompiledArgument, FunctionInputs, literal_text};
 use crate::value::OrderedMap;
-use crate::{EvalError, Value};
+use crate::{CsvError, EvalError, Value};
 
 pub(super) const CHECK: Check = |arguments, _| {
     for (index, name) in [(2, "delimiter"), (3, "header_delimiter")] {
         let delimiter = literal_text(arguments, index);
         if delimiter.is_some_and(|text| text.chars().count() != 1) {
-            return Err(format!("{name} must be a single character"));
+            return Err(CheckError::invalid(format!(
+                "{name} must be a single character"
+            )));
         }
     }
     match literal_text(arguments, 4) {
         None | Some("strict" | "lazyQuotes" | "ignoreQuotes") => {}
-        Some(mode) => return Err(format!("unknown mode: {mode}")),
+        Some(mode) => return Err(CheckError::invalid(format!("unknown mode: {mode}"))),
     }
     let delimiter = literal_text(arguments, 3).or(literal_text(arguments, 2));
     let header = literal_text(arguments, 1).filter(|header| !header.is_empty());
@@ -57,7 +60,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
         "ignoreQuotes" => text.split(&*delimiter).map(str::to_owned).collect(),
         mode => {
             let delimiter = delimiter.chars().next().unwrap_or(',');
-            split(&text, delimiter, mode == "lazyQuotes").map_err(EvalError::new)?
+            split(&text, delimiter, mode == "lazyQuotes")?
         }
     };
     if names.len() != fields.len() {
@@ -74,10 +77,10 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
 ///
 /// # Errors
 /// Fails if the input is empty or a quote is misplaced.
-pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, &'static str> {
+pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, CsvError> {
     let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() {
-        return Err("no csv lines found");
+        return Err(CsvError::Empty);
     }
     let mut fields = vec![String::new()];
     let mut letters = text.chars().peekable();
@@ -97,10 +100,10 @@ pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, 
                 None | Some('\r' | '\n') => is_quoted = false,
                 Some(next) if *next == delimiter => is_quoted = false,
                 Some(_) if is_lazy => field.push('"'),
-                Some(_) => return Err("read csv line: extraneous or missing \" in quoted-field"),
+                Some(_) => return Err(CsvError::UnbalancedQuote),
             },
             '"' if is_start => is_quoted = true,
-            '"' if !is_lazy => return Err("read csv line: bare \" in non-quoted-field"),
+            '"' if !is_lazy => return Err(CsvError::BareQuote),
             letter if letter == delimiter && !is_quoted => {
                 fields.push(String::new());
                 is_start = true;
@@ -112,7 +115,7 @@ pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, 
         is_start = letter == '\n' && !is_quoted;
     }
     if is_quoted && !is_lazy {
-        Err("read csv line: extraneous or missing \" in quoted-field")
+        Err(CsvError::UnbalancedQuote)
     } else {
         Ok(fields)
     }

@@ -1,5 +1,6 @@
 //! `ParseSeverity`, which maps strings and numbers to severity levels.
 
+use crate::error::CheckError;
 use crate::functions::{Check, FunctionInputs, written};
 use crate::value::OrderedMap;
 use crate::{EvalError, Value};
@@ -9,17 +10,23 @@ const RANGES: [(&str, i64); 4] = [("2xx", 200), ("3xx", 300), ("4xx", 400), ("5x
 
 pub(super) const CHECK: Check = |arguments, _| match written(arguments, 1) {
     Some(Value::Map(mapping)) => check(mapping),
-    _ => Err("severity mapping must be a literal PMap".to_owned()),
+    _ => Err(CheckError::invalid(
+        "severity mapping must be a literal PMap",
+    )),
 };
 
-fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), String> {
+fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), CheckError> {
     for (level, criteria) in mapping {
         let Value::List(criteria) = criteria else {
-            return Err(format!("the criteria of severity {level} must be a list"));
+            return Err(CheckError::invalid(format!(
+                "the criteria of severity {level} must be a list"
+            )));
         };
         for criterion in criteria {
             let Value::Map(criterion) = criterion else {
-                return Err(format!("the criteria of severity {level} must be maps"));
+                return Err(CheckError::invalid(format!(
+                    "the criteria of severity {level} must be maps"
+                )));
             };
             let has_texts = match criterion.get("equals") {
                 None => true,
@@ -27,16 +34,17 @@ fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), String> {
                 Some(_) => false,
             };
             if !has_texts {
-                return Err("the severity criterion equals must be a list of strings".to_owned());
+                return Err(CheckError::invalid(
+                    "the severity criterion equals must be a list of strings",
+                ));
             }
             if let Some(given) = criterion.get("range")
                 && range(given).is_none()
             {
-                return Err(
+                return Err(CheckError::invalid(
                     "the severity criterion range must have an int64 min and max, or be 2xx, 3xx, \
-                     4xx or 5xx"
-                        .to_owned(),
-                );
+                     4xx or 5xx",
+                ));
             }
         }
     }

@@ -7,6 +7,7 @@
 use std::collections::HashSet;
 
 use super::document::{NodeKind, ROOT, XmlDocument};
+use crate::error::XPathError;
 
 /// A parsed XPath expression.
 #[derive(Clone, Debug)]
@@ -81,7 +82,7 @@ impl XPathMatch {
 }
 
 impl XPath {
-    pub(super) fn new(path: &str) -> Result<Self, String> {
+    pub(super) fn new(path: &str) -> Result<Self, XPathError> {
         let mut reader = XPathParser { path, rest: path };
         let mut routes = vec![reader.route()?];
         while reader.consume("|") {
@@ -233,9 +234,11 @@ struct XPathParser<'p> {
 }
 
 impl<'p> XPathParser<'p> {
-    fn error(&self) -> String {
-        let at = self.path.len() - self.rest.len() + 1;
-        format!("invalid xpath {:?} at character {at}", self.path)
+    fn error(&self) -> XPathError {
+        XPathError {
+            path: self.path.to_owned(),
+            position: self.path.len() - self.rest.len() + 1,
+        }
     }
 
     fn consume(&mut self, sign: &str) -> bool {
@@ -249,7 +252,7 @@ impl<'p> XPathParser<'p> {
         }
     }
 
-    fn expect(&mut self, sign: &str) -> Result<(), String> {
+    fn expect(&mut self, sign: &str) -> Result<(), XPathError> {
         if self.consume(sign) {
             Ok(())
         } else {
@@ -266,7 +269,7 @@ impl<'p> XPathParser<'p> {
         name
     }
 
-    fn route(&mut self) -> Result<LocationPath, String> {
+    fn route(&mut self) -> Result<LocationPath, XPathError> {
         let mut is_deep = self.consume("//");
         let is_absolute = is_deep || self.consume("/");
         let mut steps = Vec::new();
@@ -283,7 +286,7 @@ impl<'p> XPathParser<'p> {
         }
     }
 
-    fn step(&mut self, is_deep: bool) -> Result<LocationStep, String> {
+    fn step(&mut self, is_deep: bool) -> Result<LocationStep, XPathError> {
         let test = if self.consume("@") {
             if self.consume("*") {
                 NodeTest::AnyAttribute
@@ -341,7 +344,7 @@ impl<'p> XPathParser<'p> {
         }
     }
 
-    fn any(&mut self) -> Result<XPathPredicate, String> {
+    fn any(&mut self) -> Result<XPathPredicate, XPathError> {
         let mut parts = vec![self.all()?];
         while self.take_word("or") {
             parts.push(self.all()?);
@@ -352,7 +355,7 @@ impl<'p> XPathParser<'p> {
         })
     }
 
-    fn all(&mut self) -> Result<XPathPredicate, String> {
+    fn all(&mut self) -> Result<XPathPredicate, XPathError> {
         let mut parts = vec![self.predicate()?];
         while self.take_word("and") {
             parts.push(self.predicate()?);
@@ -363,7 +366,7 @@ impl<'p> XPathParser<'p> {
         })
     }
 
-    fn predicate(&mut self) -> Result<XPathPredicate, String> {
+    fn predicate(&mut self) -> Result<XPathPredicate, XPathError> {
         self.rest = self.rest.trim_start();
         if self.consume("last()") {
             return Ok(XPathPredicate::Last);
@@ -411,7 +414,7 @@ impl<'p> XPathParser<'p> {
     }
 
     /// Parses a quoted string or a number.
-    fn literal(&mut self) -> Result<String, String> {
+    fn literal(&mut self) -> Result<String, XPathError> {
         for quote in ["'", "\""] {
             if self.consume(quote) {
                 let (text, rest) = self.rest.split_once(quote).ok_or_else(|| self.error())?;
