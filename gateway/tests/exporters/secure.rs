@@ -12,7 +12,7 @@ use corten::{
 };
 use http::{HeaderMap, Version};
 use otelcol::{
-    AuthHandler, ClientAuth,
+    AuthHandler, ClientAuth, ClientAuthError,
     exporter::{otlp, otlphttp},
 };
 use protos::Signal;
@@ -202,11 +202,15 @@ struct HeaderForwarder {
 }
 
 impl ClientAuth for HeaderForwarder {
-    fn apply(&self, metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(
+        &self,
+        metadata: &RequestMetadata,
+        headers: &mut HeaderMap,
+    ) -> Result<(), ClientAuthError> {
         let value = metadata
             .values("who")
             .next()
-            .ok_or("the client is unknown")?;
+            .ok_or_else(|| ClientAuthError::Token("the client is unknown".into()))?;
         headers.insert("authorization", value.parse().unwrap());
         Ok(())
     }

@@ -3,15 +3,49 @@
 
 use std::{
     any::Any,
-    fmt,
+    fmt, io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use engine::batch::{Refusal, RequestMetadata, Tenant};
+use engine::{
+    batch::{Refusal, RequestMetadata, Tenant},
+    graph::ComponentError,
+};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
+
+use crate::sigv4::Sigv4Error;
+
+/// An exporter cannot add credentials or a signature to a request.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientAuthError {
+    /// The first token request has not completed.
+    #[error("no authentication token has been issued yet")]
+    TokenPending,
+    /// The last token request failed.
+    #[error("{0}")]
+    Token(ComponentError),
+    /// A credentials file is unreadable.
+    #[error("cannot read {}: {source}", .path.display())]
+    File { path: PathBuf, source: io::Error },
+    /// The credentials do not fit in a header.
+    #[error("the credentials are too long for an HTTP header")]
+    TooLong,
+    /// The value of this metadata key cannot be sent as a header.
+    #[error("metadata {0:?} is not a valid header value")]
+    Metadata(String),
+    /// The AWS service or region is unknown.
+    #[error("sigv4: set {argument}, because it cannot be derived from the host {host}")]
+    MissingScope {
+        argument: &'static str,
+        host: String,
+    },
+    /// Signing failed.
+    #[error(transparent)]
+    Signature(#[from] Sigv4Error),
+}
 
 /// Authenticates an exporter to its backend.
 pub trait ClientAuth: Send + Sync + 'static {
@@ -19,7 +53,11 @@ pub trait ClientAuth: Send + Sync + 'static {
     ///
     /// # Errors
     /// If no credentials are available yet. A retry may succeed.
-    fn apply(&self, metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String>;
+    fn apply(
+        &self,
+        metadata: &RequestMetadata,
+        headers: &mut HeaderMap,
+    ) -> Result<(), ClientAuthError>;
 
     /// The metadata keys that `apply` reads. They are stored in the WAL with the batch.
     fn context_keys(&self) -> Vec<String> {
@@ -39,8 +77,11 @@ pub trait ClientAuth: Send + Sync + 'static {
 pub trait RequestSigner: Send + Sync {
     /// Returns the signature headers for a `POST` of `body` to `url`, or why they are not available
     /// yet.
-    fn sign<'a>(&'a self, url: &'a Uri, body: &'a [u8])
-    -> BoxFuture<'a, Result<HeaderMap, String>>;
+    fn sign<'a>(
+        &'a self,
+        url: &'a Uri,
+        body: &'a [u8],
+    ) -> BoxFuture<'a, Result<HeaderMap, ClientAuthError>>;
 }
 
 /// Authenticates the clients of a receiver.

@@ -23,7 +23,7 @@ pub mod table;
 pub use common::{handler, tls::ServerTlsBlock};
 pub use debug_metrics::DebugMetrics;
 pub use engine::graph::ConsumerHandle;
-pub use handler::{AuthHandler, ClientAuth, ServerAuth};
+pub use handler::{AuthHandler, ClientAuth, ClientAuthError, ServerAuth};
 pub use output::OutputBlock;
 
 use common::rate_limited_log;

@@ -23,7 +23,7 @@ use engine::{
 use http::{HeaderMap, HeaderValue, Method, Uri, header};
 use http_body_util::Full;
 use otelcol::{
-    AuthHandler, ClientAuth,
+    AuthHandler, ClientAuth, ClientAuthError,
     exporter::{
         blocks::{header_map, limit, ready},
         otlphttp::HttpClientBlock,
@@ -148,7 +148,9 @@ impl PostClient {
         body: Bytes,
     ) -> Result<BackendResponse, DeliveryVerdict> {
         let ((url, user), mut headers) = (&self.urls[index], self.headers.clone());
-        let unready = |message| DeliveryVerdict::Unready { message };
+        let unready = |error: ClientAuthError| DeliveryVerdict::Unready {
+            message: error.to_string(),
+        };
         if let Some(auth) = &self.auth {
             auth.apply(&request.metadata, &mut headers)
                 .map_err(unready)?;

@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{
         DebugMetrics,
-        handler::{AuthHandler, ClientAuth, HandlerExports, ServerAuth},
+        handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, ServerAuth},
     },
     users::{self, TenantRules, UserRegistry},
 };
@@ -332,10 +332,14 @@ fn expose(secret: Option<&Secret>) -> Option<&str> {
 }
 
 impl ClientAuth for BasicCredentials {
-    fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(
+        &self,
+        _metadata: &RequestMetadata,
+        headers: &mut HeaderMap,
+    ) -> Result<(), ClientAuthError> {
         let pair = format!("{}:{}", self.username.get()?, self.password.get()?);
         let mut value = HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(pair)))
-            .map_err(|_| "the credentials are too long for an HTTP header".to_owned())?;
+            .map_err(|_| ClientAuthError::TooLong)?;
         value.set_sensitive(true);
         headers.insert(AUTHORIZATION, value);
         Ok(())
@@ -363,7 +367,7 @@ impl ReloadableValue {
         }
     }
 
-    fn get(&self) -> Result<String, String> {
+    fn get(&self) -> Result<String, ClientAuthError> {
         let (path, cell) = match self {
             Self::Given(text) => return Ok(text.clone()),
             Self::File(path, cell) => (path, cell),
@@ -381,10 +385,15 @@ impl ReloadableValue {
                 Ok(text)
             }
             // Use the previous content while the file is being replaced.
-            Err(error) => known
-                .as_ref()
-                .map(|(_, text)| text.clone())
-                .ok_or_else(|| format!("cannot read {}: {error}", path.display())),
+            Err(source) => {
+                known
+                    .as_ref()
+                    .map(|(_, text)| text.clone())
+                    .ok_or_else(|| ClientAuthError::File {
+                        path: path.clone(),
+                        source,
+                    })
+            }
         }
     }
 }
@@ -535,14 +544,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("password");
         let text = ReloadableValue::new(Some(&path.display().to_string()), Some("given")).unwrap();
-        assert!(text.get().unwrap_err().contains("cannot read"));
+        assert!(text.get().unwrap_err().to_string().contains("cannot read"));
         std::fs::write(&path, "first\n").unwrap();
-        assert_eq!(text.get().as_deref(), Ok("first"));
+        assert_eq!(text.get().unwrap(), "first");
         if let ReloadableValue::File(_, cell) = &text {
             let old = Instant::now() - FILE_AGE;
             *cell.lock().unwrap() = Some((old, "first".to_owned()));
         }
         std::fs::write(&path, "second\n").unwrap();
-        assert_eq!(text.get().as_deref(), Ok("second"));
+        assert_eq!(text.get().unwrap(), "second");
     }
 }

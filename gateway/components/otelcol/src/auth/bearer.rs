@@ -25,7 +25,7 @@ use syntax::Secret;
 
 use super::super::{
     DebugMetrics,
-    handler::{AuthHandler, ClientAuth, HandlerExports, Identity, ServerAuth},
+    handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, Identity, ServerAuth},
 };
 
 /// The arguments of `otelcol.auth.bearer`.
@@ -106,7 +106,11 @@ impl BearerToken {
 }
 
 impl ClientAuth for BearerToken {
-    fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(
+        &self,
+        _metadata: &RequestMetadata,
+        headers: &mut HeaderMap,
+    ) -> Result<(), ClientAuthError> {
         headers.insert(self.header.clone(), self.value.clone());
         Ok(())
     }

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{
         DebugMetrics,
-        handler::{AuthHandler, ClientAuth, HandlerExports},
+        handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports},
     },
     CachedToken,
 };
@@ -177,8 +177,7 @@ impl TokenCache {
             let left = until.duration_since(now).unwrap_or_default();
             *until - MARGIN.min(left / 2)
         });
-        let token = found.map(|(token, _)| token);
-        self.held.hold(token.map_err(|error| error.to_string()));
+        self.held.hold(found.map(|(token, _)| token));
         renewal
     }
 
@@ -211,7 +210,11 @@ impl TokenCache {
 }
 
 impl ClientAuth for TokenCache {
-    fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(
+        &self,
+        _metadata: &RequestMetadata,
+        headers: &mut HeaderMap,
+    ) -> Result<(), ClientAuthError> {
         self.held.apply(headers)?;
         let projects = self.projects.lock().unwrap_or_else(PoisonError::into_inner);
         headers.extend(projects.clone());

@@ -28,7 +28,7 @@ use syntax::OptionalSecret;
 
 use super::super::{
     DebugMetrics,
-    handler::{AuthHandler, ClientAuth, HandlerExports, attribute_key},
+    handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, attribute_key},
 };
 
 /// The arguments of `otelcol.auth.headers`. Headers are applied in order.
@@ -210,21 +210,25 @@ impl HeaderRule {
         })
     }
 
-    fn value(&self, metadata: &RequestMetadata) -> Result<HeaderValue, String> {
+    fn value(&self, metadata: &RequestMetadata) -> Result<HeaderValue, ClientAuthError> {
         match &self.source {
             HeaderSource::Fixed(value) => Ok(value.clone()),
             // As in the Collector, a missing value is sent as an empty header. A backend that
             // requires a tenant then rejects the request, instead of storing it under another one.
             HeaderSource::Metadata(key) => {
                 HeaderValue::from_str(metadata.values(key).next().unwrap_or_default())
-                    .map_err(|_| format!("metadata {key:?} is not a valid header value"))
+                    .map_err(|_| ClientAuthError::Metadata(key.clone()))
             }
         }
     }
 }
 
 impl ClientAuth for HeaderSetter {
-    fn apply(&self, metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(
+        &self,
+        metadata: &RequestMetadata,
+        headers: &mut HeaderMap,
+    ) -> Result<(), ClientAuthError> {
         for rule in &self.0 {
             let there = headers
                 .get(&rule.name)

@@ -11,8 +11,8 @@ mod users;
 
 use std::sync::{Mutex, PoisonError};
 
-use common::identity::unauthenticated;
-use engine::batch::Refusal;
+use common::{handler::ClientAuthError, identity::unauthenticated};
+use engine::{batch::Refusal, graph::ComponentError};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 /// The refusal for missing or invalid credentials. It does not say which, so that it does not
@@ -31,26 +31,22 @@ fn credentials<'a>(headers: &'a HeaderMap, name: &HeaderName, scheme: &str) -> O
     head.eq_ignore_ascii_case(scheme).then(|| tail.trim_start())
 }
 
-/// The current `Authorization` value of a renewed token, or why there is none.
-#[derive(Debug)]
-struct CachedToken(Mutex<Result<HeaderValue, String>>);
-
-impl Default for CachedToken {
-    fn default() -> Self {
-        Self(Mutex::new(Err(
-            "no authentication token has been issued yet".to_owned(),
-        )))
-    }
-}
+/// The result of the last token request, as an `Authorization` value.
+#[derive(Debug, Default)]
+struct CachedToken(Mutex<Option<Result<HeaderValue, ComponentError>>>);
 
 impl CachedToken {
-    fn hold(&self, token: Result<HeaderValue, String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = token;
+    fn hold(&self, token: Result<HeaderValue, ComponentError>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
     }
 
-    fn apply(&self, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(&self, headers: &mut HeaderMap) -> Result<(), ClientAuthError> {
         let held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        headers.insert(header::AUTHORIZATION, held.clone()?);
+        let token = held.clone().ok_or(ClientAuthError::TokenPending)?;
+        headers.insert(
+            header::AUTHORIZATION,
+            token.map_err(ClientAuthError::Token)?,
+        );
         Ok(())
     }
 }

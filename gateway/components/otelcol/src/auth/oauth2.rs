@@ -35,7 +35,7 @@ use super::{
     super::{
         DebugMetrics,
         exporter::blocks::ClientTlsBlock,
-        handler::{AuthHandler, ClientAuth, HandlerExports},
+        handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports},
     },
     CachedToken,
 };
@@ -261,19 +261,20 @@ impl TokenCache {
     async fn renew(&self) {
         let found = match timeout(self.timeout, self.client.authorization()).await {
             Ok(Ok(Some(value))) => Ok(value),
-            Ok(Ok(None)) => Err("the token endpoint returned no token".to_owned()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!(
-                "the token request timed out after {:?}",
-                self.timeout
-            )),
+            Ok(Ok(None)) => Err("the token endpoint returned no token".into()),
+            Ok(Err(error)) => Err(error.into()),
+            Err(_) => Err(format!("the token request timed out after {:?}", self.timeout).into()),
         };
         self.held.hold(found);
     }
 }
 
 impl ClientAuth for TokenCache {
-    fn apply(&self, _metadata: &RequestMetadata, headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(
+        &self,
+        _metadata: &RequestMetadata,
+        headers: &mut HeaderMap,
+    ) -> Result<(), ClientAuthError> {
         self.held.apply(headers)
     }
 
@@ -310,7 +311,7 @@ mod tests {
         let holder = TokenCache::new(&arguments).unwrap();
         let mut headers = HeaderMap::new();
         let error = holder.apply(&RequestMetadata::default(), &mut headers);
-        assert!(error.unwrap_err().contains("yet"));
+        assert!(matches!(error, Err(ClientAuthError::TokenPending)));
         holder.renew().await;
         holder
             .apply(&RequestMetadata::default(), &mut headers)

@@ -26,7 +26,7 @@ use http::{HeaderMap, Uri};
 
 use super::super::{
     DebugMetrics,
-    handler::{AuthHandler, ClientAuth, HandlerExports, RequestSigner},
+    handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, RequestSigner},
 };
 
 /// The arguments of `otelcol.auth.sigv4`. Credentials come from the environment, the shared AWS
@@ -124,9 +124,9 @@ impl Sigv4RequestSigner {
     }
 
     /// Returns the region and service for a request to this URL.
-    fn scope(&self, url: &Uri) -> Result<CredentialScope, String> {
+    fn scope(&self, url: &Uri) -> Result<CredentialScope, ClientAuthError> {
         let host = url.host().unwrap_or_default();
-        let said = scope_from_host(host);
+        let derived = scope_from_host(host);
         let first = |texts: [&str; 3]| {
             let mut texts = texts.into_iter();
             texts
@@ -134,20 +134,22 @@ impl Sigv4RequestSigner {
                 .unwrap_or_default()
                 .to_owned()
         };
-        let (service, region) = said.unwrap_or_default();
+        let (service, region) = derived.unwrap_or_default();
         let scope = CredentialScope {
             region: first([&self.region, region, &self.fallback]),
             service: first([&self.service, service, ""]),
         };
-        match (scope.service.is_empty(), scope.region.is_empty()) {
-            (false, false) => Ok(scope),
-            (true, _) => Err(format!(
-                "sigv4: set service, because it cannot be derived from the host {host}"
-            )),
-            (_, true) => Err(format!(
-                "sigv4: set region, because it cannot be derived from the host {host}"
-            )),
-        }
+        let argument = if scope.service.is_empty() {
+            "service"
+        } else if scope.region.is_empty() {
+            "region"
+        } else {
+            return Ok(scope);
+        };
+        Err(ClientAuthError::MissingScope {
+            argument,
+            host: host.to_owned(),
+        })
     }
 }
 
@@ -167,7 +169,11 @@ fn scope_from_host(host: &str) -> Option<(&str, &str)> {
 }
 
 impl ClientAuth for Sigv4RequestSigner {
-    fn apply(&self, _metadata: &RequestMetadata, _headers: &mut HeaderMap) -> Result<(), String> {
+    fn apply(
+        &self,
+        _metadata: &RequestMetadata,
+        _headers: &mut HeaderMap,
+    ) -> Result<(), ClientAuthError> {
         Ok(())
     }
 
@@ -185,13 +191,13 @@ impl RequestSigner for Sigv4RequestSigner {
         &'a self,
         url: &'a Uri,
         body: &'a [u8],
-    ) -> BoxFuture<'a, Result<HeaderMap, String>> {
+    ) -> BoxFuture<'a, Result<HeaderMap, ClientAuthError>> {
         Box::pin(async move {
             let scope = self.scope(url)?;
             self.signer
                 .sign_for(&scope, url, body, SystemTime::now())
                 .await
-                .map_err(|error| error.to_string())
+                .map_err(ClientAuthError::Signature)
         })
     }
 }
@@ -204,7 +210,11 @@ mod tests {
     use super::*;
 
     /// Signs a request with credentials from the environment, and returns its region and service.
-    async fn signed(arguments: &str, url: &str, region: Option<&str>) -> Result<String, String> {
+    async fn signed(
+        arguments: &str,
+        url: &str,
+        region: Option<&str>,
+    ) -> Result<String, ClientAuthError> {
         let arguments: Arguments = decode(arguments).unwrap();
         let signing = Sigv4RequestSigner::new(&arguments, |name| match name {
             "AWS_ACCESS_KEY_ID" => Some("KEY".to_owned()),
@@ -238,11 +248,11 @@ mod tests {
             );
         }
         let elsewhere = "https://collector.example/";
-        let wrong = signed("", elsewhere, Some("env")).await.unwrap_err();
-        assert!(wrong.contains("set service"), "{wrong}");
-        let wrong = signed("service = \"b\"", elsewhere, None)
+        let error = signed("", elsewhere, Some("env")).await.unwrap_err();
+        assert!(error.to_string().contains("set service"), "{error}");
+        let error = signed("service = \"b\"", elsewhere, None)
             .await
             .unwrap_err();
-        assert!(wrong.contains("set region"), "{wrong}");
+        assert!(error.to_string().contains("set region"), "{error}");
     }
 }

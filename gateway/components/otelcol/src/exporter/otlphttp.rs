@@ -318,8 +318,9 @@ impl OtlpHttpBackend {
         };
         let mut headers = self.headers.clone();
         if let Some(auth) = &self.auth
-            && let Err(message) = auth.apply(&request.metadata, &mut headers)
+            && let Err(error) = auth.apply(&request.metadata, &mut headers)
         {
+            let message = error.to_string();
             return DeliveryVerdict::Unready { message };
         }
         if let Some(user) = &self.users[index(signal)]
@@ -336,7 +337,10 @@ impl OtlpHttpBackend {
         if let Some(signer) = self.auth.as_ref().and_then(|auth| auth.signer()) {
             match signer.sign(&url, &request.frame.bytes).await {
                 Ok(signature) => headers.extend(signature),
-                Err(message) => return DeliveryVerdict::Unready { message },
+                Err(error) => {
+                    let message = error.to_string();
+                    return DeliveryVerdict::Unready { message };
+                }
             }
         }
         let mut post = http::Request::new(Full::new(request.frame.bytes.clone()));

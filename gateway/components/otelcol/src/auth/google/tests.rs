@@ -204,7 +204,8 @@ async fn invalid_credentials_are_reported() {
         holder.renew().await;
         let wrong = holder
             .apply(&RequestMetadata::default(), &mut HeaderMap::new())
-            .unwrap_err();
+            .unwrap_err()
+            .to_string();
         assert!(wrong.contains(expected), "{wrong}");
     }
     let wrong = decode::<Arguments>("token_type = \"id_token\"").unwrap_err();
