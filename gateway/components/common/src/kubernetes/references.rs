@@ -61,17 +61,23 @@ impl fmt::Display for ObjectReference {
 }
 
 /// An object's values by key, or the error from reading it.
-pub type Data = Result<BTreeMap<String, Secret>, String>;
+pub type Data = Result<BTreeMap<String, Secret>, ReferenceError>;
 
 /// Why a key of a Secret or ConfigMap is unavailable.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
     /// The object has not been fetched yet.
     #[error("{0} has not been read yet")]
     Pending(ObjectReference),
-    /// Fetching the object failed with this message.
-    #[error("{0}")]
-    Unreadable(String),
+    /// The API server returned 404.
+    #[error("{0} does not exist")]
+    NotFound(ObjectReference),
+    /// The API server did not respond in time.
+    #[error("failed to read {0}: request timed out after {1:?}")]
+    Timeout(ObjectReference, Duration),
+    /// The request failed. The cause is a string because results are compared to detect changes.
+    #[error("failed to read {0}: {1}")]
+    Unreadable(ObjectReference, String),
     /// The object does not have the key.
     #[error("{reference} has no key {key:?}")]
     MissingKey {
@@ -152,10 +158,7 @@ impl<'a> ReferenceResolver<'a> {
             .borrow_mut()
             .push((reference.clone(), known.clone()));
         let data = known.ok_or_else(|| ReferenceError::Pending(reference.clone()))?;
-        let data = data
-            .as_ref()
-            .as_ref()
-            .map_err(|message| ReferenceError::Unreadable(message.clone()))?;
+        let data = data.as_ref().as_ref().map_err(ReferenceError::clone)?;
         let text = data.get(&key.key);
         text.map(without_end_of_line)
             .ok_or_else(|| ReferenceError::MissingKey {
@@ -213,7 +216,7 @@ impl ReferenceCache {
 
     /// Returns an error if some object's existence is unknown because of a server failure, which is
     /// not the resource's fault.
-    pub fn unanswered(&self) -> Option<String> {
+    pub fn unanswered(&self) -> Option<ReferenceError> {
         let followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         followed.values().find_map(|followed| {
             let last = followed
@@ -287,7 +290,6 @@ async fn follow<K: HasData>(
 ) {
     let objects: Api<K> = Api::namespaced(client, &reference.namespace);
     loop {
-        let failed = |why: String| format!("failed to read {reference}: {why}");
         let (mut version, mut is_gone) = (None, false);
         let answer = timeout(REQUEST_TIMEOUT, objects.get(&reference.name)).await;
         let is_answered = match &answer {
@@ -302,12 +304,13 @@ async fn follow<K: HasData>(
             }
             Ok(Err(kube::Error::Api(status))) if status.code == NOT_FOUND => {
                 is_gone = true;
-                Err(format!("{reference} does not exist"))
+                Err(ReferenceError::NotFound(reference.clone()))
             }
-            Ok(Err(error)) => Err(failed(explain(&error))),
-            Err(_) => Err(failed(format!(
-                "request timed out after {REQUEST_TIMEOUT:?}"
-            ))),
+            Ok(Err(error)) => Err(ReferenceError::Unreadable(
+                reference.clone(),
+                explain(&error),
+            )),
+            Err(_) => Err(ReferenceError::Timeout(reference.clone(), REQUEST_TIMEOUT)),
         };
         {
             let last = &mut *last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -364,7 +367,7 @@ mod tests {
         };
         let find = |reference: &ObjectReference| match reference.name.as_str() {
             "late" => None,
-            "gone" => Some(Arc::new(Err(format!("{reference} does not exist")))),
+            "gone" => Some(Arc::new(Err(ReferenceError::NotFound(reference.clone())))),
             _ => data(&[("password", "hidden"), ("echoed", "hidden\r\n")]),
         };
         let reader = ReferenceResolver::new("shop", &find);

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use common::{
-    kubernetes::references::{Known, ObjectReference, ReferenceResolver},
+    kubernetes::references::{Known, ObjectReference, ReferenceError, ReferenceResolver},
     testing::decode,
 };
 use discovery::kubernetes::DiscoveryRole;
@@ -36,7 +36,7 @@ const BEGIN: [&str; 2] = ["= bar > __meta_foo", "job > __tmp_prometheus_job_name
 fn find(reference: &ObjectReference) -> Known {
     let texts = match reference.name.as_str() {
         "login" => Ok([("user", "me"), ("password", "hidden")]),
-        _ => Err(format!("{reference} is not there")),
+        _ => Err(ReferenceError::NotFound(reference.clone())),
     };
     let secrets = |texts: [(&str, &str); 2]| {
         let texts = texts.into_iter();
@@ -653,7 +653,7 @@ fn scrape_config_with_consul_dns_and_aws_discovery() {
         (
             "ec2SDConfigs",
             json!({ "accessKey": { "name": "gone", "key": "a" } }),
-            "is not there",
+            "does not exist",
         ),
     ] {
         let (found, problems) = jobs::<ScrapeConfig>("", json!({ field: [config] }));
@@ -688,7 +688,7 @@ fn invalid_endpoint_rejects_whole_monitor() {
         ),
         (
             json!({ "bearerTokenSecret": secret }),
-            "the secret shop/gone is not there",
+            "the secret shop/gone does not exist",
         ),
         (json!({ "tlsConfig": { "caFile": "/etc/passwd" } }), file),
         (json!({ "path": 7 }), "spec.endpoints[1].path: invalid type"),

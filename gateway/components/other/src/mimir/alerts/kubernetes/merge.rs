@@ -398,6 +398,7 @@ fn written(value: &impl Serialize) -> Result<Json, ComponentError> {
 
 #[cfg(test)]
 mod tests {
+    use common::kubernetes::references::ReferenceError;
     use std::sync::Arc;
 
     use common::kubernetes::watch::key;
@@ -411,7 +412,7 @@ mod tests {
         let texts = texts.map(|(key, text)| (key.to_owned(), Secret::new(text.to_owned())));
         Some(Arc::new(match reference.name.as_str() {
             "login" => Ok(texts.into()),
-            _ => Err(format!("{reference} is not there")),
+            _ => Err(ReferenceError::NotFound(reference.clone())),
         }))
     }
 
@@ -608,7 +609,7 @@ mod tests {
             "spec.receivers: invalid type",
             "receiver \"a\": email_configs need smarthost",
             "there is no receiver \"b\"",
-            "receiver \"a\": slackConfigs: apiURL: the secret shop/gone is not there",
+            "receiver \"a\": slackConfigs: apiURL: the secret shop/gone does not exist",
             "there is no time interval \"x\"",
             "duplicate receiver name \"a\"",
         ]) {
