@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     /// Shared modules that are not components.
-    const SHARED: &[&str] = &["job", "lib", "mod"];
+    const SHARED: &[&str] = &["lib", "mod"];
 
     /// Component directories and their name prefixes.
     const FOLDERS: [(&str, &str); 9] = [
@@ -93,9 +93,9 @@ mod tests {
         "impl AggregationArguments for",
         "impl graph::Component for",
         "impl MeasuredArguments for",
+        "impl MetricsScraper for",
         "impl MetricsSource for",
         "impl Processor for",
-        "impl Scraper for",
         "impl TargetSource for",
     ];
 

@@ -61,7 +61,7 @@ impl ScrapeArguments {
         Ok(())
     }
 
-    pub(crate) fn catalog<S: Scraper>(
+    pub(crate) fn catalog<S: MetricsScraper>(
         &self,
         scraper: &S,
     ) -> Result<Arc<MetricCatalog>, CatalogError> {
@@ -75,7 +75,7 @@ impl ScrapeArguments {
 }
 
 /// Reads the metrics of one kind of system.
-pub(crate) trait Scraper: Sized + Send + Sync + 'static {
+pub(crate) trait MetricsScraper: Sized + Send + Sync + 'static {
     type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
     /// Data that is kept between scrapes, and dropped when another node takes over.
     type State: Default + Send;
@@ -138,7 +138,7 @@ pub(crate) struct ScrapingReceiver<S> {
     ctx: ComponentContext,
 }
 
-impl<S: Scraper> graph::Component for ScrapingReceiver<S> {
+impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
@@ -168,7 +168,7 @@ impl<S: Scraper> graph::Component for ScrapingReceiver<S> {
     }
 }
 
-impl<S: Scraper> ScrapingReceiver<S> {
+impl<S: MetricsScraper> ScrapingReceiver<S> {
     async fn scrape_periodically(self: Arc<Self>) -> Result<(), ComponentError> {
         self.ctx
             .report(Health::healthy("waiting for the first scrape"));

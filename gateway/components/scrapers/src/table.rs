@@ -4,7 +4,7 @@ use engine::graph::{Definition, component};
 
 use crate::{
     receiver,
-    scraper::{Scraper, ScrapingReceiver},
+    scraper::{MetricsScraper, ScrapingReceiver},
 };
 
 /// One definition per component.
@@ -21,6 +21,6 @@ pub static TABLE: &[Definition] = &[
     scraper::<receiver::redis::RedisScraper>("otelcol.receiver.redis"),
 ];
 
-const fn scraper<S: Scraper>(name: &'static str) -> Definition {
+const fn scraper<S: MetricsScraper>(name: &'static str) -> Definition {
     component::<ScrapingReceiver<S>>(name)
 }

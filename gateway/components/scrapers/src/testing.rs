@@ -7,10 +7,10 @@ use protos::otlp::{
     metrics::v1::{metric::Data, number_data_point::Value},
 };
 
-use crate::{scrape::Scrape, scraper::Scraper};
+use crate::{scrape::Scrape, scraper::MetricsScraper};
 
 /// Builds a scraper and an empty scrape from the body of its block.
-pub(crate) fn build<S: Scraper>(body: &str) -> Result<(S, Scrape), String> {
+pub(crate) fn build<S: MetricsScraper>(body: &str) -> Result<(S, Scrape), String> {
     let all: S::Arguments = common::testing::decode(&format!("{body}\noutput {{ }}"))?;
     let arguments = S::scrape_arguments(&all).clone();
     let scraper = S::new(all).map_err(|error| error.to_string())?;
@@ -20,7 +20,7 @@ pub(crate) fn build<S: Scraper>(body: &str) -> Result<(S, Scrape), String> {
     Ok((scraper, Scrape::new(catalog, Duration::from_secs(60))))
 }
 
-pub(crate) async fn scrape_once<S: Scraper>(body: &str) -> Result<String, String> {
+pub(crate) async fn scrape_once<S: MetricsScraper>(body: &str) -> Result<String, String> {
     let (scraper, mut scrape) = build::<S>(body)?;
     let result = scraper.scrape(&mut S::State::default(), &mut scrape).await;
     result.map_err(|error| error.to_string())?;

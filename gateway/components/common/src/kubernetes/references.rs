@@ -61,7 +61,7 @@ impl fmt::Display for ObjectReference {
 }
 
 /// An object's values by key, or the error from reading it.
-pub type Data = Result<BTreeMap<String, Secret>, ReferenceError>;
+pub type ObjectData = Result<BTreeMap<String, Secret>, ReferenceError>;
 
 /// Why a key of a Secret or ConfigMap is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,7 +87,7 @@ pub enum ReferenceError {
 }
 
 /// The last result of reading an object. `None` before the first read.
-pub type Known = Option<Arc<Data>>;
+pub type ReferenceState = Option<Arc<ObjectData>>;
 
 /// A key selector in a custom resource.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -108,12 +108,12 @@ pub struct SecretOrConfigMapKey {
 /// Resolves a resource's references in its namespace, and records which objects it used.
 pub struct ReferenceResolver<'a> {
     namespace: &'a str,
-    find: &'a dyn Fn(&ObjectReference) -> Known,
-    read: RefCell<Vec<(ObjectReference, Known)>>,
+    find: &'a dyn Fn(&ObjectReference) -> ReferenceState,
+    read: RefCell<Vec<(ObjectReference, ReferenceState)>>,
 }
 
 impl<'a> ReferenceResolver<'a> {
-    pub fn new(namespace: &'a str, find: &'a dyn Fn(&ObjectReference) -> Known) -> Self {
+    pub fn new(namespace: &'a str, find: &'a dyn Fn(&ObjectReference) -> ReferenceState) -> Self {
         let read = RefCell::default();
         Self {
             namespace,
@@ -143,7 +143,7 @@ impl<'a> ReferenceResolver<'a> {
     }
 
     /// Returns the objects that were used.
-    pub fn into_read(self) -> Vec<(ObjectReference, Known)> {
+    pub fn into_read(self) -> Vec<(ObjectReference, ReferenceState)> {
         self.read.into_inner()
     }
 
@@ -184,7 +184,7 @@ pub struct ReferenceCache {
 /// The last result of reading an object.
 #[derive(Default)]
 struct LastObjectRead {
-    known: Known,
+    known: ReferenceState,
     /// Whether every request for the object has failed with a server error or a timeout.
     is_unanswered: bool,
 }
@@ -205,7 +205,7 @@ impl ReferenceCache {
     }
 
     /// Returns an object's last known state, and starts watching it.
-    pub fn find(&self, reference: &ObjectReference) -> Known {
+    pub fn find(&self, reference: &ObjectReference) -> ReferenceState {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         let found = followed
             .entry(reference.clone())

@@ -11,7 +11,7 @@ use common::{
     kubernetes::{
         RejectedResource,
         labels::{name, namespace},
-        references::{Known, ObjectReference, ReferenceCache, ReferenceResolver},
+        references::{ObjectReference, ReferenceCache, ReferenceResolver, ReferenceState},
         watch::Objects,
     },
     scrape::status::moment,
@@ -32,7 +32,7 @@ pub(super) struct JobCache<M>(BTreeMap<String, CachedResource<M>>);
 
 struct CachedResource<M> {
     resource: Arc<MonitorResource<M>>,
-    read: Vec<(ObjectReference, Known)>,
+    read: Vec<(ObjectReference, ReferenceState)>,
     jobs: Vec<Arc<ScrapeJob>>,
     report: ResourceReport,
 }
@@ -66,7 +66,7 @@ impl<M: MonitorKind> JobCache<M> {
         self.0.retain(|place, _| resources.contains_key(place));
         for (place, resource) in resources {
             let last = self.0.get(place);
-            let is_same = |(reference, known): &(ObjectReference, Known)| match (
+            let is_same = |(reference, known): &(ObjectReference, ReferenceState)| match (
                 references.find(reference),
                 known,
             ) {
@@ -140,7 +140,7 @@ impl<M> CachedResource<M> {
 fn make<M: MonitorKind>(
     resource: &Arc<MonitorResource<M>>,
     arguments: &M::Arguments,
-    find: &dyn Fn(&ObjectReference) -> Known,
+    find: &dyn Fn(&ObjectReference) -> ReferenceState,
 ) -> CachedResource<M> {
     let metadata = kube::Resource::meta(&**resource);
     let place = (namespace(metadata), name(metadata));

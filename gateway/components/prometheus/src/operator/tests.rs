@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use common::{
-    kubernetes::references::{Known, ObjectReference, ReferenceError, ReferenceResolver},
+    kubernetes::references::{ObjectReference, ReferenceError, ReferenceResolver, ReferenceState},
     testing::decode,
 };
 use discovery::kubernetes::DiscoveryRole;
@@ -33,7 +33,7 @@ const RULE: &str = "rule {\n target_label = \"__meta_foo\"\n replacement = \"bar
 const BEGIN: [&str; 2] = ["= bar > __meta_foo", "job > __tmp_prometheus_job_name"];
 
 /// Resolves references. Only `login` exists, with a user and a password.
-fn find(reference: &ObjectReference) -> Known {
+fn find(reference: &ObjectReference) -> ReferenceState {
     let texts = match reference.name.as_str() {
         "login" => Ok([("user", "me"), ("password", "hidden")]),
         _ => Err(ReferenceError::NotFound(reference.clone())),

@@ -38,7 +38,7 @@ use crate::{
     endpoint::{EndpointError, RESPONSE_BYTES_MAX},
     json::JsonFields,
     scrape::Scrape,
-    scraper::{ScrapeArguments, Scraper},
+    scraper::{MetricsScraper, ScrapeArguments},
 };
 
 /// Containers that are read at once. The daemon takes two seconds to sample each one's CPU usage.
@@ -132,7 +132,7 @@ pub(crate) struct DockerScraper {
     arguments: Arguments,
 }
 
-impl Scraper for DockerScraper {
+impl MetricsScraper for DockerScraper {
     type Arguments = Arguments;
     type State = ();
 

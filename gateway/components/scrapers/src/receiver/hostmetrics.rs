@@ -44,7 +44,7 @@ use self::{
 };
 use crate::{
     scrape::Scrape,
-    scraper::{ScrapeArguments, Scraper},
+    scraper::{MetricsScraper, ScrapeArguments},
 };
 
 /// Arguments of `otelcol.receiver.hostmetrics`.
@@ -108,7 +108,7 @@ pub(crate) struct HostScraper {
     subsystems: Vec<(&'static str, Arc<Mutex<ReadSubsystem>>)>,
 }
 
-impl Scraper for HostScraper {
+impl MetricsScraper for HostScraper {
     type Arguments = Arguments;
     type State = ();
 

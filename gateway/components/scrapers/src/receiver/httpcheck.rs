@@ -35,7 +35,7 @@ use crate::{
     otlp::{int_attribute, string_attribute},
     ownership::Ownership,
     scrape::{Scrape, ScrapedResource},
-    scraper::{ScrapeArguments, Scraper},
+    scraper::{MetricsScraper, ScrapeArguments},
 };
 
 /// The share of the scrape timeout that a check may use, so that a hung target is still reported.
@@ -91,7 +91,7 @@ type CheckResult = Result<(u16, usize), ComponentError>;
 
 pub(crate) struct HttpChecker(Vec<HttpCheck>);
 
-impl Scraper for HttpChecker {
+impl MetricsScraper for HttpChecker {
     type Arguments = Arguments;
     type State = ();
 

@@ -36,7 +36,7 @@ use crate::{
     kubernetes::{self, ClusterAccess},
     ownership::Ownership,
     scrape::Scrape,
-    scraper::{ScrapeArguments, Scraper},
+    scraper::{MetricsScraper, ScrapeArguments},
 };
 
 /// Arguments of `otelcol.receiver.k8s_cluster`.
@@ -62,7 +62,7 @@ pub(crate) struct ClusterScraper {
     arguments: Arguments,
 }
 
-impl Scraper for ClusterScraper {
+impl MetricsScraper for ClusterScraper {
     type Arguments = Arguments;
     type State = Option<ClusterCache>;
 

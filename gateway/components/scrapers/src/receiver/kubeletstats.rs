@@ -31,7 +31,7 @@ use serde_json::Value;
 use crate::{
     endpoint::HttpEndpoint,
     scrape::Scrape,
-    scraper::{ScrapeArguments, Scraper},
+    scraper::{MetricsScraper, ScrapeArguments},
 };
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -120,7 +120,7 @@ pub(crate) struct KubeletEndpoints {
     pods: HttpEndpoint,
 }
 
-impl Scraper for KubeletScraper {
+impl MetricsScraper for KubeletScraper {
     type Arguments = Arguments;
     type State = Option<KubeletEndpoints>;
 

@@ -23,7 +23,7 @@ use crate::{
     endpoint::HttpEndpoint,
     ownership::Ownership,
     scrape::Scrape,
-    scraper::{ScrapeArguments, Scraper},
+    scraper::{MetricsScraper, ScrapeArguments},
 };
 
 /// The numbers on the page, in order.
@@ -52,7 +52,7 @@ struct StatusPageError;
 
 pub(crate) struct NginxScraper(HttpEndpoint);
 
-impl Scraper for NginxScraper {
+impl MetricsScraper for NginxScraper {
     type Arguments = Arguments;
     type State = ();
 

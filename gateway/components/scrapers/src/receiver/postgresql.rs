@@ -37,7 +37,7 @@ use crate::{
     endpoint::{SocketTransport, host_and_port},
     ownership::Ownership,
     scrape::{PointValue, Scrape},
-    scraper::{ScrapeArguments, Scraper},
+    scraper::{MetricsScraper, ScrapeArguments},
 };
 
 /// Arguments of `otelcol.receiver.postgresql`.
@@ -98,7 +98,7 @@ pub(crate) struct PostgresScraper {
     instance: String,
 }
 
-impl Scraper for PostgresScraper {
+impl MetricsScraper for PostgresScraper {
     type Arguments = Arguments;
     type State = ();
 

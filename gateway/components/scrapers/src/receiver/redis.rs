@@ -33,7 +33,7 @@ use crate::{
     endpoint::{SocketTransport, host_and_port},
     ownership::Ownership,
     scrape::{PointValue, Scrape, ScrapedResource},
-    scraper::{ScrapeArguments, Scraper},
+    scraper::{MetricsScraper, ScrapeArguments},
 };
 
 /// Arguments of `otelcol.receiver.redis`.
@@ -75,7 +75,7 @@ pub(crate) struct ServerRun {
     start_time: Option<u64>,
 }
 
-impl Scraper for RedisScraper {
+impl MetricsScraper for RedisScraper {
     type Arguments = Arguments;
     type State = ServerRun;
 

@@ -7,7 +7,7 @@ use std::{
 
 use common::kubernetes::{
     labels::{name, namespace},
-    references::{Known, ObjectReference, ReferenceResolver},
+    references::{ObjectReference, ReferenceResolver, ReferenceState},
     watch::Objects,
 };
 use engine::graph::ComponentError;
@@ -78,7 +78,7 @@ pub(super) struct MergedConfig {
     /// Errors of the skipped resources, by name.
     pub(super) problems: BTreeMap<String, String>,
     /// The references read during the merge.
-    pub(super) read: Vec<(ObjectReference, Known)>,
+    pub(super) read: Vec<(ObjectReference, ReferenceState)>,
 }
 
 impl MergedConfig {
@@ -216,7 +216,7 @@ pub(super) fn merge(
     common: &Json,
     resources: &Objects<AlertmanagerConfig>,
     strategy: &MatcherStrategy,
-    find: &dyn Fn(&ObjectReference) -> Known,
+    find: &dyn Fn(&ObjectReference) -> ReferenceState,
 ) -> Result<MergedConfig, ComponentError> {
     let mut merged = MergedConfig {
         config: common.clone(),
@@ -407,7 +407,7 @@ mod tests {
 
     use super::*;
 
-    fn find(reference: &ObjectReference) -> Known {
+    fn find(reference: &ObjectReference) -> ReferenceState {
         let texts = [("url", "http://hook \n"), ("password", "hidden")];
         let texts = texts.map(|(key, text)| (key.to_owned(), Secret::new(text.to_owned())));
         Some(Arc::new(match reference.name.as_str() {
