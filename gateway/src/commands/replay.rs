@@ -78,12 +78,12 @@ async fn send(options: &ReplayOptions) -> Result<ReplaySummary, CommandError> {
     };
     for path in replay.bar.clone().wrap_iter(files.into_iter()) {
         if let Err(reason) = replay.file(&path).await {
-            return Err(replay.sent.with_progress(&reason).into());
+            return Err(replay.sent.with_progress(&reason.to_string()).into());
         }
     }
     match replay.flush().await {
         Ok(()) => Ok(replay.sent),
-        Err(reason) => Err(replay.sent.with_progress(&reason).into()),
+        Err(reason) => Err(replay.sent.with_progress(&reason.to_string()).into()),
     }
 }
 
@@ -111,7 +111,7 @@ impl ReplayState {
         self.bar.suspend(|| print_notice(text));
     }
 
-    async fn file(&mut self, path: &Path) -> Result<(), String> {
+    async fn file(&mut self, path: &Path) -> Result<(), CommandError> {
         let shown = path.display();
         let file = fs::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
         let mut damaged = Vec::new();
@@ -134,7 +134,7 @@ impl ReplayState {
         Ok(())
     }
 
-    async fn handle_record(&mut self, record: WalRecord) -> Result<(), String> {
+    async fn handle_record(&mut self, record: WalRecord) -> Result<(), CommandError> {
         match record {
             WalRecord::Series(series) => {
                 let series = series.into_iter();
@@ -167,9 +167,7 @@ impl ReplayState {
             }
             WalRecord::Other => {}
             WalRecord::Unknown(kind) => {
-                return Err(format!(
-                    "the WAL contains records of unsupported type {kind}"
-                ));
+                return Err(format!("the WAL contains records of unsupported type {kind}").into());
             }
         }
         Ok(())
@@ -192,7 +190,7 @@ impl ReplayState {
         Some(self.waiting.entry(number).or_insert_with(new))
     }
 
-    async fn added(&mut self) -> Result<(), String> {
+    async fn added(&mut self) -> Result<(), CommandError> {
         self.count += 1;
         if self.count < REQUEST_SAMPLES {
             Ok(())
@@ -202,7 +200,7 @@ impl ReplayState {
     }
 
     /// Sends the buffered samples.
-    async fn flush(&mut self) -> Result<(), String> {
+    async fn flush(&mut self) -> Result<(), CommandError> {
         self.count = 0;
         let series = std::mem::take(&mut self.waiting).into_values().collect();
         let account = self.endpoint.write(merge_duplicates(series)).await?;

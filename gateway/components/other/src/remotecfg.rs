@@ -146,11 +146,11 @@ impl graph::Component for Component {
             return Ok(());
         };
         let (follower, ctx) = (self.follower(beside)?, &self.ctx);
-        let report = |polled: Result<(), &str>| match polled {
+        let report = |polled: Result<(), ComponentError>| match polled {
             Ok(()) => ctx.report(Health::healthy("the remote configuration is running")),
             Err(error) => {
                 tracing::error!(block = "remotecfg", "{error}");
-                ctx.report(Health::unhealthy(error));
+                ctx.report(Health::unhealthy(error.to_string()));
             }
         };
         follower.run(&stop, report).await;

@@ -80,6 +80,14 @@ pub(super) struct RemoteWriteEndpoint {
     free: Semaphore,
 }
 
+/// The endpoint rejects requests regardless of their samples, so the replay cannot continue.
+#[derive(Debug, thiserror::Error)]
+#[error("{url} rejected the request: {message}")]
+pub(super) struct EndpointError {
+    url: String,
+    message: String,
+}
+
 /// The outcome of a request.
 enum SendOutcome {
     Taken,
@@ -120,7 +128,7 @@ impl RemoteWriteEndpoint {
     pub(super) fn write(
         &self,
         mut series: Vec<TimeSeries>,
-    ) -> Pin<Box<dyn Future<Output = Result<SampleCounts, String>> + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<SampleCounts, EndpointError>> + '_>> {
         Box::pin(async move {
             let mut account = SampleCounts::default();
             if series.is_empty() {
@@ -169,7 +177,7 @@ impl RemoteWriteEndpoint {
     }
 
     /// Sends a request and retries until the response is final.
-    async fn send(&self, series: &[TimeSeries], items: u64) -> Result<SendOutcome, String> {
+    async fn send(&self, series: &[TimeSeries], items: u64) -> Result<SendOutcome, EndpointError> {
         let request = WriteRequest {
             timeseries: series.to_vec(),
             metadata: Vec::new(),
@@ -253,8 +261,11 @@ impl RemoteWriteEndpoint {
         }
     }
 
-    fn rejection_error(&self, words: &str) -> String {
-        format!("{} rejected the request: {words}", self.url)
+    fn rejection_error(&self, message: &str) -> EndpointError {
+        EndpointError {
+            url: self.url.to_string(),
+            message: message.to_owned(),
+        }
     }
 }
 

@@ -129,7 +129,11 @@ impl ConfigPoller {
     }
 
     /// Polls until stopped, then unregisters. Calls `report` whenever the outcome changes.
-    pub(super) async fn run(mut self, stop: &CancellationToken, report: impl Fn(Result<(), &str>)) {
+    pub(super) async fn run(
+        mut self,
+        stop: &CancellationToken,
+        report: impl Fn(Result<(), ComponentError>),
+    ) {
         let mut is_first = true;
         let mut last = None;
         loop {
@@ -138,9 +142,10 @@ impl ConfigPoller {
                 () = stop.cancelled() => break,
                 polled = self.poll(is_first) => polled,
             };
-            if last.as_ref() != Some(&polled) {
-                report(polled.as_ref().copied().map_err(String::as_str));
-                last = Some(polled);
+            let failure = polled.as_ref().err().map(ToString::to_string);
+            if last.as_ref() != Some(&failure) {
+                report(polled);
+                last = Some(failure);
             }
             is_first = false;
             let jitter = rand::rng().random_range(Duration::ZERO..JITTER);
@@ -169,7 +174,7 @@ impl ConfigPoller {
     }
 
     /// Registers the gateway if necessary, then fetches and loads the configuration.
-    async fn poll(&mut self, is_first: bool) -> Result<(), String> {
+    async fn poll(&mut self, is_first: bool) -> Result<(), ComponentError> {
         let PollResult {
             registered,
             fetched,
@@ -189,20 +194,19 @@ impl ConfigPoller {
             Err(error) => {
                 self.nothing_told();
                 self.meters.failed();
-                let error = error.to_string();
-                self.becomes(ConfigStatus::Failed, &error);
+                self.becomes(ConfigStatus::Failed, &error.to_string());
                 return Err(error);
             }
         }
         if self.status.is_new() || self.effective.is_new() {
             self.report_status().await;
         }
-        registered.map_err(|error| error.to_string())?;
+        registered?;
         match &self.refused {
             None => Ok(()),
-            Some(RejectedConfig { mistakes, .. }) => Err(format!(
-                "the remote configuration was not loaded: {mistakes}"
-            )),
+            Some(RejectedConfig { mistakes, .. }) => {
+                Err(format!("the remote configuration was not loaded: {mistakes}").into())
+            }
         }
     }
 
