@@ -12,7 +12,7 @@ use protos::otlp::{
 
 /// One edit of a metric's data points.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub(super) struct OperationBlock {
     /// The kind of edit.
     #[attr]
@@ -108,12 +108,19 @@ impl OperationBlock {
             {
                 "label"
             }
-            OperationAction::ExperimentalScaleValue if self.experimental_scale == 0.0 => {
-                "experimental_scale"
+            OperationAction::ExperimentalScaleValue if !self.experimental_scale.is_normal() => {
+                let reason = "must be a finite number other than 0 for this action";
+                return Err(ArgumentError::new("experimental_scale", reason));
             }
             _ => return Ok(()),
         };
         Err(ArgumentError::new(missing, "is required for this action"))
+    }
+
+    fn warnings(&self) -> Option<(&'static str, &'static str)> {
+        let reason = "is negative, so only gauges and sums are scaled; histograms are unchanged";
+        let scales = self.action == OperationAction::ExperimentalScaleValue;
+        (scales && self.experimental_scale < 0.0).then_some(("experimental_scale", reason))
     }
 
     /// `is_whole` is whether all data points were selected, which most actions require.
@@ -213,46 +220,45 @@ fn scale(metric: &mut Metric, factor: f64, selects: PointFilter<'_>) {
         });
         scale_exemplars(&mut point.exemplars, factor);
     }
+    // A negative factor would reverse the order of the buckets.
+    if factor < 0.0 {
+        return;
+    }
     match &mut metric.data {
-        Some(Data::Histogram(data)) if factor > 0.0 => {
-            for point in data
-                .data_points
-                .iter_mut()
-                .filter(|point| selects(&point.attributes))
-            {
-                let totals = [&mut point.sum, &mut point.min, &mut point.max]
-                    .into_iter()
-                    .flatten();
-                totals
-                    .chain(&mut point.explicit_bounds)
-                    .for_each(|value| *value *= factor);
-                scale_exemplars(&mut point.exemplars, factor);
+        Some(Data::Histogram(data)) => {
+            let points = data.data_points.iter_mut();
+            for point in points.filter(|point| selects(&point.attributes)) {
+                let statistics = [&mut point.sum, &mut point.min, &mut point.max];
+                let bounds = &mut point.explicit_bounds;
+                scale_histogram(statistics, bounds, &mut point.exemplars, factor);
             }
         }
-        Some(Data::ExponentialHistogram(data)) if factor > 0.0 => {
-            for point in data
-                .data_points
-                .iter_mut()
-                .filter(|point| selects(&point.attributes))
-            {
-                let totals = [&mut point.sum, &mut point.min, &mut point.max]
-                    .into_iter()
-                    .flatten();
-                totals
-                    .chain([&mut point.zero_threshold])
-                    .for_each(|value| *value *= factor);
+        Some(Data::ExponentialHistogram(data)) => {
+            let points = data.data_points.iter_mut();
+            for point in points.filter(|point| selects(&point.attributes)) {
+                let statistics = [&mut point.sum, &mut point.min, &mut point.max];
+                let bounds = std::slice::from_mut(&mut point.zero_threshold);
+                scale_histogram(statistics, bounds, &mut point.exemplars, factor);
                 let shift = (factor.log2() * f64::from(point.scale).exp2()).round() as i32;
-                for buckets in [&mut point.positive, &mut point.negative]
-                    .into_iter()
-                    .flatten()
-                {
+                for buckets in point.positive.iter_mut().chain(&mut point.negative) {
                     buckets.offset = buckets.offset.saturating_add(shift);
                 }
-                scale_exemplars(&mut point.exemplars, factor);
             }
         }
         _ => {}
     }
+}
+
+fn scale_histogram(
+    statistics: [&mut Option<f64>; 3],
+    bounds: &mut [f64],
+    exemplars: &mut [Exemplar],
+    factor: f64,
+) {
+    for value in statistics.into_iter().flatten().chain(bounds) {
+        *value *= factor;
+    }
+    scale_exemplars(exemplars, factor);
 }
 
 fn scale_exemplars(exemplars: &mut [Exemplar], factor: f64) {
@@ -303,4 +309,60 @@ pub(super) fn set_label(attributes: &mut Vec<KeyValue>, key: &str, value: &str) 
         }),
         ..KeyValue::default()
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use common::testing::decode;
+    use protos::otlp::metrics::v1::{
+        ExponentialHistogram, ExponentialHistogramDataPoint,
+        exponential_histogram_data_point::Buckets,
+    };
+
+    use super::*;
+
+    fn scaling(factor: &str) -> Result<OperationBlock, String> {
+        decode(&format!(
+            "action = \"experimental_scale_value\"\nexperimental_scale = {factor}"
+        ))
+    }
+
+    fn histogram(sum: f64, offset: i32) -> Metric {
+        let point = ExponentialHistogramDataPoint {
+            scale: 1,
+            sum: Some(sum),
+            zero_threshold: sum / 8.0,
+            positive: Some(Buckets {
+                offset,
+                bucket_counts: vec![1],
+            }),
+            ..Default::default()
+        };
+        Metric {
+            data: Some(Data::ExponentialHistogram(ExponentialHistogram {
+                data_points: vec![point],
+                ..Default::default()
+            })),
+            ..Metric::default()
+        }
+    }
+
+    #[test]
+    fn histograms_are_scaled_or_the_factor_causes_a_warning() {
+        for (factor, expected, warns) in [
+            ("4.0", histogram(8.0, 5), false),
+            ("-4.0", histogram(2.0, 1), true),
+        ] {
+            let (operation, mut metric) = (scaling(factor).unwrap(), histogram(2.0, 1));
+            operation.apply(&mut metric, true, &|_| true);
+            assert_eq!(metric, expected, "{factor}");
+            assert_eq!(operation.warnings().is_some(), warns, "{factor}");
+        }
+    }
+
+    #[test]
+    fn zero_factor_is_an_error() {
+        let error = scaling("0.0").unwrap_err();
+        assert!(error.contains("other than 0"), "{error}");
+    }
 }
