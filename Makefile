@@ -9,7 +9,7 @@
 # make sdk           the official OpenTelemetry and Pyroscope SDKs (from PyPI and npm), and profiles of a Go process
 # make prometheus    remote write and scraping with Debian's Prometheus, node exporter and Docker engine
 # make tier-prometheus  three nodes store every sample in Debian's Prometheus through an outage and rolling restarts
-# make elastic  the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
+# make elastic       the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make stores        OpenSearch, Zipkin, InfluxDB, rsyslog, moto and files store every item through kills
 # make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
@@ -47,11 +47,11 @@ CARGO := .ci/cargo
 PROFILE ?= dev
 WORKSPACE := --workspace --locked --profile $(PROFILE)
 CORTEN := $(CARGO_TARGET_DIR)/release/corten
-# The program of PROFILE, or the one that is named: make ui CORTEN=path
+# The binary to test. Defaults to the PROFILE build; override it with: make ui CORTEN=path
 IS_NAMED := $(filter command line,$(origin CORTEN))
 TESTED := $(if $(IS_NAMED),$(CORTEN),$(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/corten)
 DURATION ?= 60s
-# More arguments: make demo ARGS=--keep, make kills ARGS="--count 10000 --seed 7"
+# Extra arguments: make demo ARGS=--keep, make kills ARGS="--count 10000 --seed 7"
 ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
@@ -121,7 +121,7 @@ chart-install: tested
 	  etcd kubernetes-client kubernetes-helm kubernetes-server
 	PATH=$(KUBERNETES)/bin:$$PATH python3 -B gateway/tests/kubernetes/install_chart.py $(TESTED)
 
-# Packages are of a program that runs on older systems, unless CORTEN names one.
+# Unless CORTEN is set, packages contain a binary that is built to run on older distributions.
 PACKAGED = $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
 
 package: $(if $(IS_NAMED),,build)
