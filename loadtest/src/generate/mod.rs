@@ -54,7 +54,7 @@ pub struct RequestProfile {
     pub item_bytes: usize,
     /// The random seed.
     pub seed: u64,
-    /// Whether each sender writes to the same series again and again, so that their order matters.
+    /// Whether each sender writes to the same series repeatedly, so that their order matters.
     /// Otherwise every data point is a new series.
     pub continues_series: bool,
 }

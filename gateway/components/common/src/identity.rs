@@ -162,7 +162,7 @@ impl ClientIdentifier {
             (verified, Some(auth)) => {
                 let identity = auth.authenticate(&head.headers).await;
                 let identity = identity.map_err(|refusal| verified.err().unwrap_or(refusal))?;
-                // Beside real logins, a shared one must not be able to name any tenant.
+                // If individual logins exist, a shared login must not be able to choose any tenant.
                 if let Some((_, user)) = identity.iter().find(|(key, _)| key == USERNAME_KEY)
                     && (auth.users_are_tenants() || policy.credentials.is_some())
                 {

@@ -152,7 +152,7 @@ impl PemSource {
     }
 }
 
-/// Describes what a text contains instead of the expected item. Only block labels are included,
+/// Describes the content found instead of the expected item. Only block labels are included,
 /// because they are not secret.
 fn instead(text: &str) -> String {
     let labels = text.lines().filter_map(|line| {

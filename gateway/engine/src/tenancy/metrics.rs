@@ -17,7 +17,7 @@ struct UsageMetric {
     name: &'static str,
     help: &'static str,
     kind: MetricType,
-    /// The label beside `tenant`.
+    /// The label in addition to `tenant`.
     label: &'static str,
     /// The samples of a tenant, each with its value of `label`.
     samples: fn(&TenantUsage) -> Vec<(&str, u64)>,

@@ -122,7 +122,7 @@ pub struct Tailer<D: FileSystem> {
     pub(crate) archive: FileVersion,
     /// The last seen modification time of the directory.
     directory: Option<u64>,
-    /// Whether tailing is ending for good.
+    /// Whether tailing is ending permanently.
     is_over: bool,
     /// The time of the last poll.
     looked: u64,

@@ -192,7 +192,7 @@ impl ConfigPoller {
                 }
             }
             Err(error) => {
-                self.nothing_told();
+                self.mark_unreported();
                 self.meters.failed();
                 self.becomes(ConfigStatus::Failed, &error.to_string());
                 return Err(error);
@@ -265,11 +265,11 @@ impl ConfigPoller {
         let since = Instant::now();
         match self.api.get_config(&request).await {
             Ok(_) => self.meters.answered(since.elapsed()),
-            Err(_) => self.nothing_told(),
+            Err(_) => self.mark_unreported(),
         }
     }
 
-    fn nothing_told(&mut self) {
+    fn mark_unreported(&mut self) {
         self.status.lost();
         self.effective.lost();
     }

@@ -99,7 +99,7 @@ fn parse(
         serde_saphyr::from_str_with_options(text, options).map_err(|error| error.to_string())?;
     let OverridesDocument { overrides, others } = document.unwrap_or_default();
     let is_strict = format == OverridesFormat::Corten;
-    // Beside `overrides`, other keys can hold anchors.
+    // Keys other than `overrides` can hold anchors.
     if overrides.is_none() {
         check_unknown(others.keys(), &["overrides"], is_strict)?;
     }

@@ -43,7 +43,7 @@ impl HandoverTimes {
         Self::load(&directory.join(HANDOVERS_FILE)).await
     }
 
-    /// Reads the times, one per line. A missing or damaged file only weakens the order of an
+    /// Reads the times, one per line. A missing or corrupt file only weakens the order of an
     /// existing backlog, so it is not an error.
     pub(super) async fn load(file: &Path) -> Self {
         let text = tokio::fs::read_to_string(file).await.unwrap_or_default();

@@ -80,16 +80,16 @@ pub(super) fn pending_queues(services: &Services, component: &str) -> Vec<(Strin
 }
 
 /// A removed component, or `None` once it has stopped.
-type Place = Arc<Mutex<Option<GraphNode>>>;
+type NodeSlot = Arc<Mutex<Option<GraphNode>>>;
 
-fn lock(place: &Place) -> MutexGuard<'_, Option<GraphNode>> {
-    place.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(slot: &NodeSlot) -> MutexGuard<'_, Option<GraphNode>> {
+    slot.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The removed components that are still draining.
 #[derive(Debug, Default)]
 pub(super) struct DrainingComponents {
-    places: HashMap<Arc<str>, Place>,
+    slots: HashMap<Arc<str>, NodeSlot>,
     /// Cancelled when draining must end.
     pub(super) hurry: CancellationToken,
 }
@@ -103,15 +103,15 @@ impl DrainingComponents {
         tasks: &TaskTracker,
         stop_deadline: Duration,
     ) {
-        self.places.retain(|_, place| lock(place).is_some());
+        self.slots.retain(|_, slot| lock(slot).is_some());
         for (id, node, turn) in in_turn(nodes) {
-            let place = Arc::new(Mutex::new(Some(node)));
-            self.places.insert(id.clone(), place.clone());
+            let slot = Arc::new(Mutex::new(Some(node)));
+            self.slots.insert(id.clone(), slot.clone());
             let (services, hurry) = (services.clone(), self.hurry.clone());
             tasks.spawn(async move {
                 turn.come().await;
-                stay(&services, &id, &place, &hurry).await;
-                let node = lock(&place).take();
+                stay(&services, &id, &slot, &hurry).await;
+                let node = lock(&slot).take();
                 if let Some(node) = node {
                     node.stop(stop_deadline).await;
                 }
@@ -122,20 +122,20 @@ impl DrainingComponents {
 
     /// Returns a draining component that has been added to the configuration again.
     pub(super) fn take_back(&mut self, id: &str) -> Option<GraphNode> {
-        let place = self.places.remove(id)?;
-        lock(&place).take()
+        let slot = self.slots.remove(id)?;
+        lock(&slot).take()
     }
 
     /// The IDs of the draining components.
     pub(super) fn ids(&self) -> Vec<Arc<str>> {
-        let places = self.places.iter();
-        let present = places.filter(|(_, place)| lock(place).is_some());
+        let slots = self.slots.iter();
+        let present = slots.filter(|(_, slot)| lock(slot).is_some());
         present.map(|(id, _)| id.clone()).collect()
     }
 }
 
 /// Waits until a component has no pending data, is added again, or times out.
-async fn stay(services: &Services, id: &str, place: &Place, hurry: &CancellationToken) {
+async fn stay(services: &Services, id: &str, slot: &NodeSlot, hurry: &CancellationToken) {
     let pause = async || {
         tokio::select! {
             () = sleep(LOOK_EVERY) => {}
@@ -143,17 +143,17 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
         }
     };
     // Requests in flight may still reach it.
-    if lock(place).as_ref().is_some_and(GraphNode::takes_data) {
+    if lock(slot).as_ref().is_some_and(GraphNode::takes_data) {
         pause().await;
     }
-    if let Some(node) = &*lock(place) {
+    if let Some(node) = &*lock(slot) {
         node.close();
     }
     let latest = Instant::now() + STAY_MAX;
     let mut is_told = false;
     // The order of the checks matters: a batch in flight becomes pending only when it is committed.
-    let is_in_use = || lock(place).as_ref().is_some_and(GraphNode::is_in_use);
-    while (is_in_use() || !pending_queues(services, id).is_empty()) && lock(place).is_some() {
+    let is_in_use = || lock(slot).as_ref().is_some_and(GraphNode::is_in_use);
+    while (is_in_use() || !pending_queues(services, id).is_empty()) && lock(slot).is_some() {
         if hurry.is_cancelled() || Instant::now() > latest {
             return;
         }
