@@ -2,10 +2,9 @@
 
 mod reader;
 
-use std::fmt::Write;
-
 pub(super) use reader::{NumberMode, parse};
 
+use crate::go::push_json_string;
 use crate::value::{Number, Value};
 
 /// A value encoded as JSON.
@@ -49,13 +48,13 @@ fn write(
         Value::Bool(false) => out.push_str("false"),
         Value::Number(Number::Float(value)) => float(out, *value)?,
         Value::Number(number) => out.push_str(&number.to_string()),
-        Value::String(text) => string(out, text),
+        Value::String(text) => push_json_string(out, text),
         Value::Secret(text) => {
-            string(out, text.expose());
+            push_json_string(out, text.expose());
             printed.secret = true;
         }
         Value::OptionalSecret(text) => {
-            string(out, text.expose());
+            push_json_string(out, text.expose());
             printed.secret |= text.is_secret;
         }
         Value::Array(values) => {
@@ -77,7 +76,7 @@ fn write(
                     if index > 0 {
                         printed.text.push(',');
                     }
-                    string(&mut printed.text, key);
+                    push_json_string(&mut printed.text, key);
                     printed.text.push(':');
                     write(printed, element, bytes_max, depth + 1)?;
                 }
@@ -110,25 +109,4 @@ fn float(out: &mut String, value: f64) -> Result<(), String> {
         out.push_str(&value.to_string());
     }
     Ok(())
-}
-
-fn string(out: &mut String, text: &str) {
-    out.push('"');
-    for ch in text.chars() {
-        match ch {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\u{8}' => out.push_str("\\b"),
-            '\u{c}' => out.push_str("\\f"),
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\u{1f}' => {
-                // Writing to a `String` cannot fail.
-                let _ = write!(out, "\\u{:04x}", ch as u32);
-            }
-            ch => out.push(ch),
-        }
-    }
-    out.push('"');
 }

@@ -1,8 +1,7 @@
 //! JSON encoding that matches Go's `encoding/json`.
 
-use std::fmt::Write;
-
 use serde_json::Value as Json;
+pub use syntax::go::push_json_string as push_text;
 
 /// Encodes JSON like Go: whole floats have no fraction, and HTML characters are escaped.
 pub fn write(json: &Json) -> String {
@@ -59,58 +58,6 @@ pub fn text(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     push_text(&mut out, text);
     out
-}
-
-/// Appends a JSON string, encoded like Go.
-pub fn push_text(out: &mut String, text: &str) {
-    out.push('"');
-    let mut copied = 0;
-    // Without an early exit, the compiler vectorises this loop.
-    if text
-        .bytes()
-        .fold(false, |found, byte| found | may_need_escape(byte))
-    {
-        for (at, _) in text
-            .bytes()
-            .enumerate()
-            .filter(|(_, byte)| may_need_escape(*byte))
-        {
-            let character = text[at..].chars().next().unwrap_or_default();
-            out.push_str(&text[copied..at]);
-            push_escaped(out, character);
-            copied = at + character.len_utf8();
-        }
-    }
-    out.push_str(&text[copied..]);
-    out.push('"');
-}
-
-/// U+2028 and U+2029 start with the byte 0xe2.
-fn may_need_escape(byte: u8) -> bool {
-    (byte < b' ')
-        | (byte == b'"')
-        | (byte == b'\\')
-        | (byte == b'<')
-        | (byte == b'>')
-        | (byte == b'&')
-        | (byte == 0xe2)
-}
-
-fn push_escaped(out: &mut String, character: char) {
-    match character {
-        '"' => out.push_str("\\\""),
-        '\\' => out.push_str("\\\\"),
-        '\n' => out.push_str("\\n"),
-        '\r' => out.push_str("\\r"),
-        '\t' => out.push_str("\\t"),
-        '\u{8}' => out.push_str("\\b"),
-        '\u{c}' => out.push_str("\\f"),
-        '\0'..='\u{1f}' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-            // Writing to a String cannot fail.
-            let _ = write!(out, "\\u{:04x}", u32::from(character));
-        }
-        other => out.push(other),
-    }
 }
 
 #[cfg(test)]
