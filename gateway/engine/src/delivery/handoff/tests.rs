@@ -102,6 +102,7 @@ enum Fault {
 
 struct FaultyTarget {
     inboxes: Vec<HandoffInbox>,
+    wals: Vec<wal::Wal>,
     /// The fault for the index of a node and the number of a request.
     fault: fn(usize, usize) -> Fault,
     requests: AtomicUsize,
@@ -111,6 +112,10 @@ struct FaultyTarget {
 fn target(nodes: &[&TestNode], fault: fn(usize, usize) -> Fault) -> FaultyTarget {
     FaultyTarget {
         inboxes: nodes.iter().map(|node| node.inbox.clone()).collect(),
+        wals: nodes
+            .iter()
+            .map(|node| node.services.wal().clone())
+            .collect(),
         fault,
         requests: AtomicUsize::new(0),
         hanging: Notify::new(),
@@ -152,12 +157,17 @@ fn nodes<const N: usize>(directory: &Path) -> [TestNode; N] {
     std::array::from_fn(|index| TestNode::open(directory, &index.to_string()))
 }
 
-/// Runs a handoff on the paused clock. Without the ticks, the clock would jump to the time limit
-/// while a WAL thread is working.
+/// Runs a handoff on the paused clock. The clock advances in small steps and stops while a WAL is
+/// busy, so that timeouts do not depend on the load of the host.
 async fn hand_off_paused(source: &TestNode, target: &FaultyTarget) -> HandoffSummary {
     tokio::time::pause();
     let tick = async {
         loop {
+            while source.services.wal().is_busy() || target.wals.iter().any(wal::Wal::is_busy) {
+                // Tokio does not advance the clock during a blocking task.
+                let pause = || std::thread::sleep(Duration::from_micros(50));
+                tokio::task::spawn_blocking(pause).await.unwrap();
+            }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
