@@ -145,6 +145,9 @@ async fn failover_backlog_waits_or_moves_after_a_kill() {
         send(&address, 21..31).await;
         eventually(async || in_file(21..31) == 10).await;
         index.lock().unwrap().is_down = false;
+        // Until the backlog is gone, a slow retry can cause another failover.
+        let drained = r#"outcome="delivered",reason=""} 20"#;
+        gateway.until("/metrics", drained).await.unwrap();
         gateway.until("/metrics", &failed(0)).await.unwrap();
         send(&address, 31..41).await;
         eventually(async || index.lock().unwrap().stored.len() == 30).await;
