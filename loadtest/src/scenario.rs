@@ -14,7 +14,6 @@ use crate::{
     report::{ReportRow, TestReport},
     test_bed::TestBed,
     traffic::TrafficMix,
-    verdict::ACKED_MIN,
 };
 
 /// The scheduling interval.
@@ -34,6 +33,8 @@ pub struct Scenario {
     pub traffic: TrafficMix,
     /// The duration of the load.
     pub duration: Duration,
+    /// The load continues after `duration` until this many items of each signal are acknowledged.
+    pub acked_min: u64,
     /// The faults to apply, in chronological order. Each lasts at least until it has had an effect.
     pub script: Vec<ScheduledAction>,
     /// Time limit for acknowledged data to arrive after the load ends.
@@ -76,6 +77,10 @@ impl Scenario {
                 clock.delay_until(test_bed, progress, is_connected).await?;
             }
             let description = test_bed.perform(&due.act).await?;
+            if matches!(due.act, ScenarioAction::Fault(..)) {
+                // A fault that starts late must still last as long as planned.
+                clock.lateness += clock.scheduled(due.at).elapsed();
+            }
             print_progress(
                 progress,
                 &format!("{:>4}s  -- {description}", clock.start.elapsed().as_secs()),
@@ -88,7 +93,7 @@ impl Scenario {
         clock.run_until(end, test_bed, progress, |_| false).await?;
         let has_enough_load = |test_bed: &TestBed| {
             let mut signals = self.traffic.signals.iter();
-            signals.all(|signal| test_bed.gauge(*signal).sent().acked >= ACKED_MIN)
+            signals.all(|signal| test_bed.gauge(*signal).sent().acked >= self.acked_min)
         };
         clock
             .delay_until(test_bed, progress, has_enough_load)
@@ -219,8 +224,10 @@ fn requests_to_break(act: &ScenarioAction, test_bed: &TestBed) -> Option<u64> {
 
 struct ScenarioClock {
     start: Instant,
-    /// How much later than planned the remaining steps are due.
+    /// The time spent waiting for events, which postpones the remaining steps.
     delay: Duration,
+    /// The total time by which faults started late, which also postpones them.
+    lateness: Duration,
     next_line: Instant,
 }
 
@@ -230,13 +237,14 @@ impl ScenarioClock {
         Self {
             start,
             delay: Duration::ZERO,
+            lateness: Duration::ZERO,
             next_line: start + Duration::from_secs(1),
         }
     }
 
     /// Returns when a step that was planned for this time after the start is due.
     fn scheduled(&self, planned: Duration) -> Instant {
-        self.start + self.delay + planned
+        self.start + self.delay + self.lateness + planned
     }
 
     /// Waits for `condition`, and delays the remaining steps by as long as that took.

@@ -29,6 +29,9 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 /// How long a killed system stays down, so that its clients notice.
 const DEAD: Duration = Duration::from_millis(500);
 
+/// How much longer it stays down if they have not noticed, as can happen on a busy host.
+const NOTICE_LIMIT: Duration = Duration::from_secs(5);
+
 /// Time limit for the system to exit after SIGTERM.
 const END_LIMIT: Duration = Duration::from_secs(30);
 
@@ -303,6 +306,7 @@ impl TestBed {
                 self.system.kill().await?;
                 self.done.kills += 1;
                 sleep(DEAD).await;
+                self.wait_for_failed_connections().await;
                 let took = self.start_again().await?;
                 format!("killed (SIGKILL), and ready {took:.1?} after the restart")
             }
@@ -340,6 +344,21 @@ impl TestBed {
                 format!("the {protocol} backend {fault}")
             }
         })
+    }
+
+    /// Waits until the running clients of each signal have failed to connect at least once.
+    async fn wait_for_failed_connections(&self) {
+        let deadline = Instant::now() + NOTICE_LIMIT;
+        let is_unaffected = |signal: Signal| {
+            let sent = self.gauge(signal).sent();
+            sent.requests > 0 && sent.unreachable == 0
+        };
+        while !self.loads.is_empty()
+            && Signal::ALL.into_iter().any(is_unaffected)
+            && Instant::now() < deadline
+        {
+            sleep(Duration::from_millis(20)).await;
+        }
     }
 
     async fn start_again(&mut self) -> Result<Duration, Error> {

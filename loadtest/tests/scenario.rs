@@ -15,6 +15,9 @@ use loadtest::{
     traffic::{ClientProfile, TrafficMix},
 };
 
+/// The number of items of each signal that a run must cover.
+const ITEMS_MIN: u64 = 300;
+
 fn scenario(script: &[&str]) -> Scenario {
     let sender = |protocol, encoding| ClientProfile {
         protocol,
@@ -34,6 +37,7 @@ fn scenario(script: &[&str]) -> Scenario {
             seed: 5,
         },
         duration: Duration::from_secs(4),
+        acked_min: ITEMS_MIN,
         script: script.iter().filter_map(|due| due.parse().ok()).collect(),
         drain: Duration::from_millis(300),
         ledger: Vec::new(),
@@ -78,7 +82,10 @@ async fn synchronous_relay_loses_nothing() {
     assert_eq!(report.planned.len(), script.len());
     assert_eq!(report.rows.len(), 6);
     assert!(
-        report.rows.iter().all(|row| row.tally.delivered >= 300),
+        report
+            .rows
+            .iter()
+            .all(|row| row.tally.delivered >= ITEMS_MIN),
         "{report}"
     );
     assert!(report.rows[0].sent.unreachable > 0, "{report}");

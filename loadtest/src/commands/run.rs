@@ -155,6 +155,7 @@ impl Arguments {
                 seed: self.seed,
             },
             duration: self.duration,
+            acked_min: loadtest::ACKED_MIN,
             script,
             drain: self.drain,
             ledger: self.ledger,

@@ -179,6 +179,7 @@ fn scenario(options: &DemoOptions) -> Scenario {
             seed: options.seed,
         },
         duration: options.duration.mul_f64(LOAD_SHARE),
+        acked_min: crate::ACKED_MIN,
         script: script.into(),
         drain: options.duration.mul_f64(1.0 - LOAD_SHARE).max(DRAIN_MIN),
         ledger: vec![

@@ -338,6 +338,7 @@ pub(super) fn scenario(options: &FaultOptions, in_flight: usize) -> Scenario {
             seed: options.seed,
         },
         duration: Duration::ZERO,
+        acked_min: crate::ACKED_MIN,
         script: Vec::new(),
         drain: DRAIN,
         ledger: vec![
