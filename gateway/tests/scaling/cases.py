@@ -1,7 +1,8 @@
 """The pipelines that the scaling benchmark measures.
 
 In a configuration, `@PORT@` is the port of the source, `@GRPC@` a spare port, `@SINK@` the address of
-the mock backend, `@API@` and `@KAFKA@` those of the mocks in remote.py, and `@FILE@` the log file.
+the mock backend, `@API@` and `@KAFKA@` those of the mocks in remote.py, `@FILE@` the log file, and
+`@GEOIP@` a GeoIP database.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
+import documents
 import payloads
 from payloads import LINES, Shapes, dimensions
 
@@ -17,7 +19,7 @@ from payloads import LINES, Shapes, dimensions
 @dataclass(frozen=True)
 class Input:
     name: str
-    # An HTTP path, or "tcp", "gelf", "kafka", "file" or "scrape". "stream" is the API response called `name`.
+    # An HTTP path, or "tcp", "gelf", "kafka", "file", "poll" or "scrape". "stream" is the API response called `name`.
     route: str
     shapes: Shapes
     content_type: str = "application/json"
@@ -123,7 +125,7 @@ def receivers() -> Iterator[Case]:
     faro = Input("collect", "/collect", dimensions(payloads.faro, "events", "attributes"))
     yield case("faro.receiver", (faro,), block("server", LISTEN), block("output", "logs = [loki.write.sink.receiver]"))
     yield case("prometheus.receive_http", (WRITE,), HTTP, TO_PROMETHEUS)
-    page = Input("text", "scrape", dimensions(payloads.exposition, "series", "metrics", "labels"))
+    page = Input("text", "scrape", dimensions(payloads.exposition, "series", "metrics", "labels"), "text/plain; version=0.0.4")
     timing = 'scrape_interval = "1s"\nscrape_timeout = "1s"'
     yield case("prometheus.scrape", (page,), 'targets = [{__address__ = "@SINK@"}]', timing, TO_PROMETHEUS)
     statsd = Input("tcp", "tcp", dimensions(payloads.statsd, "lines"))
@@ -149,6 +151,19 @@ def remote() -> Iterator[Case]:
     reader = block('otelcol.receiver.kafka "reader"', brokers, version, earliest, block("traces", topics), TO_TRACES)
     by_trace = "partition_traces_by_id = true\n" + block("traces", 'topic = "@PORT@"') + block("producer", 'compression = "lz4"')
     yield after_otlp("exporter.kafka", (only(TRACES, "spans", "traces"),), brokers, version, by_trace, others=reader)
+
+
+def polling() -> Iterator[Case]:
+    refresh = 'refresh_interval = "1s"'
+    groups = Input("groups", "poll", dimensions(documents.target_groups, "groups", "targets", "labels"))
+    rule = block("rule", 'action = "labelmap"', 'regex = "k(.*)"', 'replacement = "a$1"')
+    yield case("discovery.relabel", (groups,), "targets = discovery.http.in.targets", rule, others=block('discovery.http "in"', URL, refresh))
+    yield case("discovery.kubelet", (Input("pods", "poll", dimensions(documents.pod_list, "pods", "labels")),), URL, refresh)
+    summary = Input("summary", "poll", dimensions(documents.kubelet_summary, "pods", "containers"))
+    yield case("otelcol.receiver.kubeletstats", (summary,), 'endpoint = "http://@SINK@"', 'auth_type = "none"', 'collection_interval = "1s"', TO_METRICS)
+    only_goroutines = block("profiling_config", *(block(f"profile.{name}", "enabled = false") for name in ("block", "memory", "mutex", "process_cpu")))
+    target = 'targets = [{__address__ = "@SINK@", service_name = "a"}]\nscrape_interval = "1s"'
+    yield case("pyroscope.scrape", (Input("pprof", "poll", {"samples": documents.pprof}),), target, only_goroutines, TO_PYROSCOPE)
 
 
 def otelcol() -> Iterator[Case]:
@@ -338,6 +353,7 @@ def stages() -> Iterator[Case]:
         ("docker", lines("docker"), "", ""),
         ("drop", lines("logfmt"), "", 'expression = "none"'),
         ("eventlogmessage", lines("windows"), message, ""),
+        ("geoip", LOKI, block("stage.template", 'source = "ip"', 'template = "192.0.2.1"'), 'db = "@GEOIP@"\nsource = "ip"\ndb_type = "asn"'),
         ("json", lines("json"), "", 'regex = ".*"'),
         ("label_drop", LOKI, "", 'values = ["k000001"]'),
         ("label_keep", LOKI, "", 'values = ["id"]'),
@@ -367,9 +383,9 @@ def stages() -> Iterator[Case]:
         yield after("loki.source.api", f"loki.process stage.{stage}", source, before, block(f"stage.{stage}", arguments), TO_LOKI)
 
 
-CASES = [*receivers(), *remote(), *otelcol(), *stores(), *ottl(), *stanza(), *labelled(), *stages()]
+CASES = [*receivers(), *remote(), *polling(), *otelcol(), *stores(), *ottl(), *stanza(), *labelled(), *stages()]
 
-# Prefixes of the components that are not measured.
+# Prefixes of the components that need no pipeline.
 OMITTED = (
     # No telemetry passes through them.
     *("discovery.", "import.", "local.", "loki.rules.", "mimir.", "remote."),
@@ -379,6 +395,6 @@ OMITTED = (
     # They poll a host, process or service for which the benchmark has no mock.
     *("database_observability.", "loki.source.cloudflare", "prometheus.exporter."),
     *(f"otelcol.receiver.{name}" for name in ("awss3", "docker_stats", "hostmetrics", "httpcheck", "nginx", "postgresql", "redis")),
-    *("otelcol.receiver.k8s", "otelcol.receiver.kubeletstats"),
-    *("pyroscope.ebpf", "pyroscope.java", "pyroscope.scrape"),
+    "otelcol.receiver.k8s",
+    *("pyroscope.ebpf", "pyroscope.java"),
 )

@@ -27,6 +27,7 @@ from functools import cache
 from pathlib import Path
 
 from cases import CASES, OMITTED, Case, Input
+from documents import geoip_database
 from payloads import NONCE, gelf_chunks
 from remote import ApiServer, kafka_broker, produce
 from wire import snappy
@@ -49,6 +50,7 @@ class Backend(http.server.ThreadingHTTPServer):
     request_queue_size = 128
     requests = 0
     page = b""
+    content_type = "text/plain"
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -71,7 +73,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         page, self.server.page = self.server.page, b""
-        self.respond("text/plain; version=0.0.4", page)
+        self.respond(self.server.content_type, page)
 
 
 def bulk_response(body: bytes) -> bytes:
@@ -134,9 +136,10 @@ class Gateway:
         elif source.route == "stream":
             wait(lambda: source.name in self.api.streams, f"a request for {source.name}")
             self.api.streams[source.name].write(body)
-        elif source.route == "scrape":
+        elif source.route in ("scrape", "poll"):
+            self.backend.content_type = source.content_type
             # The empty page ends the series, so that their staleness markers are measured too.
-            for page in (body, b"\n"):
+            for page in (body, b"\n") if source.route == "scrape" else (body,):
                 self.backend.page = page
                 wait(lambda: not self.backend.page, "a scrape")
         else:
@@ -162,6 +165,8 @@ def start(corten: str, case: Case, backend: Backend, api: ApiServer) -> Iterator
         config, file, log = (Path(directory, name) for name in ("config.alloy", "input.log", "corten.log"))
         values = {"PORT": port, "GRPC": grpc, "SINK": f"127.0.0.1:{backend.server_port}", "FILE": file}
         values["API"] = f"127.0.0.1:{api.server_port}"
+        values["GEOIP"] = database = Path(directory, "asn.mmdb")
+        database.write_bytes(geoip_database())
         if "@KAFKA@" in case.config:
             values["KAFKA"] = kafka_broker(str(port))
         kubeconfig, journalctl = Path(directory, "kubeconfig"), Path(directory, "journalctl")
