@@ -88,14 +88,15 @@ impl BearerToken {
         }
         let name = HeaderName::from_bytes(header.as_bytes())
             .map_err(|_| format!("header {header:?} is not a valid header name"))?;
-        let text = format!("{scheme} {}", token.expose());
+        let token = token.expose().trim_start_matches('\u{feff}');
+        let text = format!("{scheme} {token}");
         // A token that is read from a file usually ends with a newline.
         let mut value = HeaderValue::from_str(text.trim()).map_err(|_| {
             "token is not a valid header value: it contains a character such as a line break"
                 .to_owned()
         })?;
         value.set_sensitive(true);
-        let token = Secret::new(token.expose().trim());
+        let token = Secret::new(token.trim());
         Ok(Self {
             header: name,
             scheme: scheme.clone(),

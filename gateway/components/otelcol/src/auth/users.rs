@@ -57,6 +57,7 @@ struct UserTable {
 /// # Errors
 /// If a line has no colon. The line is not quoted, because it may be a password.
 pub(super) fn parse(text: &str) -> Result<Vec<(&str, &str)>, LineError> {
+    let text = text.trim_start_matches('\u{feff}');
     let lines = text.lines().map(str::trim).zip(1..);
     let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
     lines
@@ -159,6 +160,11 @@ impl ServerAuth for UserRegistry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn byte_order_mark_is_not_part_of_the_first_user() {
+        assert_eq!(parse("\u{feff}a:b\r\n\r\n").ok(), Some(vec![("a", "b")]));
+    }
 
     fn users(lines: &str, delegates: Option<&[&str]>) -> UserRegistry {
         let rules = TenantRules {

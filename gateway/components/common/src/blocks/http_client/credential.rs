@@ -50,7 +50,7 @@ impl CredentialSource {
             return Err(CredentialsError::FileTooLarge { path: path.clone() });
         }
         let text = tokio::fs::read_to_string(path).await.map_err(failed)?;
-        Ok(Secret::new(text.trim()))
+        Ok(Secret::new(text.trim_start_matches('\u{feff}').trim()))
     }
 }
 
