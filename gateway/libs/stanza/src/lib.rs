@@ -44,5 +44,10 @@ pub const FILE_PATH: &str = "log.file.path";
 
 /// Parses JSON as Go does, which accepts escapes of lone surrogates.
 fn parse_json(text: &str) -> serde_json::Result<Value> {
+    const TREE_BYTES_MAX: usize = 64 << 20;
+    if protos::json_tree_size(text.as_bytes()) > TREE_BYTES_MAX {
+        let message = format!("parsing it needs more than {TREE_BYTES_MAX} bytes of memory");
+        return Err(serde_json::Error::io(std::io::Error::other(message)));
+    }
     serde_json::from_str(&protos::lenient::replace_lone_surrogates(text))
 }
