@@ -25,6 +25,9 @@ const CUMULATIVE: i32 = 2;
 /// The "no recorded value" flag.
 const NO_VALUE: u32 = 1;
 
+/// Longer attributes are hashed, so that a limit on series also limits the memory of their keys.
+const KEY_ATTRIBUTES_BYTES_MAX: usize = 256;
+
 /// Per-series state that can expire.
 pub trait ExpiringState: Default {
     /// Evicts series last seen before `before`, in Unix nanoseconds.
@@ -119,7 +122,16 @@ fn series(place: &[u8], point: DataPoint<'_>) -> Vec<u8> {
     let number = point.kind().attributes();
     let attributes = point.fields().filter(|field| field.number == number);
     let mut series = place.to_vec();
-    write_bytes(&mut series, 2, &sorted(attributes));
+    let attributes = sorted(attributes);
+    if attributes.len() > KEY_ATTRIBUTES_BYTES_MAX {
+        write_bytes(
+            &mut series,
+            4,
+            &xxhash_rust::xxh3::xxh3_128(&attributes).to_le_bytes(),
+        );
+    } else {
+        write_bytes(&mut series, 2, &attributes);
+    }
     series
 }
 

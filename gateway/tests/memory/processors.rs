@@ -1,6 +1,10 @@
 //! Translators, processors and connectors whose output or state can be much larger than their input.
 
-use crate::{harness::assert_bounded, inputs::*, pipelines::*};
+use crate::{
+    harness::{assert_bounded, budget_mib, peak_mib, start_gateway},
+    inputs::*,
+    pipelines::*,
+};
 
 #[tokio::test]
 async fn otlp_to_loki() {
@@ -242,4 +246,32 @@ async fn interval() {
     );
     let input = |count: usize| points(false, count);
     assert_bounded(&pipeline, METRICS, COPIES, input).await;
+}
+
+#[tokio::test]
+async fn long_attributes_do_not_accumulate_across_requests() {
+    for (name, temporality) in [
+        ("otelcol.processor.deltatocumulative", 1),
+        ("otelcol.processor.interval", 2),
+    ] {
+        let (directory, address) = (tempfile::tempdir().unwrap(), test_support::free_address());
+        let pipeline =
+            through("metrics", name, "", "metrics").replace("PORT", &address.port().to_string());
+        let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+        for id in 0..2 * budget_mib() {
+            let mut point = pair(7, &id.to_string(), field(1, "v".repeat(1 << 20)));
+            protos::write::fixed64(&mut point, 6, 1);
+            let mut sum = field(1, point);
+            protos::write::varint(&mut sum, 2, temporality);
+            protos::write::varint(&mut sum, 3, 1);
+            let body = otlp("shop", field(2, [field(1, "m"), field(7, sum)].concat()));
+            METRICS
+                .send(&gateway, &address.to_string(), "a", body.into())
+                .await
+                .unwrap();
+        }
+        let peak = peak_mib(&gateway);
+        println!("{name}: {peak} MiB");
+        assert!(peak <= 2 * budget_mib());
+    }
 }

@@ -5,7 +5,7 @@
 //! loses none of them.
 //!
 //! If the start time of a cumulative series changes, the last data point before the reset is
-//! forwarded too.
+//! forwarded too. A tenant's data points are forwarded early if they take half of `--memory.budget`.
 //!
 //! ```alloy
 //! otelcol.processor.interval "default" {
@@ -46,6 +46,9 @@ use super::{
 
 /// Maximum size of a metrics request, within the default limits of backends.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
+
+/// The memory of a series, without its attributes and value.
+const SERIES_BYTES: u64 = 128;
 
 /// Delay before retrying refused metrics.
 const RETRY: Duration = Duration::from_secs(1);
@@ -231,6 +234,8 @@ struct IntervalWorker {
     shared: Arc<SharedState>,
     queue: wal::Queue,
     latest: LatestPoints,
+    /// The estimated memory of `latest`.
+    bytes: u64,
     /// The records read so far, each with its number of superseded data points.
     records: Vec<(wal::Position, u64)>,
     /// The first record's context, reduced to the metadata that all records share.
@@ -252,6 +257,7 @@ impl IntervalWorker {
             shared,
             queue,
             latest: LatestPoints::default(),
+            bytes: 0,
             records: Vec::new(),
             context: BatchContext::default(),
         };
@@ -263,18 +269,29 @@ impl IntervalWorker {
                 entry = reader.next() => {
                     let entry = entry.map_err(|error| error.to_string())?;
                     worker.process_entry(&key, &entry)?;
+                    if worker.is_full() {
+                        let (component, tenant) = (worker.shared.ctx.id(), &key.tenant);
+                        tracing::warn!(%component, %tenant, "forwarding metrics early because they take half of --memory.budget");
+                        worker.forward(&stop).await;
+                    }
                 }
                 () = services.shutdown().flush_due(), if !worker.records.is_empty() => {
                     worker.forward(&stop).await;
                 }
             }
         }
-        while let Some(entry) = reader.try_next().map_err(|error| error.to_string())? {
+        while !worker.is_full()
+            && let Some(entry) = reader.try_next().map_err(|error| error.to_string())?
+        {
             worker.process_entry(&key, &entry)?;
         }
         // Data that the output refuses now stays in the WAL.
         worker.forward(&stop).await;
         Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes > self.shared.ctx.services().memory().limit() / 2
     }
 
     fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), ComponentError> {
@@ -286,9 +303,14 @@ impl IntervalWorker {
         }
         let number = self.records.len();
         self.records.push((entry.position, 0));
-        let records = &mut self.records;
-        self.latest
-            .take(number, &body, |record| records[record].1 += 1);
+        let (records, items, mut superseded) = (&mut self.records, entry.record.items, 0);
+        self.latest.take(number, &body, |record| {
+            records[record].1 += 1;
+            superseded += 1;
+        });
+        // A new series stores its attributes both as its key and in its point.
+        let series_bytes = SERIES_BYTES + 2 * body.len() as u64 / items.max(1);
+        self.bytes += items.saturating_sub(superseded) * series_bytes;
         Ok(())
     }
 
@@ -326,7 +348,7 @@ impl IntervalWorker {
                 }
             }
         }
-        self.latest = LatestPoints::default();
+        (self.latest, self.bytes) = (LatestPoints::default(), 0);
         for (position, superseded) in self.records.drain(..) {
             let dropped = [(SUPERSEDED, superseded)];
             let outcome = match refused {
