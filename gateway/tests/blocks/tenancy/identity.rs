@@ -177,3 +177,30 @@ async fn jwt_is_verified_through_key_rotation_and_issuer_outages() {
     assert_accepted(send(&sign(&new, "org", json!({"team": ["b"]}))).await);
     gateway.expect_stored(&[("a", 2), ("b", 1)]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ignore_audience_skips_only_the_audience_check() {
+    let issuer = MockIssuer::start().await;
+    let key = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+    issuer.publish(Some(&key));
+    let block = format!(
+        "issuer = {:?}\nignore_audience = true\nclaim = \"team\"",
+        issuer.url
+    );
+    let gateway = TenantGateway::start(&format!("tenancy {{\nfrom.jwt {{\n{block}\n}}\n}}")).await;
+    for (claim, value, status) in [
+        ("sub", json!("pod"), 204),
+        ("aud", json!("any"), 204),
+        ("exp", json!(1), 401),
+    ] {
+        let mut claims =
+            json!({"iss": issuer.url, "exp": get_current_timestamp() + 3600, "team": "a"});
+        claims[claim] = value;
+        let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key).unwrap();
+        let header = format!("Bearer {token}");
+        let response = gateway
+            .send(Loki, &[("authorization", &header)], &[("x", "1")])
+            .await;
+        assert_eq!(response.0, status, "{claim}");
+    }
+}
