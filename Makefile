@@ -10,6 +10,7 @@
 # make prometheus    remote write and scraping with Debian's Prometheus, node exporter and Docker engine
 # make tier-prometheus  three nodes store every sample in Debian's Prometheus through an outage and rolling restarts
 # make elastic       the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
+# make handoff-faults  the same while nodes are killed or hang in the middle of a handoff
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make stores        OpenSearch, Zipkin, InfluxDB, rsyslog, moto and files store every item through kills
 # make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
@@ -75,6 +76,10 @@ tier-prometheus: tested
 
 elastic: tested
 	gateway/tests/prometheus/run $(TESTED) elastic
+
+.PHONY: handoff-faults
+handoff-faults: tested
+	gateway/tests/prometheus/run $(TESTED) handoff-faults
 
 syslog: tested
 	gateway/tests/syslog/run $(TESTED)
