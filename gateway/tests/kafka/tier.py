@@ -69,7 +69,7 @@ class Tier:
         self.kill(name)
         shutil.rmtree(self.directory / name)
 
-    def start_kafka(self, count: int) -> None:
+    def start_kafka(self, count: int, settings: str = "", *format_options: str) -> None:
         """Starts kafka1 to kafkaN. The first one is also the controller."""
         self.brokers = [self.address(f"kafka{node}") for node in range(1, count + 1)]
         controller = self.address("controller")
@@ -86,8 +86,9 @@ log.cleaner.dedupe.buffer.size=4194304
 offsets.topic.num.partitions=3
 offsets.topic.replication.factor={count}
 group.initial.rebalance.delay.ms=0
+{settings}
 """)
-            self.tool("kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(path))
+            self.tool("kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(path), *format_options)
             self.start_broker(f"kafka{node}")
         until("the brokers listen", lambda: all(self.listens(f"kafka{node + 1}") for node in range(count)))
 
@@ -98,20 +99,21 @@ group.initial.rebalance.delay.ms=0
     def start_broker(self, name: str) -> None:
         self.start(name, "java", *JVM, "-cp", f"{self.jars}/*", "kafka.Kafka", f"{self.directory}/{name}.properties")
 
-    def tool(self, *arguments: str) -> None:
+    def tool(self, *arguments: str, text: bytes = b"") -> None:
         self.start("tool", "java", *JVM, "-cp", f"{self.jars}/*", *arguments)
-        assert self.processes["tool"].wait(TIMEOUT) == 0, arguments
+        self.processes["tool"].communicate(text, TIMEOUT)
+        assert self.processes["tool"].returncode == 0, arguments
 
     def create_topic(self, name: str, *settings: str) -> None:
         options = [f"--bootstrap-server={self.brokers[0]}", f"--topic={name}", "--partitions=3"]
         options += [f"--replication-factor={len(self.brokers)}", *(f"--config={setting}" for setting in settings)]
         self.tool("org.apache.kafka.tools.TopicCommand", "--create", *options)
 
-    def start_gateway(self, name: str, configuration: str) -> None:
+    def start_gateway(self, name: str, configuration: str, *more_flags: str) -> None:
         path = self.directory / f"{name}.alloy"
         path.write_text(configuration)
         flags = [f"--server.http.listen-addr={self.address(name)}", f"--storage.path={self.directory / name}"]
-        self.start(name, self.corten, "run", str(path), *flags)
+        self.start(name, self.corten, "run", str(path), *flags, *more_flags)
         until(f"{name} is ready", lambda: self.processes[name].poll() or request(self.port(name), "/-/ready")[0] == 200)
         assert self.processes[name].poll() is None, f"{name} has exited"
 

@@ -88,6 +88,7 @@ class Backend(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", tier.port("backend")), BackendHandler)
         self.prometheus = tier.port("prometheus")
         self.is_down = False
+        self.blocked_tenants: set[str] = set()
         self.lock = threading.Lock()
         self.arrivals: dict[str, collections.Counter[tuple[int, int]]] = {kind: collections.Counter() for kind in KINDS}
         self.errors: list[str] = []
@@ -118,7 +119,7 @@ class BackendHandler(http.server.BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         length = int(self.headers["Content-Length"])
         body, status, text = self.rfile.read(length), 200, ""
-        if self.server.is_down or len(body) < length:
+        if self.server.is_down or self.headers["X-Scope-OrgID"] in self.server.blocked_tenants or len(body) < length:
             status = 503
         elif self.path == "/api/v1/write":
             status, text = request(self.server.prometheus, self.path, body, dict(self.headers))
