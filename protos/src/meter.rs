@@ -57,7 +57,8 @@ impl BufferCharge {
 /// hundred times its length. Returns 0 for a document that is too short to be worth scanning.
 pub fn json_tree_size(json: &[u8]) -> usize {
     const SCANNED_BYTES_MIN: usize = 4096;
-    const VALUE: usize = size_of::<serde_json::Value>();
+    /// The size of a value when objects preserve their order.
+    const VALUE: usize = 72;
     if json.len() < SCANNED_BYTES_MIN {
         return 0;
     }
