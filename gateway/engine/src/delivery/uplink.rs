@@ -17,7 +17,10 @@ use std::{
 };
 
 use http::{HeaderMap, HeaderValue};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout},
+};
 
 use self::scheduler::{LinkScheduler, LinkTurn};
 use super::{DeliveryVerdict, ExportRequest, RetryCause, consumer::merged_request::interrupted};
@@ -50,10 +53,9 @@ const MEDIUM_LEVEL: i32 = 9;
 const FAST_COLUMNAR_RATE: f64 = 5e6;
 const FAST_COLUMNAR_BURST: Duration = Duration::from_secs(2);
 
-/// If compression takes this long while the link has space, the CPU limits the measured capacity.
-/// Ordinary bodies are then sent for a while, which reveals the real one.
-const SLOW_COMPRESSION: Duration = Duration::from_millis(200);
-const CPU_BOUND_PERIOD: Duration = Duration::from_secs(5);
+/// If this many bodies are being compressed, the CPU may limit the measured capacity. Further ones
+/// are treated as on a fast link, which reveals the real capacity.
+const COMPRESSIONS_MAX: usize = 2;
 
 /// How long the configured codec is used after another receiver got a negotiated body. During an
 /// upgrade, one address leads to both kinds of receiver.
@@ -128,7 +130,7 @@ pub struct Uplink {
     receiver: Mutex<ReceiverKind>,
     scheduler: LinkScheduler,
     fallback_until: Mutex<Option<Instant>>,
-    cpu_bound_until: Mutex<Option<Instant>>,
+    compressions: Semaphore,
     /// When the columnar bodies on a fast link are within their rate again.
     columnar_until: Mutex<Instant>,
     progress: Arc<UploadProgress>,
@@ -149,7 +151,7 @@ impl Uplink {
             timeout,
             receiver: Mutex::new(receiver),
             fallback_until: Mutex::default(),
-            cpu_bound_until: Mutex::default(),
+            compressions: Semaphore::new(COMPRESSIONS_MAX),
             columnar_until: Mutex::new(Instant::now()),
             progress: Arc::default(),
         }
@@ -186,12 +188,13 @@ impl Uplink {
         let mut parts = std::mem::take(&mut request.preceding);
         parts.push(std::mem::take(&mut request.frame.bytes));
         let length: usize = parts.iter().map(bytes::Bytes::len).sum();
+        let permit = self.compressions.try_acquire();
         // The receiver may have changed since the queue built the body.
         let (encoding, codec, level) = if self.uses_zstd() {
             (
                 UplinkEncoding::Negotiated,
                 Codec::Zstd,
-                self.columnar_level(length),
+                self.columnar_level(length, permit.is_ok()),
             )
         } else {
             (UplinkEncoding::Configured, self.codec, None)
@@ -201,17 +204,10 @@ impl Uplink {
             let columnar = level.and_then(|level| columns::compress(&plain, level));
             columnar.unwrap_or_else(|| codec.compress(&plain))
         };
-        let start = Instant::now();
         let bytes = match offload(length, compress).await {
             Ok(bytes) => bytes,
             Err(error) => interrupted(error).await,
         };
-        if level == Some(MEDIUM_LEVEL)
-            && start.elapsed() > SLOW_COMPRESSION
-            && self.scheduler.is_underused()
-        {
-            *lock(&self.cpu_bound_until) = Some(Instant::now() + CPU_BOUND_PERIOD);
-        }
         request.frame = OtlpFrame {
             codec,
             bytes,
@@ -336,12 +332,12 @@ impl Uplink {
     }
 
     /// The zstd level for a body of this length, if it should be columnar.
-    fn columnar_level(&self, length: usize) -> Option<i32> {
+    fn columnar_level(&self, length: usize, has_spare_cpu: bool) -> Option<i32> {
         let capacity = self.scheduler.estimate().capacity;
         if capacity < SLOW_CAPACITY {
             return Some(SLOW_LEVEL);
         }
-        if capacity < MEDIUM_CAPACITY && has_expired(&self.cpu_bound_until) {
+        if capacity < MEDIUM_CAPACITY && has_spare_cpu {
             return Some(MEDIUM_LEVEL);
         }
         let (mut until, now) = (lock(&self.columnar_until), Instant::now());
@@ -361,7 +357,7 @@ impl Uplink {
     pub(super) fn uses_zstd(&self) -> bool {
         self.may_use_zstd()
             && *self.receiver() == ReceiverKind::Corten(ReceiverFeatures { zstd: true })
-            && has_expired(&self.fallback_until)
+            && lock(&self.fallback_until).is_none_or(|until| until <= Instant::now())
     }
 
     pub(super) fn is_corten(&self) -> bool {
@@ -395,10 +391,6 @@ impl Uplink {
     fn receiver(&self) -> MutexGuard<'_, ReceiverKind> {
         lock(&self.receiver)
     }
-}
-
-fn has_expired(until: &Mutex<Option<Instant>>) -> bool {
-    lock(until).is_none_or(|until| until <= Instant::now())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

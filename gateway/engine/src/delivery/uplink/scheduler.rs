@@ -99,12 +99,6 @@ impl LinkScheduler {
         estimate
     }
 
-    /// Whether no request is waiting and most of the window is free.
-    pub(super) fn is_underused(&self) -> bool {
-        let state = self.lock();
-        state.waiting.is_empty() && (state.in_flight_bytes as f64) < state.estimate.window / 2.0
-    }
-
     /// Waits until a request of this rank and compressed size may start. Cancel safe.
     pub(super) async fn wait_for_turn(&self, rank: usize, bytes: u64) -> LinkTurn<'_> {
         let waiter = Arc::new(Notify::new());

@@ -142,12 +142,22 @@ async fn fast_link_gets_columnar_bodies_up_to_a_rate() {
     uplink.scheduler.start(1 << 20).completed(8 << 20);
     let columnar_bodies = || {
         (0..100)
-            .filter_map(|_| uplink.columnar_level(1_250_000))
+            .filter_map(|_| uplink.columnar_level(1_250_000, true))
             .count()
     };
     assert_eq!(columnar_bodies(), 8);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(columnar_bodies(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn medium_link_gets_columnar_bodies_while_the_cpu_keeps_up() {
+    let uplink = uplink(true, Codec::Gzip);
+    let turn = uplink.scheduler.start(1 << 20);
+    sleep(Duration::from_secs(1)).await;
+    turn.completed(8 << 20);
+    let levels = [false, false, true].map(|is_idle| uplink.columnar_level(20 << 20, is_idle));
+    assert_eq!(levels, [Some(MEDIUM_LEVEL), None, Some(MEDIUM_LEVEL)]);
 }
 
 #[test]
