@@ -32,8 +32,8 @@ use std::{
 use common::ArgumentError;
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, MergeSettings, Refusal, RefusalKind, RequestMetadata,
-        USERNAME_KEY,
+        Batch, BatchContext, ConsumeFuture, Consumer, MergeSettings, Refusal, RefusalKind,
+        RequestMetadata, USERNAME_KEY,
     },
     graph::{self, ComponentContext, ComponentError},
 };
@@ -52,8 +52,8 @@ pub struct Arguments {
     #[attr(default = 1000)]
     metadata_cardinality_limit: u32,
     /// Metadata keys to batch by. Only batches with equal values are merged, and all other metadata
-    /// is removed. If empty, no metadata is forwarded. Batches of different tenants are never
-    /// merged.
+    /// is removed, except for the header that names the tenant. Batches of different tenants are
+    /// never merged.
     #[attr(default)]
     metadata_keys: Vec<String>,
     /// Maximum number of items per request. 0 means no limit. Defaults to 3000 or
@@ -160,16 +160,24 @@ impl Consumer for Component {
         if let Err(refusal) = self.combinations.admit(&kept) {
             return Box::pin(async { Err(refusal) });
         }
-        // Tenants are never merged, so a user name that is the tenant can stay.
-        let (metadata, tenant) = (&batch.context.metadata, &batch.context.tenant);
-        let user_is_tenant = metadata.values(USERNAME_KEY).eq([tenant.as_str()]);
-        batch.context.metadata = if user_is_tenant {
-            kept.with_tenant(tenant)
-        } else {
-            kept
-        };
+        batch.context.metadata = forwarded_metadata(&batch.context, &self.metadata_keys);
         batch.context.merging = Some(self.merging);
         self.outputs.consume(batch)
+    }
+}
+
+/// Tenants are never merged, so a header or user name that names the tenant can stay.
+fn forwarded_metadata(context: &BatchContext, keys: &[String]) -> RequestMetadata {
+    let (metadata, tenant) = (&context.metadata, &context.tenant);
+    let kept = metadata.iter().filter(|(name, value)| {
+        (!tenant.is_none() && *value == tenant.as_str())
+            || keys.iter().any(|key| key.eq_ignore_ascii_case(name))
+    });
+    let kept = RequestMetadata::new(kept.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    if metadata.values(USERNAME_KEY).eq([tenant.as_str()]) {
+        kept.with_tenant(tenant)
+    } else {
+        kept
     }
 }
 
@@ -221,6 +229,20 @@ mod tests {
 
     fn metadata(value: &str) -> RequestMetadata {
         RequestMetadata::new([("tenant".to_owned(), value.to_owned())])
+    }
+
+    #[test]
+    fn tenant_header_is_forwarded_without_being_listed() {
+        let pairs = [("tenant_id", "shop"), ("listed", "1"), ("other", "2")];
+        let context = BatchContext {
+            tenant: engine::batch::Tenant::sanitize("shop"),
+            metadata: RequestMetadata::new(
+                pairs.map(|(name, value)| (name.to_owned(), value.to_owned())),
+            ),
+            ..BatchContext::default()
+        };
+        let kept = forwarded_metadata(&context, &["Listed".to_owned()]);
+        assert_eq!(kept.iter().collect::<Vec<_>>(), pairs[..2]);
     }
 
     #[test]
