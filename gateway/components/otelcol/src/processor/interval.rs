@@ -5,7 +5,7 @@
 //! loses none of them.
 //!
 //! If the start time of a cumulative series changes, the last data point before the reset is
-//! forwarded too. A tenant's data points are forwarded early if they take half of `--memory.budget`.
+//! forwarded too. A tenant's data points are forwarded early if they take a quarter of `--memory.budget`.
 //!
 //! ```alloy
 //! otelcol.processor.interval "default" {
@@ -271,7 +271,7 @@ impl IntervalWorker {
                     worker.process_entry(&key, &entry)?;
                     if worker.is_full() {
                         let (component, tenant) = (worker.shared.ctx.id(), &key.tenant);
-                        tracing::warn!(%component, %tenant, "forwarding metrics early because they take half of --memory.budget");
+                        tracing::warn!(%component, %tenant, "forwarding metrics early because they take a quarter of --memory.budget");
                         worker.forward(&stop).await;
                     }
                 }
@@ -291,7 +291,7 @@ impl IntervalWorker {
     }
 
     fn is_full(&self) -> bool {
-        self.bytes > self.shared.ctx.services().memory().limit() / 2
+        self.bytes > self.shared.ctx.services().memory().limit() / 4
     }
 
     fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), ComponentError> {

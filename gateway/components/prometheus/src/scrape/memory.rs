@@ -18,14 +18,14 @@ impl ScrapeMemory {
     pub(super) fn new(budget: &MemoryBudget, last_bytes: usize) -> Self {
         Self {
             reservation: budget.empty_reservation(None),
-            free_bytes: (last_bytes + FREE_GROWTH_BYTES) as u64,
+            free_bytes: peak_bytes(last_bytes + FREE_GROWTH_BYTES),
             bytes_max: budget.limit().max(FREE_GROWTH_BYTES as u64),
         }
     }
 
     /// Raises the reservation for a scrape that now uses `bytes`.
     pub(super) fn cover(&mut self, bytes: usize) -> Result<(), ScrapeError> {
-        let bytes = bytes as u64;
+        let bytes = peak_bytes(bytes);
         let missing = bytes.saturating_sub(self.free_bytes + self.reservation.bytes());
         if bytes <= self.bytes_max && (missing == 0 || self.reservation.grow(missing).is_ok()) {
             return Ok(());
@@ -38,4 +38,9 @@ impl ScrapeMemory {
             ),
         ))
     }
+}
+
+/// Adds the copy that a buffer needs while it grows.
+fn peak_bytes(bytes: usize) -> u64 {
+    (bytes + bytes / 3) as u64
 }
