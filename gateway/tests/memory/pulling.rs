@@ -14,7 +14,8 @@ use crate::{
 };
 
 const S3_LISTING: &str = "<ListBucketResult><IsTruncated>false</IsTruncated>\
-    <Contents><Key>logs_1.binpb.gz</Key></Contents></ListBucketResult>";
+    <Contents><Key>year=2026/month=01/day=01/hour=01/minute=00/logs_1.binpb.gz</Key>\
+    </Contents></ListBucketResult>";
 
 /// Serves `body` at `SERVER` until the gateway's log or metrics contain `outcome`.
 async fn assert_pull_bounded(pipeline: &str, body: Vec<u8>, outcome: &str) {
