@@ -70,6 +70,10 @@ class FaultyTier(Tier):
         shutil.rmtree(node.log.with_suffix(""))
         self.wait_for_new_samples()
 
+    def exempt_last_scrapes(self) -> None:
+        """A scrape that is not yet in the WAL when its node fails is lost, because no client retries it."""
+        self.interrupted |= {("scraped", target, count - 1) for target, count in enumerate(self.targets.scrapes)}
+
     def kill_source(self, source: Server) -> None:
         command = self.begin_handoff(source)
         source.kill()
@@ -81,6 +85,7 @@ class FaultyTier(Tier):
         command = self.begin_handoff(source)
         for peer in peers:
             peer.kill()
+        self.exempt_last_scrapes()
         print("killed both peers", flush=True)
         for peer in peers:
             peer.start()
@@ -90,6 +95,7 @@ class FaultyTier(Tier):
     def hang_peer(self, source: Server, peer: Server) -> None:
         command = self.begin_handoff(source)
         peer.process.send_signal(signal.SIGSTOP)
+        self.exempt_last_scrapes()
         print("paused a peer", flush=True)
         command.wait(TIMEOUT)
         require("the peer is removed from the ring", lambda: source.metric("corten_cluster_ring_members") == 1)

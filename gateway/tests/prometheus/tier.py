@@ -224,7 +224,7 @@ def stored_values(prometheus, name):
     return values
 
 
-def missing_samples(prometheus, expected):
+def missing_samples(prometheus, expected, interrupted):
     """Counts the missing samples of each metric, given how many values each of its series must have."""
     up, missing = stored_values(prometheus, "up"), {}
     for name, counts in expected.items():
@@ -232,7 +232,8 @@ def missing_samples(prometheus, expected):
         for instance, count in enumerate(counts):
             # On a busy host, a scrape can time out although the target has responded.
             failed_scrapes = up[instance].count(0) if name == "scraped" else 0
-            missing[name] += max(0, len(set(range(count)) - set(stored[instance])) - failed_scrapes)
+            required = {value for value in range(count) if (name, instance, value) not in interrupted}
+            missing[name] += max(0, len(required - set(stored[instance])) - failed_scrapes)
     return missing
 
 
@@ -255,6 +256,8 @@ class Tier:
         self.prometheus = Server(command, port, directory / "prometheus.log")
         self.targets = Targets()
         self.clients = {"written": Client(writes, remote_write_request), "exported": Client(otlps, otlp_request)}
+        # The (metric, instance, value) of samples that may have been in flight during a fault.
+        self.interrupted = set()
         self.nodes = []
         for n, admin in enumerate(admins):
             command = [
@@ -322,11 +325,11 @@ class Tier:
                 for client in clients:
                     client.result()
         expected = self.expected()
-        wait_until(lambda: not any(missing_samples(self.prometheus, expected).values()))
-        missing = missing_samples(self.prometheus, expected)
+        wait_until(lambda: not any(missing_samples(self.prometheus, expected, self.interrupted).values()))
+        missing = missing_samples(self.prometheus, expected, set())
         for name, counts in expected.items():
             print(f"{name}: {sum(counts) - missing[name]} of {sum(counts)} samples are stored")
-        if any(missing.values()):
+        if any(missing_samples(self.prometheus, expected, self.interrupted).values()):
             raise SystemExit("samples are missing")
 
 
