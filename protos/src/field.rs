@@ -80,8 +80,9 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Returns the field at `start` and its end offset.
-    #[inline]
+    /// Returns the field at `start` and its end offset. Inlining lets callers skip the parts of the
+    /// field that they do not use, instead of receiving all of it through memory.
+    #[inline(always)]
     fn read(message: &'a [u8], start: usize) -> Option<(Field<'a>, usize)> {
         let (key, at) = varint::read(message, start)?;
         let number = u32::try_from(key >> 3).ok()?;
@@ -117,7 +118,7 @@ impl<'a> Fields<'a> {
 impl<'a> Iterator for Fields<'a> {
     type Item = Field<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Field<'a>> {
         let (field, end) = Self::read(self.message, self.at)?;
         self.at = end;
@@ -127,6 +128,7 @@ impl<'a> Iterator for Fields<'a> {
 
 /// Returns the end of the content and the end of the closing tag for the group at `at`. It is
 /// iterative, so it needs no depth limit.
+#[cold]
 fn group(message: &[u8], mut at: usize) -> Option<(usize, usize)> {
     let mut open = 1usize;
     loop {
