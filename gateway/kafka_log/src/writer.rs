@@ -50,6 +50,10 @@ struct DestinationRecords {
 }
 
 impl SharedLog for KafkaLog {
+    fn replicates(&self, queue: &str) -> bool {
+        QueueKey::parse(queue).is_some_and(|(owner, _)| family_of(owner).is_some())
+    }
+
     fn store<'a>(&'a self, staged: &'a mut StagedWrites) -> BoxFuture<'a, Result<(), Refusal>> {
         Box::pin(async move {
             if self.is_removed() {

@@ -20,6 +20,9 @@ pub trait SharedLog: Send + Sync {
     /// # Errors
     /// If the client must retry. Some of the records may be stored.
     fn store<'a>(&'a self, staged: &'a mut StagedWrites) -> BoxFuture<'a, Result<(), Refusal>>;
+
+    /// Whether the data of this WAL queue passes through the log.
+    fn replicates(&self, queue: &str) -> bool;
 }
 
 /// Holds the shared log of the process, if one is configured.

@@ -46,6 +46,9 @@ impl RecordOrder {
     pub(crate) fn of(consumer: &QueueConsumer) -> Option<Self> {
         let (services, queue) = (consumer.ctx.services(), &consumer.queue);
         let cluster = services.cluster().queue_order(queue.name());
+        // A shared log orders its data itself, and keeps the backlog that a departed node reported.
+        let log = services.shared_log().get();
+        let cluster = cluster.filter(|_| log.is_none_or(|log| !log.replicates(queue.name())));
         if cluster.is_none() && !consumer.context.payload_format.is_ordered() {
             return None;
         }
