@@ -82,9 +82,13 @@ async fn bytes_waiting_for_the_writer_are_bounded() {
     options.waiting_bytes_max = 1_000_000;
     let log = Wal::open(options).unwrap();
     let a = queue(&log, "a");
-    let commits: Vec<_> = (0..100)
-        .map(|n| log.commit(vec![append(&[&a], n, 400_000)]))
-        .collect();
+    let commits: Vec<_> = {
+        // The writer cannot finish a commit while the index is locked.
+        let _index = a.shared.index();
+        (0..100)
+            .map(|n| log.commit(vec![append(&[&a], n, 400_000)]))
+            .collect()
+    };
     let (mut done, mut refused) = (0, 0);
     for commit in commits {
         match commit.await {
@@ -95,7 +99,7 @@ async fn bytes_waiting_for_the_writer_are_bounded() {
             }
         }
     }
-    assert!(done >= 2 && refused > 0, "{done} done, {refused} refused");
+    assert_eq!((done, refused), (2, 98));
     let large = log.commit(vec![append(&[&a], 100, 2_000_000)]);
     assert_eq!(large.await, Ok(()), "a single commit may exceed the limit");
     assert_eq!(a.stats().unwrap().records, done + 1);
