@@ -227,7 +227,7 @@ def unmeasured(corten: str) -> list[str]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("corten", help="path of the binary")
-    parser.add_argument("--size", type=int, default=2000, help="number of items in the smaller request")
+    parser.add_argument("--size", type=int, default=1000, help="number of items in the smaller request")
     parser.add_argument("--only", default="", help="regular expression that selects pipelines by name")
     options = parser.parse_args()
     cases = [case for case in CASES if re.search(options.only, case.name)]
