@@ -574,6 +574,11 @@ impl ScrapeCollector {
         self.writer.take()
     }
 
+    /// Size of the output so far, in bytes.
+    pub(super) fn written_bytes(&self) -> usize {
+        self.writer.len()
+    }
+
     /// The memory of the cached series and the output so far.
     pub(super) fn memory_size(&self) -> usize {
         self.cache.memory_size() + self.writer.len()

@@ -26,6 +26,10 @@ const INFLATE_BYTES: usize = 4096;
 /// Chunk size for parsing an in-process exporter's output, because the parser copies its input.
 const PIECE_BYTES: usize = 64 << 10;
 
+/// Hard limit on the output of one scrape. Without it, an endless response would use memory until
+/// the timeout.
+const WRITTEN_BYTES_MAX: usize = 512 << 20;
+
 /// The number of entries between two checks of the scrape's memory.
 const ENTRIES_PER_CHECK: usize = 64;
 
@@ -166,6 +170,16 @@ impl ResponseReader {
                 format!("response is larger than body_size_limit = {limit}"),
             ));
         }
+        if collector.written_bytes() > WRITTEN_BYTES_MAX {
+            return Err(ScrapeError::over(
+                ExceededLimit::Body,
+                format!(
+                    "scraped series exceed {WRITTEN_BYTES_MAX} bytes: set sample_limit or \
+                     body_size_limit"
+                ),
+            ));
+        }
+        self.memory.add_response_bytes(plain.len());
         self.parser.feed(plain);
         self.drain(collector)
     }

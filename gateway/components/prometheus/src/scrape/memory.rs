@@ -7,11 +7,16 @@ use super::limits::{ExceededLimit, ScrapeError};
 /// Growth up to this size is not charged, so that a busy receiver cannot fail ordinary scrapes.
 pub(super) const FREE_GROWTH_BYTES: usize = 4 << 20;
 
+/// Memory up to this multiple of the response's size is not charged. A target with millions of
+/// ordinary series must work with the default budget; `body_size_limit` bounds it.
+const FREE_EXPANSION: usize = 32;
+
 /// Charges the memory that a scrape needs beyond the target's last successful one.
 pub(super) struct ScrapeMemory {
     reservation: MemoryReservation,
     free_bytes: u64,
     bytes_max: u64,
+    response_bytes: usize,
 }
 
 impl ScrapeMemory {
@@ -20,12 +25,18 @@ impl ScrapeMemory {
             reservation: budget.empty_reservation(None),
             free_bytes: peak_bytes(last_bytes + FREE_GROWTH_BYTES),
             bytes_max: budget.limit().max(FREE_GROWTH_BYTES as u64),
+            response_bytes: 0,
         }
+    }
+
+    /// Counts uncompressed bytes of the response.
+    pub(super) fn add_response_bytes(&mut self, bytes: usize) {
+        self.response_bytes += bytes;
     }
 
     /// Raises the reservation for a scrape that now uses `bytes`.
     pub(super) fn cover(&mut self, bytes: usize) -> Result<(), ScrapeError> {
-        let bytes = peak_bytes(bytes);
+        let bytes = peak_bytes(bytes.saturating_sub(self.response_bytes * FREE_EXPANSION));
         let missing = bytes.saturating_sub(self.free_bytes + self.reservation.bytes());
         if bytes <= self.bytes_max && (missing == 0 || self.reservation.grow(missing).is_ok()) {
             return Ok(());
@@ -43,4 +54,18 @@ impl ScrapeMemory {
 /// Adds the copy that a buffer needs while it grows.
 fn peak_bytes(bytes: usize) -> u64 {
     (bytes + bytes / 3) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_response_that_expands_is_limited_by_the_budget() {
+        for (response_bytes, is_accepted) in [(100 << 20, true), (1 << 20, false)] {
+            let mut memory = ScrapeMemory::new(&MemoryBudget::new(256 << 20), 0);
+            memory.add_response_bytes(response_bytes);
+            assert_eq!(memory.cover(500 << 20).is_ok(), is_accepted);
+        }
+    }
 }
