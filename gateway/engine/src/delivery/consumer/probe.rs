@@ -69,18 +69,23 @@ pub(super) struct BackendProber {
     last: Option<Instant>,
     /// Whether the last probe found the backend unreachable.
     was_unreachable: bool,
-    /// The record and item number of the failed probes.
-    tried: HashSet<(wal::Position, u64)>,
+    /// The failed probes.
+    tried: HashSet<ItemId>,
+    /// The failed probes after which another probe succeeded while requests kept failing. They are
+    /// probably poison, so the items behind them can serve as probes without a delay.
+    suspects: HashSet<ItemId>,
 }
+
+/// The first record of a request, and the number of an item in that request.
+type ItemId = (wal::Position, u64);
 
 /// An item that can serve as a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ProbeCandidate {
     /// The index of its request among those scanned.
     request: usize,
-    /// The first record of that request, and the item's number in it.
-    id: (wal::Position, u64),
-    /// The number of older pending items of its series or stream.
+    id: ItemId,
+    /// The number of older pending items of its series or stream, without the suspects.
     overtakes: u64,
     accepted_at: SystemTime,
 }
@@ -99,8 +104,14 @@ impl BackendProber {
     pub(super) fn restart(&mut self, has_poison: bool) {
         let previous = std::mem::take(self);
         if has_poison {
+            self.suspects.clone_from(&previous.tried);
             self.tried = previous.tried;
         }
+    }
+
+    fn forget_failed_probes(&mut self) {
+        self.tried.clear();
+        self.suspects.clear();
     }
 
     pub(super) fn is_due(&self, state: &RetryState) -> bool {
@@ -146,7 +157,7 @@ impl BackendProber {
         }
         if safe.is_empty() && (overtaking.is_empty() || self.sent % 16 == 15) {
             // An item that failed during an outage may succeed now.
-            self.tried.clear();
+            self.forget_failed_probes();
         }
         pick(&safe, self.sent - self.overtook.min(self.sent))
     }
@@ -164,7 +175,12 @@ fn pick(candidates: &[ProbeCandidate], round: u32) -> Option<ProbeCandidate> {
 }
 
 /// Lists the items that can serve as probes, and gives each request an item order.
-fn candidates(format: PayloadFormat, scanned: &mut Scanned, accepted: u64) -> Vec<ProbeCandidate> {
+fn candidates(
+    format: PayloadFormat,
+    scanned: &mut Scanned,
+    accepted: u64,
+    suspects: &HashSet<ItemId>,
+) -> Vec<ProbeCandidate> {
     let is_order_free =
         format.passing() == OvertakePolicy::Always || format == PayloadFormat::Profile;
     let (mut candidates, mut seen) = (Vec::new(), HashMap::<u64, u64>::new());
@@ -180,12 +196,14 @@ fn candidates(format: PayloadFormat, scanned: &mut Scanned, accepted: u64) -> Ve
                 let count = seen
                     .entry(format.order_key(order.origin_of(item)))
                     .or_default();
-                let older = *count;
-                *count += 1;
+                let (id, older) = ((request.first_position(), item), *count);
+                if !(is_usable && suspects.contains(&id)) {
+                    *count += 1;
+                }
                 if is_usable {
                     candidates.push(ProbeCandidate {
                         request: index,
-                        id: (request.first_position(), item),
+                        id,
                         overtakes: if is_order_free { 0 } else { older },
                         accepted_at: request.first().accepted_at,
                     });
@@ -212,9 +230,12 @@ impl QueueConsumer {
         let bytes = SCAN_BYTES_MIN << (prober.sent % SCAN_DOUBLINGS);
         let mut scanned = self.scan(state, bytes).await?;
         let bytes = scanned.iter().map(|(request, _)| request.plain_bytes());
-        let accepted = sender.health.accepted();
+        let (accepted, suspects) = (sender.health.accepted(), prober.suspects.clone());
         let listed = offload(bytes.sum::<u64>() as usize, move || {
-            (candidates(format, &mut scanned, accepted), scanned)
+            (
+                candidates(format, &mut scanned, accepted, &suspects),
+                scanned,
+            )
         });
         let (all, mut scanned) = listed.await.ok()?;
         let is_stalled = state.failing().1 >= STALL_TIMEOUT;
@@ -242,7 +263,7 @@ impl QueueConsumer {
             prober.sent += 1;
             prober.was_unreachable = verdict.is_unreachable();
             if prober.tried.len() >= TRIED_MAX {
-                prober.tried.clear();
+                prober.forget_failed_probes();
             }
             prober.tried.insert(chosen.id);
             // The only other items may be invalid ones, which no probe can deliver.
@@ -260,7 +281,7 @@ impl QueueConsumer {
             // The rejection is handled when the item is sent with its request.
             return Some(());
         }
-        if chosen.overtakes > 0 {
+        if chosen.overtakes > 0 || !prober.suspects.is_empty() {
             sender.health.record_reordering();
         }
         progress.last = Some(request.last());
