@@ -100,16 +100,14 @@ async fn submit_poison_in_every_series(gateway: &mut SimulatedGateway) {
 fn samples_pass_a_run_of_poison_whatever_the_backoff_jitter() {
     clock::run(async {
         // The jitter depends on the simulated time, so it differs in each round.
-        for round in 0..10 {
+        for _ in 0..10 {
             let on_poison = FailureMode::Status(503);
             let behaviour = BackendBehaviour { on_poison, ..MIMIR };
             let (mut gateway, _) = start(BackendProtocol::RemoteWrite, behaviour, false);
             submit_poison_in_every_series(&mut gateway).await;
-            let started = tokio::time::Instant::now();
             let has_all = gateway
-                .wait(3 * MINUTE / 2, |gateway| gateway.missing(0).is_empty())
+                .wait(MINUTE, |gateway| gateway.missing(0).is_empty())
                 .await;
-            eprintln!("round {round} took {:?}", started.elapsed());
             assert!(has_all, "{:?}", gateway.missing(0));
             gateway.stop().await;
         }
