@@ -53,10 +53,18 @@ def request(moment, base):
     return body
 
 
+ASSIGNED_PORTS = set()
+
+
 def free():
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return one.getsockname()[1]
+    """Returns a different free port on every call. The kernel can repeat a port that is not bound yet."""
+    while True:
+        with socket.socket() as one:
+            one.bind(("127.0.0.1", 0))
+            port = one.getsockname()[1]
+        if port not in ASSIGNED_PORTS:
+            ASSIGNED_PORTS.add(port)
+            return port
 
 
 class Process:
@@ -337,7 +345,11 @@ def check(gateway, remote_end, receiver, admin, remote):
     found = {}
     for _ in range(PATIENCE * 2):
         found = samples(remote, selector, end)
-        if sum(map(len, found.values())) >= SERIES * MOMENTS:
+        # The other series can arrive in a later request.
+        has_histogram = ask(remote, "query", query=f"histogram_count(check_histogram) == {MOMENTS}", time=end)["result"]
+        exemplars = ask(remote, "query_exemplars", query="check_total", start=base / 1000 - 1, end=end)
+        has_exemplars = exemplars and len(exemplars[0]["exemplars"]) >= MOMENTS
+        if sum(map(len, found.values())) >= SERIES * MOMENTS and has_histogram and has_exemplars:
             break
         time.sleep(0.5)
     for instance, wanted in expected.items():

@@ -86,8 +86,8 @@ class Test:
             for transport in ("tcp", "udp", "tls")
             for form in FORMATS
         ]
-        self.ports = dict(zip(self.ways, free(len(self.ways))))
-        self.loki, admin = free(2)
+        self.loki, admin, *ports = free(2 + len(self.ways))
+        self.ports = dict(zip(self.ways, ports))
         self.admin = f"127.0.0.1:{admin}"
         libraries = glob.glob(f"{root}/usr/lib/*-linux-gnu") + glob.glob(f"{root}/lib/*-linux-gnu")
         libraries += glob.glob(f"{root}/*/lib/*-linux-gnu/systemd") + glob.glob(f"{root}/lib/*-linux-gnu/systemd")
@@ -289,7 +289,9 @@ log {{ source(local); filter {{ facility({facility}) }}; destination({name}); }}
         until("what the senders kept is in Loki", lambda: Loki.count() >= MESSAGES * reliable)
         for start in range(0, MESSAGES, 50):
             self.send(messages[start : start + 50], "local1")
-            time.sleep(0.02)
+            # Several unread bursts would overflow the UDP receive buffer.
+            sent = MESSAGES * reliable + (start + 50) * sum(way[1] == "udp" for way in self.ways)
+            until("the UDP messages are in Loki", lambda sent=sent: Loki.count() >= sent)
         total = MESSAGES * (len(self.ways) + 1)
         until("all is in Loki", lambda: Loki.count() >= total)
 

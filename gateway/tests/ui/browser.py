@@ -1,6 +1,7 @@
 """Controls headless Chromium through the DevTools protocol over a pipe. Requires only the standard library."""
 
 import base64
+import contextlib
 import json
 import os
 import select
@@ -21,6 +22,10 @@ FLAGS = [
     "--no-first-run",
     "--remote-debugging-pipe",
 ]
+
+
+class ProtocolError(SystemExit):
+    """The browser returned an error for a DevTools command."""
 
 
 class Browser:
@@ -56,7 +61,7 @@ class Browser:
                 raise SystemExit(f"the browser does not answer {method}")
             if answer.get("id") == self.number:
                 if "error" in answer:
-                    raise SystemExit(f"{method}: {answer['error']}")
+                    raise ProtocolError(f"{method}: {answer['error']}")
                 return answer["result"]
             self.events.append(answer)
 
@@ -137,12 +142,20 @@ class Page:
             raise SystemExit(f"{script}: {result['exceptionDetails']}")
         return result["result"].get("value")
 
-    def until(self, script):
-        deadline = time.monotonic() + PATIENCE
-        while not self.run(script):
-            if time.monotonic() > deadline:
-                raise SystemExit(f"never true: {script}\n{self.run('document.body.innerText')[:2000]}")
+    def poll(self, script, seconds):
+        """Returns whether an expression becomes true in a fully loaded page within `seconds`."""
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            # A form submission can destroy the execution context during the call.
+            with contextlib.suppress(ProtocolError):
+                if self.run(f"document.readyState === 'complete' && ({script})"):
+                    return True
             time.sleep(0.1)
+        return False
+
+    def until(self, script):
+        if not self.poll(script, PATIENCE):
+            raise SystemExit(f"never true: {script}\n{self.run('document.body.innerText')[:2000]}")
 
     def picture(self, path):
         data = self.call("Page.captureScreenshot", format="png")["data"]

@@ -196,13 +196,22 @@ def type_into(page, selector, text):
              "box.dispatchEvent(new Event('input', { bubbles: true })); })()")
 
 
+def stream(page, url, send_data, condition):
+    """Opens a live view and sends data. The view misses data sent before it subscribes, so that is sent again."""
+    for delay in (0.5, 5):
+        page.open(url)
+        time.sleep(delay)
+        send_data()
+        if page.poll(condition, 10):
+            return
+    page.until(condition)
+
+
 def watch(page, origin, otlp, profiles, see):
     """Tests the live view and its filters with traces, logs, samples and profiles."""
     shown = "[...document.querySelectorAll('#batches > li')].filter((batch) => !batch.hidden)"
-    page.open(origin + "/live/otelcol.receiver.otlp.apps")
-    time.sleep(0.5)
-    send(otlp)
-    page.until(f"{shown}.length === 2 && document.querySelectorAll('svg.span').length === 4")
+    has_batches = f"{shown}.length === 2 && document.querySelectorAll('svg.span').length === 4"
+    stream(page, origin + "/live/otelcol.receiver.otlp.apps", lambda: send(otlp), has_batches)
     page.run("document.querySelector('#batches').textContent.includes('alert(')") or sys.exit("a line is not there")
     page.run("document.querySelector('#batches details').open = true")
     see("live-data")
@@ -215,10 +224,8 @@ def watch(page, origin, otlp, profiles, see):
     # On a busy host, samples would arrive faster than the audit can check them.
     page.run("document.querySelector('[name=pause]').click()")
     see("live-samples")
-    page.open(origin + "/live/pyroscope.write.pyroscope")
-    time.sleep(0.5)
-    profile(profiles)
-    page.until("document.querySelectorAll('.flame rect').length === 3")
+    has_profile = "document.querySelectorAll('.flame rect').length === 3"
+    stream(page, origin + "/live/pyroscope.write.pyroscope", lambda: profile(profiles), has_profile)
     see("live-profile")
 
 

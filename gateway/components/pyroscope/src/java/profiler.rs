@@ -148,6 +148,10 @@ mod tests {
 
     use super::*;
 
+    /// A child process of one test can inherit the descriptor through which another test writes its
+    /// script. Executing that script then fails with `ETXTBSY`.
+    static SCRIPT_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
     /// A fake `asprof` that logs its arguments and writes the requested file.
     const STAND_IN: &str = r#"#!/bin/sh
 here=$(dirname "$0")
@@ -173,6 +177,7 @@ exit 0
 
     #[tokio::test]
     async fn recording_is_read_and_removed() {
+        let _guard = SCRIPT_LOCK.lock().await;
         let folder = tempfile::tempdir().unwrap();
         let profiler = stand_in(folder.path());
         let own = std::process::id();
@@ -195,6 +200,7 @@ exit 0
 
     #[tokio::test]
     async fn reports_missing_profiler_and_failures() {
+        let _guard = SCRIPT_LOCK.lock().await;
         let folder = tempfile::tempdir().unwrap();
         let missing = AsyncProfiler::find(folder.path().to_str().unwrap())
             .unwrap_err()

@@ -268,9 +268,10 @@ async fn fetches_and_sends_oauth2_token() {
 #[tokio::test]
 async fn silent_server_times_out() {
     let port = serve(site).await;
-    let settings = "{ prober: http, timeout: 50ms }";
+    // The timeout must also cover connecting, or the error names an earlier phase.
+    let settings = "{ prober: http, timeout: 2s }";
     let found = probe(settings, &format!("127.0.0.1:{port}/silent")).await;
-    found.fails_with("timed out after 50ms while waiting for the response");
+    found.fails_with("timed out after 2s while waiting for the response");
     found.has(&[("probe_http_status_code", 0.0)]);
 }
 

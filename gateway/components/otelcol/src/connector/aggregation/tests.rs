@@ -257,6 +257,8 @@ async fn refused_metrics_are_retried() {
     fixture.until_due().await;
     instance.count("", &[]).await;
     fixture.output.is_full.store(false, Ordering::Relaxed);
+    // A second tick may have been refused too. Its notification must not count as the retry.
+    let _ = fixture.output.came.notified().now_or_never();
     fixture.until_due().await;
     instance.stop().await;
     assert_eq!(fixture.output.taken(), ["||requests=1", "||requests=1"]);
