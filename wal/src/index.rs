@@ -15,6 +15,7 @@
 
 pub(crate) mod counters;
 pub(crate) mod counts;
+pub(crate) mod cursors;
 pub(crate) mod dedup;
 pub(crate) mod dispatch;
 pub(crate) mod ledger;
@@ -174,7 +175,7 @@ impl WalIndex {
     /// A queue's pending data.
     pub(crate) fn pending(&self, queue: &QueueState) -> Counts {
         let mut pending = Counts::default();
-        for (id, place) in &queue.below {
+        for (id, place) in queue.below.iter() {
             if let Some(stream) = self.streams.get(id) {
                 pending += stream.head.total - place.below;
             }
@@ -370,7 +371,7 @@ impl WalIndex {
     /// corruption leaves the stream's metadata older than the queue's.
     fn level(&mut self) {
         for queue in self.queues.values_mut() {
-            for (id, place) in &mut queue.below {
+            for (id, place) in queue.below.iter_mut() {
                 let Some(stream) = self.streams.get(id) else {
                     continue;
                 };
@@ -445,7 +446,7 @@ impl WalIndex {
         for queue in self.queues.values_mut() {
             queue
                 .below
-                .retain(|stream, _| self.streams.contains_key(stream));
+                .retain(|stream| self.streams.contains_key(stream));
         }
         self.discarded.extend(loaded.discarded);
         // The disk may have lost the definition of a stream that is still in use.

@@ -151,7 +151,7 @@ impl WalIndex {
             return;
         };
         let mut ends: Vec<(u64, u32, Counts)> = Vec::new();
-        for (stream, place) in &queue.below {
+        for (stream, place) in queue.below.iter() {
             let Some(head) = self.streams.get(stream).map(|stream| stream.head) else {
                 continue;
             };

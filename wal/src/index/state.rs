@@ -1,6 +1,5 @@
 //! The in-memory state of one queue: its position, ledger, window and tail.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::Notify;
@@ -8,20 +7,12 @@ use tokio::sync::Notify;
 use crate::format::metadata::QueueProgress;
 use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
+use crate::index::cursors::{StreamCursor, StreamCursors};
 use crate::index::ledger::{Outcome, QueueLedger};
 use crate::index::pool::Pool;
 use crate::index::tail::TailCache;
 use crate::index::window::{AckWindow, AckedRange, CORRUPT_REASON, SequenceStatus, WindowSlot};
 use crate::options::QueueLimits;
-
-/// A queue's position in one stream.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StreamCursor {
-    /// The totals below the cursor.
-    pub(crate) below: Counts,
-    /// The totals of the dispatched records.
-    pub(crate) read: Counts,
-}
 
 #[derive(Debug)]
 pub(crate) struct QueueState {
@@ -41,9 +32,8 @@ pub(crate) struct QueueState {
     pub(crate) reader: bool,
     /// Notified when there are new records.
     pub(crate) wake: Arc<Notify>,
-    /// Its position in each of its streams. Boxed, because a map allocates space for eleven values
-    /// and most queues have one.
-    pub(crate) below: BTreeMap<u32, Box<StreamCursor>>,
+    /// Its position in each of its streams.
+    pub(crate) below: StreamCursors,
     /// All of its records below this were dispatched.
     pub(crate) next: u64,
     /// All records below this were dispatched before the last restart.
@@ -82,7 +72,7 @@ impl QueueState {
             opened: false,
             reader: false,
             wake: Arc::default(),
-            below: BTreeMap::new(),
+            below: StreamCursors::default(),
             next: sequence,
             handed_before: 0,
             handed: 0,
@@ -109,7 +99,7 @@ impl QueueState {
         self.kept = progress.ledger;
         for (stream, below) in progress.below {
             if let Some(place) = self.below.get_mut(&stream) {
-                **place = StreamCursor { below, read: below };
+                *place = StreamCursor { below, read: below };
             }
         }
         self.tail.turn_off();
@@ -122,7 +112,7 @@ impl QueueState {
     }
 
     pub(crate) fn join(&mut self, stream: u32) {
-        self.below.entry(stream).or_default();
+        self.below.get_or_insert(stream);
     }
 
     /// All records below this are acknowledged.
@@ -144,7 +134,7 @@ impl QueueState {
     pub(crate) fn rewind(&mut self) -> usize {
         self.unread_ms = self.window.oldest_ms().or(self.unread_ms);
         self.next = self.cursor();
-        for place in self.below.values_mut() {
+        for (_, place) in self.below.iter_mut() {
             place.read = place.below;
         }
         self.tail.turn_off()
@@ -162,7 +152,7 @@ impl QueueState {
 
     /// Advances past a record, and returns what is missing from its stream before it.
     pub(crate) fn read(&mut self, stored: &StoredRecord, known: SequenceStatus) -> Counts {
-        let place = self.below.entry(stored.place.stream).or_default();
+        let place = self.below.get_or_insert(stored.place.stream);
         let slot = WindowSlot::new(stored, place.read);
         place.read = stored.total;
         self.next = stored.place.sequence + 1;
@@ -177,7 +167,7 @@ impl QueueState {
 
     /// Drops the unreadable end of a stream, and returns what was lost, if anything.
     pub(crate) fn lose(&mut self, stream: u32, sequence: u64, total: Counts) -> Option<Counts> {
-        let place = self.below.entry(stream).or_default();
+        let place = self.below.get_or_insert(stream);
         if place.read == total {
             return None;
         }
@@ -213,7 +203,7 @@ impl QueueState {
         let mut bytes = 0;
         while let Some((slot, settled)) = self.window.pass() {
             self.kept.count(&settled);
-            let place = self.below.entry(slot.stream).or_default();
+            let place = self.below.get_or_insert(slot.stream);
             place.below = slot.total;
             if self.next <= slot.sequence {
                 self.next = slot.sequence + 1;
