@@ -8,16 +8,22 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Marks a counter whose on-disk value is unknown.
 const UNKNOWN: u64 = u64::MAX;
+
+/// The number of consecutive counters that share a dirty flag. Every group looks for changed
+/// counters, and there are several for each tenant.
+const BLOCK: usize = 16;
 
 /// The shared value of a counter.
 #[derive(Debug)]
 pub(crate) struct CounterCell {
     pub(crate) name: Box<str>,
     count: AtomicU64,
+    /// The dirty flag of its block.
+    dirty: Arc<AtomicBool>,
 }
 
 /// All counters, each with the number that is its metadata key.
@@ -25,6 +31,8 @@ pub(crate) struct CounterCell {
 pub(crate) struct PersistentCounters {
     cells: Vec<(u32, Arc<CounterCell>, u64)>,
     by_name: BTreeMap<Box<str>, usize>,
+    /// For each block of `cells`, whether a counter in it may differ from its on-disk value.
+    dirty: Vec<Arc<AtomicBool>>,
 }
 
 impl CounterCell {
@@ -34,11 +42,18 @@ impl CounterCell {
 
     pub(crate) fn add(&self, count: u64) {
         self.count.fetch_add(count, Ordering::Relaxed);
+        self.mark_dirty();
     }
 
     /// Reverts the increment of a group that was not written.
     pub(crate) fn take_back(&self, count: u64) {
         self.count.fetch_sub(count, Ordering::Relaxed);
+        self.mark_dirty();
+    }
+
+    /// A swap, unlike a store, also publishes the changes of threads that set the flag earlier.
+    fn mark_dirty(&self) {
+        self.dirty.swap(true, Ordering::AcqRel);
     }
 }
 
@@ -67,7 +82,12 @@ impl PersistentCounters {
     /// The number, name and value of each counter that changed since the last call.
     pub(crate) fn changed(&mut self) -> Vec<(u32, &str, u64)> {
         let mut changed = Vec::new();
-        for (number, cell, written) in &mut self.cells {
+        // The flag is cleared first, so a concurrent change is either read now or sets it again.
+        let blocks = self.cells.chunks_mut(BLOCK).zip(&self.dirty);
+        let blocks = blocks.filter(|(_, dirty)| {
+            dirty.load(Ordering::Relaxed) && dirty.swap(false, Ordering::AcqRel)
+        });
+        for (number, cell, written) in blocks.flat_map(|(block, _)| block) {
             let count = cell.get();
             if count != *written {
                 *written = count;
@@ -79,8 +99,9 @@ impl PersistentCounters {
 
     /// Marks all on-disk values as unknown, so that they are written again.
     pub(crate) fn forget_written(&mut self) {
-        for (_, _, written) in &mut self.cells {
+        for (_, cell, written) in &mut self.cells {
             *written = UNKNOWN;
+            cell.mark_dirty();
         }
     }
 
@@ -88,12 +109,36 @@ impl PersistentCounters {
         if let Some(at) = self.by_name.get(name) {
             return self.cells[*at].1.clone();
         }
+        let block = self.cells.len() / BLOCK;
+        self.dirty.resize_with(block + 1, Arc::default);
         let cell = Arc::new(CounterCell {
             name: name.into(),
             count: AtomicU64::new(count),
+            dirty: self.dirty[block].clone(),
         });
         self.by_name.insert(name.into(), self.cells.len());
         self.cells.push((number, cell.clone(), count));
         cell
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_change_is_reported_once_in_every_block() {
+        let mut counters = PersistentCounters::default();
+        let names = (0..=2 * BLOCK).map(|number| number.to_string());
+        let cells: Vec<_> = names.map(|name| counters.open(&name)).collect();
+        for (number, cell) in (0..).zip(&cells) {
+            assert!(counters.changed().is_empty());
+            cell.add(5);
+            assert_eq!(counters.changed(), [(number, &*cell.name, 5)]);
+            cell.take_back(2);
+            assert_eq!(counters.changed(), [(number, &*cell.name, 3)]);
+        }
+        counters.forget_written();
+        assert_eq!(counters.changed().len(), cells.len());
     }
 }
