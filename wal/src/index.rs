@@ -69,6 +69,8 @@ pub(crate) struct WalIndex {
     pub(crate) visible: u64,
     /// Queues whose progress has not been written yet.
     pub(crate) dirty: BTreeSet<u32>,
+    /// Whether any queue has had an age limit since the WAL was opened.
+    pub(crate) has_age_limits: bool,
     pub(crate) tallies: PersistentCounters,
     /// The memory used by all tails.
     pub(crate) tails_bytes: usize,
@@ -103,6 +105,7 @@ impl WalIndex {
         self.clock.queue += 1;
         let mut state = QueueState::new(name, self.visible);
         state.limits = limits;
+        self.has_age_limits |= limits.age.is_some();
         self.add_queue(id, state);
         id
     }

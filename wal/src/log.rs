@@ -175,6 +175,7 @@ impl Wal {
             }
         };
         let mut index = shared.index();
+        index.has_age_limits |= limits.age.is_some();
         let Some(queue) = index.queues.get_mut(&id) else {
             return Err(no_queue(name));
         };

@@ -149,6 +149,9 @@ fn copy_notes(shared: &SharedState, spare: &mut MetadataBackup) {
 fn expire(shared: &SharedState) {
     let now_ms = to_millis(SystemTime::now());
     let index = shared.index();
+    if !index.has_age_limits {
+        return;
+    }
     let mut old = Vec::new();
     for (id, queue) in &index.queues {
         let Some(age) = queue.limits.age else {

@@ -226,6 +226,7 @@ impl Queue {
             .get_mut(&self.id)
             .ok_or_else(|| self.gone())?
             .limits = limits;
+        index.has_age_limits |= limits.age.is_some();
         Ok(())
     }
 

@@ -142,7 +142,10 @@ pub(crate) fn of_queue(index: &WalIndex, queue: &QueueState) -> QueueStats {
         records: pending.records,
         items: pending.items,
         bytes: pending.bytes,
-        oldest: index.oldest_ms(queue).map(from_millis),
+        oldest: match pending.records {
+            0 => None,
+            _ => index.oldest_ms(queue).map(from_millis),
+        },
         accepted: queue.kept.accepted.saturating_sub(requeued),
         delivered: queue.live.delivered,
         dropped: dropped
