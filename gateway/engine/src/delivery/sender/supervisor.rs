@@ -7,7 +7,7 @@ use std::{
     collections::HashMap,
     panic::AssertUnwindSafe,
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -17,7 +17,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 use super::{Owned, QUEUES_MAX, QueueSender, RESCAN_INTERVAL, lock};
 use crate::{
@@ -107,10 +107,18 @@ impl ParkedQueue {
 struct RunningConsumers {
     pair: Arc<QueuePair>,
     places: Vec<QueueLocation>,
-    stop: CancellationToken,
-    _stop_on_drop: DropGuard,
+    /// The consumers own the token, so that it is freed while the pair is parked.
+    stop: Weak<CancellationToken>,
     /// Items that the pair had accepted when it was last seen in use, and when that was.
     last_use: (u64, Instant),
+}
+
+impl Drop for RunningConsumers {
+    fn drop(&mut self) {
+        if let Some(stop) = self.stop.upgrade() {
+            stop.cancel();
+        }
+    }
 }
 
 impl<'a> ConsumerSupervisor<'a> {
@@ -179,16 +187,15 @@ impl<'a> ConsumerSupervisor<'a> {
             let Some(pair) = lock(&sender.queues).get(&owned).cloned() else {
                 continue;
             };
-            let running = self.running.entry(owned.clone()).or_insert_with(|| {
-                let stop = self.stop.child_token();
-                RunningConsumers {
+            let running = self
+                .running
+                .entry(owned.clone())
+                .or_insert_with(|| RunningConsumers {
                     pair: pair.clone(),
                     places: Vec::new(),
-                    _stop_on_drop: stop.clone().drop_guard(),
-                    stop,
+                    stop: Weak::new(),
                     last_use: (0, Instant::now()),
-                }
-            });
+                });
             let mut queues = pair.queues();
             queues.retain(|(place, _)| !running.places.contains(place));
             running
@@ -216,11 +223,14 @@ impl<'a> ConsumerSupervisor<'a> {
         let (sender, may_park) = (self.sender, self.may_park(&parked.owned));
         let (pair, place) = (parked.slot.pair.clone(), parked.slot.place);
         // The pair may have been closed, and even opened again, while the queue was parked.
-        let running = self.running.get(&parked.owned);
+        let running = self.running.get_mut(&parked.owned);
         let running = running.filter(|running| Arc::ptr_eq(&running.pair, &pair));
         let Some(running) = running.filter(|_| !parked.queue.is_removed()) else {
             return;
         };
+        let stop = running.stop.upgrade();
+        let stop = stop.unwrap_or_else(|| Arc::new(self.stop.child_token()));
+        running.stop = Arc::downgrade(&stop);
         let key = &parked.owned.1;
         let limit = self.limits.entry(key.clone()).or_insert_with(|| {
             let (services, ceiling) = (sender.ctx.services(), self.settings.consumers);
@@ -235,7 +245,7 @@ impl<'a> ConsumerSupervisor<'a> {
         let (queue, slot) = (parked.queue.clone(), QueueSlot { pair, place });
         let context = sender.context(key, limit, self.permits.for_queue(), &self.bisection);
         let consumer = sender.consumer(context, queue, slot, &self.settings);
-        let supervised = supervise(Arc::new(consumer), running.stop.clone(), may_park);
+        let supervised = supervise(Arc::new(consumer), stop, may_park);
         self.tasks
             .spawn(supervised.map(|is_idle| is_idle.then_some(parked)));
     }
@@ -311,7 +321,11 @@ impl<'a> ConsumerSupervisor<'a> {
         let services = self.sender.ctx.services();
         let mut has_leftovers = false;
         for owned in &idle {
-            let Some(pair) = self.running.remove(owned).map(|running| running.pair) else {
+            let Some(pair) = self
+                .running
+                .remove(owned)
+                .map(|running| running.pair.clone())
+            else {
                 continue;
             };
             for (_, queue) in pair.queues() {
@@ -336,7 +350,11 @@ impl<'a> ConsumerSupervisor<'a> {
 /// Runs a consumer until `stop` is cancelled. It gives up the queue while an operator's command
 /// works on it, and restarts after a panic, which affects only its own tenant. If it `may_park`, it
 /// also ends when it is idle, and returns true.
-async fn supervise(consumer: Arc<QueueConsumer>, stop: CancellationToken, may_park: bool) -> bool {
+async fn supervise(
+    consumer: Arc<QueueConsumer>,
+    stop: Arc<CancellationToken>,
+    may_park: bool,
+) -> bool {
     let (ctx, queue) = (&consumer.ctx, consumer.queue.name());
     let queue_lock = ctx.services().queues().lock_of(queue);
     while let Some(guard) = stop.run_until_cancelled(queue_lock.acquire()).await {
