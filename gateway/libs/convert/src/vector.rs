@@ -65,6 +65,8 @@ struct VectorTopology<'a> {
     sinks: &'a [MapEntry],
     /// The paths of the fields that are used anywhere.
     read: BTreeSet<String>,
+    /// The first path segment of every field that is read or written. Variables are excluded.
+    field_roots: BTreeSet<String>,
     wiring: PipelineWiring,
 }
 
@@ -78,10 +80,12 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
         transforms: part("transforms"),
         sinks: part("sinks"),
         read: BTreeSet::new(),
+        field_roots: BTreeSet::new(),
         wiring: PipelineWiring::default(),
     };
     vector.check(&mut converter);
     vector.collect_used_fields();
+    vector.collect_field_roots();
     vector.check_fields(&mut converter);
     for source in vector.sources {
         sources::convert(&mut vector, &mut converter, source);
@@ -168,6 +172,23 @@ impl<'a> VectorTopology<'a> {
         read.remove("message");
         read.remove("");
         self.read = read;
+    }
+
+    fn collect_field_roots(&mut self) {
+        let mut paths: Vec<String> = Vec::new();
+        for sink in self.sinks {
+            paths.extend(sinks::templates(&sink.value).flat_map(fields));
+        }
+        for transform in self.transforms {
+            match transform.value.get("source") {
+                Some(program) => remap::collect_fields(program, &mut paths),
+                None => {
+                    transforms::reads(&transform.value, &mut |path| paths.push(path.to_owned()));
+                }
+            }
+        }
+        let roots = paths.iter().filter_map(|path| path.split('.').next());
+        self.field_roots = roots.map(str::to_owned).collect();
     }
 
     /// Reports the used fields that Vector provides and the result does not.

@@ -299,16 +299,19 @@ fn vector_approximations() {
         (r#".b = downcase!(.c); .env = "a""#, "skips it"),
         (r#".env = "a"; .b = downcase!(.c)"#, "undoes"),
         (r#".env = "a"; .env = .b"#, "old value"),
+        ("a = parse_json!(.message); .env = .a.env", "same name"),
+        (
+            "a = parse_json!(.message); a = parse_json!(.message)",
+            "same name",
+        ),
         (". |= parse_logfmt!(.message)", "single quotes"),
         (r". |= parse_regex!(.message, r''(?P<env>\w+)'')", "ASCII"),
     ] {
         let remap = format!("type: remap, source: '{program}'");
         check_inexact(Format::Vector, &vector(&remap, TEXT_SINK), cause);
     }
-    let otlp = "sources: {in: {type: opentelemetry}}\n\
-        sinks: {out: {type: opentelemetry, inputs: [in.logs], \
-        protocol: {uri: 'http://a/v1/logs', encoding: {except_fields: [password]}}}}";
-    check_inexact(Format::Vector, otlp, "except_fields");
+    let throttle = "type: throttle, threshold: 1, window_secs: 1, key_field: '{{ a }}'";
+    check_inexact(Format::Vector, &vector(throttle, TEXT_SINK), "not limited");
     let headers = "sources: {in: {type: opentelemetry, http: {headers: [a]}}}";
     check_inexact(Format::Vector, headers, "headers");
     check_inexact(Format::Vector, "timezone: Asia/Tokyo", "timezone");
@@ -321,6 +324,21 @@ fn fluent_bit_approximations() {
     for (input, filter, cause) in [
         (TAIL, "Name grep;Regex log /a/i", "flags"),
         (TAIL, "Name modify;Set env \"a b\"", "quotes"),
+        (
+            &format!("{TAIL};Buffer_Max_Size 1M"),
+            "",
+            "exceeds its buffer",
+        ),
+        (
+            &format!("{TAIL};Buffer_Chunk_Size 1M"),
+            "",
+            "exceeds its buffer",
+        ),
+        (
+            &format!("{TAIL};Multiline_Flush 9"),
+            "",
+            "`multiline_flush` is not",
+        ),
         (&format!("{TAIL};Truncate_Long_Lines On"), "", "split"),
         (pods, "Name kubernetes", "from the beginning"),
         (pods, "Name kubernetes;Labels Off", "`labels` is off"),
@@ -350,7 +368,16 @@ fn unconverted_redactions_do_not_run() {
     };
     let parse = ". |= parse_json!(.message)";
     let parsed = format!("{TAIL};Parser json");
+    let otlp = "sources: {in: {type: opentelemetry}}\n\
+        sinks: {out: {type: opentelemetry, inputs: [in.logs], \
+        protocol: {uri: 'http://a/v1/logs', encoding: {except_fields: [password]}}}}";
     for (format, source) in [
+        (Format::Vector, otlp.to_owned()),
+        (Format::Vector, otlp.replace("except_fields", "only_fields")),
+        (
+            Format::Vector,
+            remap(parse, "except_fields: [password]").replace("loki", "console"),
+        ),
         (Format::Vector, remap(r#".password = "masked""#, "")),
         (Format::Vector, remap("del(.password)", "")),
         (Format::Vector, remap(parse, "except_fields: [password]")),

@@ -145,6 +145,8 @@ fn relabel(
 }
 
 fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+    const LINE_LIMIT: &str = "Fluent Bit stops at or skips a line that exceeds its buffer, but \
+        Corten sends every line and splits those longer than 2 MiB";
     const TEXT: &str = "files are identified by their content and read to the end after rotation";
     const FIELDS: &[FieldMapping] = &[
         elsewhere("path"),
@@ -171,7 +173,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
             "docker_mode_parser",
             "add a `stage.multiline` to the generated configuration",
         ),
-        ignored(
+        inexact(
             "multiline_flush",
             "set `max_wait_time` of `stage.multiline`",
         ),
@@ -181,6 +183,9 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
         ignored("watcher_interval", TEXT),
         ignored("inotify_watcher", TEXT),
         ignored("rotate_wait", TEXT),
+        inexact("buffer_max_size", LINE_LIMIT),
+        // This is the default of `buffer_max_size`.
+        inexact("buffer_chunk_size", LINE_LIMIT),
         inexact("skip_long_lines", "lines longer than 2 MiB are split"),
         unsupported("skip_empty_lines", "drop empty lines with a `stage.drop`"),
         inexact("truncate_long_lines", "lines longer than 2 MiB are split"),
@@ -490,7 +495,7 @@ fn syslog(
             "receive_buffer_size",
             "the largest buffer that the system allows is used",
         ),
-        ignored("raw_message_key", "log lines have no named fields"),
+        inexact("raw_message_key", "log lines have no named fields"),
         unsupported(
             "source_address_key",
             "copy `__syslog_connection_ip_address` to a label with a relabel rule",
@@ -505,6 +510,10 @@ fn syslog(
         ("pri", "__syslog_message_severity"),
     ];
     convert_settings(converter, FIELDS, source.settings);
+    if pipeline.read.contains("pri") {
+        let message = "`pri` becomes the name of the severity rather than the numeric priority";
+        converter.report.inexact(source.settings.line, message);
+    }
     let mut listener = BlockBody::default();
     listener.set("address", address(converter, source.settings, "5140"));
     listener.set("use_incoming_timestamp", "true");
@@ -649,7 +658,7 @@ const SERVER: &[FieldMapping] = &[
         "set the server's `tls` block in the generated configuration",
     ),
     ignored("tag_from_uri", "Corten does not route by tag"),
-    ignored("tag_key", "Corten does not route by tag"),
+    inexact("tag_key", "Corten does not route by tag"),
     elsewhere("tag_prefix"),
     ignored("raw_traces", "traces are forwarded unchanged"),
     inexact(

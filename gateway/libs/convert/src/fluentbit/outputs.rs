@@ -505,7 +505,10 @@ fn remote_write(
     let mut labels = Vec::new();
     for label in added.unwrap_or_default().iter().filter_map(YamlNode::text) {
         let (key, value) = label.split_once(char::is_whitespace).unwrap_or((label, ""));
-        labels.push((name(key), converter.variables.expression(value.trim())));
+        labels.push((
+            label_name(key),
+            converter.variables.expression(value.trim()),
+        ));
     }
     if !labels.is_empty() {
         write.set("external_labels", sorted_object(labels));

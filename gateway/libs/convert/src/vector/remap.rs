@@ -87,6 +87,7 @@ pub(super) fn stages(
         }
     }
     check_deleted_fields(converter, &statements);
+    check_variables(vector, converter, &statements);
     let mut effects = ProgramEffects::default();
     for (line, statement) in statements {
         if matches!(&statement, VrlStatement::Do(VrlExpr::Call(call, _)) if call == "log") {
@@ -140,6 +141,51 @@ fn check_deleted_fields(converter: &mut Converter, statements: &[(usize, VrlStat
                 }
             }),
             _ => {}
+        }
+    }
+}
+
+/// Reports variables whose names are not unique. Stages keep fields and variables in one map.
+fn check_variables(
+    vector: &VectorTopology<'_>,
+    converter: &mut Converter,
+    statements: &[(usize, VrlStatement)],
+) {
+    let mut assigned = BTreeSet::new();
+    for (line, statement) in statements {
+        if let VrlStatement::Set(VrlExpr::Variable(variable), value) = statement
+            && !matches!(value.bare(), VrlExpr::Pattern(_))
+            && (!assigned.insert(variable) || vector.field_roots.contains(variable))
+        {
+            let message = format!(
+                "the variable `{variable}` shares its values with a field or earlier variable of \
+                 the same name in the generated configuration; rename the variable"
+            );
+            converter.report.inexact(*line, message);
+        }
+    }
+}
+
+/// Collects the fields that a program reads, sets or deletes, without its variables.
+pub(super) fn collect_fields(program: &YamlNode, fields: &mut Vec<String>) {
+    let mut pending = Vec::new();
+    for (_, statement) in statements(program) {
+        match statement {
+            VrlStatement::Set(target, value) | VrlStatement::Merge(target, value) => {
+                pending.push(target);
+                pending.push(value);
+            }
+            VrlStatement::Do(value) => pending.push(value),
+            VrlStatement::Other => {}
+        }
+    }
+    while let Some(value) = pending.pop() {
+        match value {
+            VrlExpr::Field(path) => fields.push(path),
+            VrlExpr::Call(_, values) | VrlExpr::List(values) => pending.extend(values),
+            VrlExpr::Not(inner) => pending.push(*inner),
+            VrlExpr::Binary(left, _, right) => pending.extend([*left, *right]),
+            VrlExpr::Literal(_) | VrlExpr::Pattern(_) | VrlExpr::Variable(_) => {}
         }
     }
 }

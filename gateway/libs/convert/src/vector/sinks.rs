@@ -6,8 +6,8 @@ use crate::{
     events::{self, label_name, name},
     report::DiagnosticLevel,
     table::{
-        Converter, FieldMapping, also, custom, duration, elsewhere, ignored, inexact, map,
-        sorted_object, text, unsupported, within,
+        Converter, FieldMapping, also, custom, duration, elsewhere, ignored, map, sorted_object,
+        text, unsupported, within,
     },
     wiring::{DataConsumer, DataModel},
     yaml::{MapEntry, YamlNode},
@@ -74,6 +74,14 @@ const CONSOLES: [(&str, &str); 3] = [
     ("otelcol.exporter.debug", "input"),
 ];
 
+const IN_LINE: &str = "the line keeps all its fields; remove them with `stage.replace`";
+
+/// Omitted fields may be secrets, which must not be printed without the operator's consent.
+const CONSOLE_ENCODING: &[FieldMapping] = &[
+    unsupported("except_fields", IN_LINE),
+    unsupported("only_fields", IN_LINE),
+];
+
 fn console(form: DataModel) -> &'static str {
     match form {
         DataModel::Lines => "loki.echo",
@@ -93,6 +101,9 @@ pub(super) fn convert<'a>(
         "opentelemetry" => otlp(vector, converter, sink),
         "console" => {
             if encodes_fields(sink) {
+                if let Some(encoding) = sink.value.get("encoding") {
+                    converter.part(CONSOLE_ENCODING, encoding);
+                }
                 let message =
                     "lines are printed as they were read, without the other fields of the event";
                 converter.report.inexact(sink.line, message);
@@ -331,10 +342,7 @@ fn encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut BlockBody) 
     const ENCODING: &[FieldMapping] = &[
         elsewhere("codec"),
         elsewhere("except_fields"),
-        unsupported(
-            "only_fields",
-            "the line keeps all its fields; remove them with `stage.replace`",
-        ),
+        unsupported("only_fields", IN_LINE),
         ignored(
             "timestamp_format",
             "the timestamp is sent separately from the line",
@@ -515,8 +523,8 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
     const ALL_FIELDS: &str =
         "all fields are sent; remove them with an `otelcol.processor.transform`";
     const ENCODING: &[FieldMapping] = &[
-        inexact("except_fields", ALL_FIELDS),
-        inexact("only_fields", ALL_FIELDS),
+        unsupported("except_fields", ALL_FIELDS),
+        unsupported("only_fields", ALL_FIELDS),
     ];
     const FIELDS: &[FieldMapping] = &[elsewhere("protocol")];
     convert_settings(converter, FIELDS, &sink.value);

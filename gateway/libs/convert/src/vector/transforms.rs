@@ -396,6 +396,8 @@ fn throttle(vector: &mut VectorTopology<'_>, converter: &mut Converter, transfor
             let key = super::template(transform.value.text_of("key_field"));
             match key.as_slice() {
                 [(true, path)] if path != "message" => {
+                    let message = "`key_field` is not converted exactly: lines without the field are not limited";
+                    converter.report.inexact(transform.line, message);
                     stage.set("by_label_name", quote(&name(path)))
                 }
                 [] | [(false, _)] => {}
