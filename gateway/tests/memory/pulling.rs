@@ -17,7 +17,10 @@ const S3_LISTING: &str = "<ListBucketResult><IsTruncated>false</IsTruncated>\
     <Contents><Key>year=2026/month=01/day=01/hour=01/minute=00/logs_1.binpb.gz</Key>\
     </Contents></ListBucketResult>";
 
-/// Serves `body` at `SERVER` until the gateway's log or metrics contain `outcome`.
+/// Has each target's latest error. The log has only the first, which can be a timeout.
+const SCRAPE_STATUS: &str = "/api/v0/web/components/prometheus.scrape.test";
+
+/// Serves `body` at `SERVER` until the gateway's log, metrics or scrape status contain `outcome`.
 async fn assert_pull_bounded(pipeline: &str, body: Vec<u8>, outcome: &str) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (server, body) = (
@@ -57,6 +60,7 @@ async fn assert_pull_bounded(pipeline: &str, body: Vec<u8>, outcome: &str) {
         !is_bounded()
             || gateway.log().contains(outcome)
             || gateway.get("/metrics").await.unwrap().1.contains(outcome)
+            || matches!(gateway.get(SCRAPE_STATUS).await, Ok((200, page)) if page.contains(outcome))
     })
     .await;
     println!("{outcome}: {} MiB", peak_mib(&gateway));
