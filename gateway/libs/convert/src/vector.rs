@@ -65,8 +65,9 @@ struct VectorTopology<'a> {
     sinks: &'a [MapEntry],
     /// The paths of the fields that are used anywhere.
     read: BTreeSet<String>,
-    /// The first path segment of every field that is read or written. Variables are excluded.
-    field_roots: BTreeSet<String>,
+    /// The first path segment of every field that is read or written, and the variables that are
+    /// assigned more than once in all transforms.
+    shared_names: BTreeSet<String>,
     wiring: PipelineWiring,
 }
 
@@ -80,12 +81,12 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
         transforms: part("transforms"),
         sinks: part("sinks"),
         read: BTreeSet::new(),
-        field_roots: BTreeSet::new(),
+        shared_names: BTreeSet::new(),
         wiring: PipelineWiring::default(),
     };
     vector.check(&mut converter);
     vector.collect_used_fields();
-    vector.collect_field_roots();
+    vector.collect_shared_names();
     vector.check_fields(&mut converter);
     for source in vector.sources {
         sources::convert(&mut vector, &mut converter, source);
@@ -174,7 +175,7 @@ impl<'a> VectorTopology<'a> {
         self.read = read;
     }
 
-    fn collect_field_roots(&mut self) {
+    fn collect_shared_names(&mut self) {
         let mut paths: Vec<String> = Vec::new();
         for sink in self.sinks {
             paths.extend(sinks::templates(&sink.value).flat_map(fields));
@@ -187,8 +188,15 @@ impl<'a> VectorTopology<'a> {
                 }
             }
         }
+        let mut assigned = BTreeSet::new();
+        let programs = self
+            .transforms
+            .iter()
+            .filter_map(|it| it.value.get("source"));
+        let variables = programs.flat_map(remap::assigned_variables);
+        paths.extend(variables.filter(|name| !assigned.insert(name.clone())));
         let roots = paths.iter().filter_map(|path| path.split('.').next());
-        self.field_roots = roots.map(str::to_owned).collect();
+        self.shared_names = roots.map(str::to_owned).collect();
     }
 
     /// Reports the used fields that Vector provides and the result does not.

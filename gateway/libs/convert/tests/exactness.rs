@@ -312,6 +312,11 @@ fn vector_approximations() {
     }
     let throttle = "type: throttle, threshold: 1, window_secs: 1, key_field: '{{ a }}'";
     check_inexact(Format::Vector, &vector(throttle, TEXT_SINK), "not limited");
+    let parse = "type: remap, source: 'a = parse_json!(.message)'";
+    let two_remaps = format!("{parse}}}\n  next: {{inputs: [step], {parse}");
+    check_inexact(Format::Vector, &vector(&two_remaps, TEXT_SINK), "same name");
+    let limited = format!("{TEXT_SINK}, request: {{rate_limit_num: 1}}");
+    check_inexact(Format::Vector, &vector(parse, &limited), "rate_limit_num");
     let headers = "sources: {in: {type: opentelemetry, http: {headers: [a]}}}";
     check_inexact(Format::Vector, headers, "headers");
     check_inexact(Format::Vector, "timezone: Asia/Tokyo", "timezone");

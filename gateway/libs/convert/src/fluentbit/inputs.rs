@@ -358,8 +358,11 @@ fn parsers(
     for name in &names {
         match *name {
             "" => {}
-            // A node uses one of the two formats, and only very old nodes use Docker's.
-            "docker" if names.contains(&"cri") => {}
+            "docker" if names.contains(&"cri") => {
+                let message = "only the CRI format is decoded: remove `docker` from \
+                     `multiline.parser`, or `cri` on nodes that run Docker";
+                converter.report.inexact(line, message);
+            }
             "cri" => stages.block("stage.cri", BlockBody::default()),
             "docker" => stages.block("stage.docker", BlockBody::default()),
             _ => {
@@ -665,7 +668,7 @@ const SERVER: &[FieldMapping] = &[
         "profiles_support",
         "receive profiles with `pyroscope.receive_http`",
     ),
-    ignored(
+    inexact(
         "successful_response_code",
         "responses follow the OTLP specification",
     ),

@@ -151,19 +151,28 @@ fn check_variables(
     converter: &mut Converter,
     statements: &[(usize, VrlStatement)],
 ) {
-    let mut assigned = BTreeSet::new();
     for (line, statement) in statements {
         if let VrlStatement::Set(VrlExpr::Variable(variable), value) = statement
             && !matches!(value.bare(), VrlExpr::Pattern(_))
-            && (!assigned.insert(variable) || vector.field_roots.contains(variable))
+            && vector.shared_names.contains(variable)
         {
             let message = format!(
-                "the variable `{variable}` shares its values with a field or earlier variable of \
+                "the variable `{variable}` shares its values with a field or another variable of \
                  the same name in the generated configuration; rename the variable"
             );
             converter.report.inexact(*line, message);
         }
     }
+}
+
+/// The name of the variable in each of a program's assignments to one.
+pub(super) fn assigned_variables(program: &YamlNode) -> impl Iterator<Item = String> {
+    statements(program)
+        .into_iter()
+        .filter_map(|(_, statement)| match statement {
+            VrlStatement::Set(VrlExpr::Variable(name), _) => Some(name),
+            _ => None,
+        })
 }
 
 /// Collects the fields that a program reads, sets or deletes, without its variables.

@@ -480,9 +480,13 @@ pub(super) fn docker(
         ("exclude_containers", "drop"),
     ] {
         if let Some(names) = source.value.get(setting) {
-            // Vector matches by prefix, and Docker's names start with a slash.
-            let regex = format!("/({}).*", one_of(names));
-            choices.push(choice(NAME, &regex, action));
+            // Vector matches a prefix of the ID or the name. Docker's names start with a slash.
+            let labels = [quote("__meta_docker_container_id"), quote(NAME)];
+            let mut rule = BlockBody::default();
+            rule.set("source_labels", list(&labels));
+            rule.set("regex", quote(&format!("(.*;/)?({}).*", one_of(names))));
+            rule.set("action", quote(action));
+            choices.push(rule);
         }
     }
     if !choices.is_empty() {
