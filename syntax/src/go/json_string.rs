@@ -2,6 +2,17 @@
 
 use std::fmt::Write;
 
+/// In a loop that is not vectorised, the comparisons become branches that are often mispredicted.
+static MAY_NEED_ESCAPE: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0;
+    while byte < table.len() {
+        table[byte] = may_need_escape(byte as u8);
+        byte += 1;
+    }
+    table
+};
+
 /// Appends a JSON string, encoded like Go.
 pub fn push_json_string(out: &mut String, text: &str) {
     out.push('"');
@@ -14,7 +25,7 @@ pub fn push_json_string(out: &mut String, text: &str) {
         for (at, _) in text
             .bytes()
             .enumerate()
-            .filter(|(_, byte)| may_need_escape(*byte))
+            .filter(|(_, byte)| MAY_NEED_ESCAPE[usize::from(*byte)])
         {
             let character = text[at..].chars().next().unwrap_or_default();
             out.push_str(&text[copied..at]);
@@ -27,7 +38,7 @@ pub fn push_json_string(out: &mut String, text: &str) {
 }
 
 /// U+2028 and U+2029 start with the byte 0xe2.
-fn may_need_escape(byte: u8) -> bool {
+const fn may_need_escape(byte: u8) -> bool {
     (byte < b' ')
         | (byte == b'"')
         | (byte == b'\\')
