@@ -157,12 +157,15 @@ impl SeriesEncoder {
         let mut made = PreparedRequests::default();
         let mut pieces = RequestSplitter::new(options, described);
         let mut memory = EncodeBuffers::default();
-        for series in series(received.body()) {
-            if !self.relabel(series, &mut memory) {
+        let capacity = self.request_capacity(received);
+        let mut unread = received.body().len();
+        for whole in series(received.body()) {
+            let series = whole.without_labels();
+            let labels = &whole.bytes()[..whole.bytes().len() - series.bytes().len()];
+            let Some(labels) = self.relabel(Labels::new(labels), &mut memory) else {
                 made.left_out.by_rules += series.items();
                 continue;
-            }
-            let series = series.without_labels();
+            };
             let mut items = series.items();
             if parts.earliest > i64::MIN {
                 let young = series.items_since(parts.earliest);
@@ -176,23 +179,43 @@ impl SeriesEncoder {
                 items -= histograms;
             }
             pieces.make_room(items);
-            pieces.add(&memory.labels, series, parts);
+            if pieces.writer.is_empty() {
+                pieces.writer.reserve(capacity.min(unread));
+            }
+            unread -= whole.bytes().len();
+            pieces.add(labels, series, parts);
         }
         made.pieces = pieces.finish();
         made
     }
 
-    /// Encodes the relabelled labels of a series, and returns false if it is dropped.
-    fn relabel(&self, series: SeriesView<'_>, memory: &mut EncodeBuffers) -> bool {
+    /// Estimates the bytes of a full request, so that its buffer is rarely copied to grow. Returns
+    /// 0 if the labels change, because the input then does not predict the size.
+    fn request_capacity(&self, received: &PrometheusPayload) -> usize {
+        let options = &self.options;
+        if !options.rules.is_empty() || !options.external.is_empty() {
+            return 0;
+        }
+        let item_bytes = received.body().len() as u64 / received.written().items().max(1);
+        // The margin covers series that are larger than the average.
+        let bytes = (item_bytes + item_bytes / 8).saturating_mul(options.items_max);
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the encoded labels of a series after relabelling, or `None` if it is dropped.
+    fn relabel<'a>(&self, original: Labels<'a>, memory: &'a mut EncodeBuffers) -> Option<&'a [u8]> {
         let EncodeBuffers { set, rules, labels } = memory;
         labels.clear();
         let options = &self.options;
         if options.rules.is_empty() {
-            series.labels().encode_with(&options.external, labels);
-            return true;
+            if options.external.is_empty() {
+                return Some(original.encoded());
+            }
+            original.encode_with(&options.external, labels);
+            return Some(labels.as_slice());
         }
         set.clear();
-        for (name, value) in series.labels().iter() {
+        for (name, value) in original.iter() {
             set.push(name, value);
         }
         for (name, value) in &options.external {
@@ -201,7 +224,9 @@ impl SeriesEncoder {
             }
         }
         // Relabelling cannot produce duplicate names.
-        options.rules.apply(set, rules) && set.encode(labels).is_ok() && !labels.is_empty()
+        let is_kept =
+            options.rules.apply(set, rules) && set.encode(labels).is_ok() && !labels.is_empty();
+        is_kept.then_some(labels.as_slice())
     }
 
     /// The metadata to send. Returns `None` if the request's metadata is sent unchanged, or it has
