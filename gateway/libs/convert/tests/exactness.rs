@@ -317,6 +317,9 @@ fn vector_approximations() {
     check_inexact(Format::Vector, &vector(&two_remaps, TEXT_SINK), "same name");
     let limited = format!("{TEXT_SINK}, request: {{rate_limit_num: 1}}");
     check_inexact(Format::Vector, &vector(parse, &limited), "rate_limit_num");
+    let tenant = "sinks: {out: {type: prometheus_remote_write, tenant_id: a, \
+        request: {headers: {b: c}}}}";
+    check(Format::Vector, tenant, "move `tenant_id`");
     let headers = "sources: {in: {type: opentelemetry, http: {headers: [a]}}}";
     check_inexact(Format::Vector, headers, "headers");
     check_inexact(Format::Vector, "timezone: Asia/Tokyo", "timezone");

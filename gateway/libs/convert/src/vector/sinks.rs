@@ -473,6 +473,13 @@ fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink
                 custom("tenant_id", |converter, sink, body| {
                     check_tenant(converter, sink);
                     let tenant = sink.get("tenant_id").cloned().unwrap_or_default();
+                    if sink
+                        .get("request")
+                        .is_some_and(|it| it.get("headers").is_some())
+                    {
+                        let message = "move `tenant_id` to `request.headers`, as `X-Scope-OrgID`";
+                        converter.report.error(tenant.line, message);
+                    }
                     let header = ("X-Scope-OrgID".to_owned(), converter.text(&tenant));
                     body.set("headers", sorted_object(vec![header]));
                 }),
