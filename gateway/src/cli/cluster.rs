@@ -41,8 +41,8 @@ pub struct ClusterOptions {
     #[arg(long = "cluster.peer-listen-addr", value_name = "ADDRESS", value_parser = address)]
     pub peer_listen: Option<String>,
 
-    /// Gossip address to advertise to peers: an IP address with an optional port. Default: the
-    /// address in --cluster.listen-addr if it has one, otherwise the first address of
+    /// Gossip address to advertise to peers: a host name or IP address with an optional port.
+    /// Default: the address in --cluster.listen-addr if it has one, otherwise the first address of
     /// --cluster.advertise-interfaces
     #[arg(long = "cluster.advertise-address", value_name = "ADDRESS")]
     pub advertise: Option<String>,

@@ -2,7 +2,7 @@
 
 use std::{
     fmt::Write as _,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs},
     process::ExitCode,
 };
 
@@ -279,18 +279,25 @@ fn socket(flag: &str, text: &str) -> Result<SocketAddr, CommandError> {
     Ok(SocketAddr::new(ip, port))
 }
 
+/// Resolves a host name or IP address with an optional port. Prefers the IP version of `listen`.
+fn resolve_advertised(text: &str, listen: SocketAddr) -> Result<SocketAddr, CommandError> {
+    let invalid =
+        |why: &str| format!("--cluster.advertise-address: cannot resolve {text:?}: {why}");
+    let host = text.trim_start_matches('[').trim_end_matches(']');
+    let addresses = if host.parse::<IpAddr>().is_ok() || !text.contains(':') {
+        (host, listen.port()).to_socket_addrs()
+    } else {
+        text.to_socket_addrs()
+    };
+    addresses
+        .map_err(|error| invalid(&error.to_string()))?
+        .min_by_key(|address| address.is_ipv6() != listen.is_ipv6())
+        .ok_or_else(|| invalid("the name has no address").into())
+}
+
 fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, CommandError> {
     if let Some(text) = &flags.advertise {
-        let address = text.parse();
-        let host = text.trim_start_matches('[').trim_end_matches(']');
-        let ip = host.parse().map(|ip| SocketAddr::new(ip, listen.port()));
-        return address.or(ip).map_err(|_| {
-            format!(
-                "--cluster.advertise-address: {text:?} is not an IP address with an optional \
-                 port"
-            )
-            .into()
-        });
+        return resolve_advertised(text, listen);
     }
     if !listen.ip().is_unspecified() {
         return Ok(listen);
@@ -393,6 +400,20 @@ mod tests {
             "--cluster.advertise-interfaces=none0",
         ];
         assert!(read(&nowhere).unwrap_err().contains("none0"));
+    }
+
+    #[test]
+    fn advertised_address_can_be_a_host_name() {
+        let listen = "0.0.0.0:7946".parse().unwrap();
+        for (text, expected) in [
+            ("localhost", "127.0.0.1:7946"),
+            ("localhost:1", "127.0.0.1:1"),
+        ] {
+            assert_eq!(
+                resolve_advertised(text, listen).unwrap().to_string(),
+                expected
+            );
+        }
     }
 
     #[test]
