@@ -119,7 +119,7 @@ fn advice() -> Vec<&'static str> {
     let mut advice = Vec::new();
     if is("CARGO_CFG_TARGET_ARCH", "x86_64") && !(has("sse4.2") && has("pclmulqdq")) {
         advice.push(
-            "checksums are ten times slower without SSE4.2 and PCLMULQDQ; build with \
+            "the checksums of RocksDB's log are slower without SSE4.2 and PCLMULQDQ; build with \
              RUSTFLAGS=\"-C target-cpu=x86-64-v2 -C target-feature=+pclmulqdq\"",
         );
     }
