@@ -11,6 +11,7 @@
 # make tier-prometheus  three nodes store every sample in Debian's Prometheus through an outage and rolling restarts
 # make elastic       the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
 # make handoff-faults  the same while nodes are killed or hang in the middle of a handoff
+# make upgrade       upgrades a cluster from two old commits and rolls it back; OLD="PATH..." uses existing binaries
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make stores        OpenSearch, Zipkin, InfluxDB, rsyslog, moto and files store every item through kills
 # make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
@@ -80,6 +81,13 @@ elastic: tested
 .PHONY: handoff-faults
 handoff-faults: tested
 	gateway/tests/prometheus/run $(TESTED) handoff-faults
+
+.PHONY: upgrade
+OLD_COMMITS := 681dae0 1abed3ef
+upgrade: tested
+	$(if $(OLD),,gateway/tests/upgrade/build $(CARGO_TARGET_DIR)/tools $(OLD_COMMITS))
+	PYTHONPATH=gateway/tests:gateway/tests/prometheus python3 -B gateway/tests/upgrade/roll.py $(TESTED) \
+	  $(or $(OLD),$(OLD_COMMITS:%=$(CARGO_TARGET_DIR)/tools/corten-%))
 
 syslog: tested
 	gateway/tests/syslog/run $(TESTED)
