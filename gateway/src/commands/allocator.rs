@@ -113,6 +113,8 @@ mod tests {
     fn failed_allocation_purges_freed_memory() {
         let memory = File::open("/proc/self/mem").unwrap();
         let is_purged = || {
+            // Lets a descheduled thread release the purge lock.
+            thread::sleep(Duration::from_millis(2));
             let block = black_box(vec![0xab_u8; 8 << 20]);
             let address = block[4 << 20..].as_ptr().addr() as u64;
             drop(block);
