@@ -58,7 +58,12 @@ async fn slow_reader_catches_up_under_load() {
     });
     for n in 0..3000 {
         if n % 1000 == 0 {
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            // Pause until the backlog exceeds the tail, which holds about 65 records.
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while a.pending_records() < 300 {
+                assert!(Instant::now() < deadline, "the writer stalled");
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
         }
         let entry = next(&mut reader).await;
         assert_eq!(number(&entry), n);
