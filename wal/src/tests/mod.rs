@@ -133,19 +133,20 @@ const FOLDERS: [&str; 3] = ["", "segments", "store"];
 fn copy(from: &Path, to: &Path) {
     let list = || {
         let folders = FOLDERS.map(|folder| fs::read_dir(from.join(folder)).into_iter().flatten());
-        let mut files: Vec<_> = folders
-            .into_iter()
-            .flatten()
-            .map(|file| file.unwrap())
-            .collect();
-        files.retain(|file| file.metadata().is_ok_and(|found| found.is_file()));
-        files.sort_by_key(|file| file.path());
+        let mut files: Vec<(PathBuf, u64, SystemTime)> = Vec::new();
+        for file in folders.into_iter().flatten() {
+            let file = file.unwrap();
+            if let Ok(found) = file.metadata()
+                && found.is_file()
+            {
+                files.push((file.path(), found.len(), found.modified().unwrap()));
+            }
+        }
+        files.sort();
         files
-            .into_iter()
-            .map(|file| file.path())
-            .collect::<Vec<_>>()
     };
-    // RocksDB may delete files in the background, so retry until the listing is stable.
+    // Flushes and checkpoints write and delete files in the background, so retry until no file has
+    // changed during the copy.
     loop {
         for folder in FOLDERS.iter().filter(|folder| from.join(folder).exists()) {
             fs::create_dir_all(to.join(folder)).unwrap();
@@ -153,6 +154,7 @@ fn copy(from: &Path, to: &Path) {
         let files = list();
         let copied = files
             .iter()
+            .map(|(file, ..)| file)
             .filter(|file| !file.ends_with("LOCK"))
             .all(|file| fs::copy(file, to.join(file.strip_prefix(from).unwrap())).is_ok());
         if copied && list() == files {
