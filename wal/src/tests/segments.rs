@@ -35,7 +35,11 @@ pub(super) fn frames(path: &Path) -> Vec<FrameLocation> {
         let Ok(segment) = SegmentReader::open(path, name) else {
             continue;
         };
-        for (at, frame) in segment.frames().unwrap() {
+        // A checkpoint shrinks an oversized file once after renaming it, possibly during this read.
+        let frames = segment
+            .frames()
+            .or_else(|_| SegmentReader::open(path, name)?.frames());
+        for (at, frame) in frames.unwrap() {
             spots.extend(frame.map(|frame| {
                 let records = frame.records.iter();
                 let records = records.map(|(_, offset, length)| (at + offset, *length as u64));
