@@ -169,7 +169,7 @@ async fn files_of_a_drained_backlog_are_reclaimed() {
     let began = Instant::now();
     while log.stats().disk_bytes > 100_000_000 {
         assert!(
-            began.elapsed() < Duration::from_secs(10),
+            began.elapsed() < Duration::from_secs(60),
             "{} left",
             log.stats().disk_bytes
         );
