@@ -23,6 +23,8 @@ fn victim() {
     let Ok(path) = std::env::var(PATH) else {
         return;
     };
+    // With one test thread, the harness has printed the test's name without a newline.
+    println!();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_time()
         .build()
