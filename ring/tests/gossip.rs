@@ -4,7 +4,10 @@
 
 use std::{
     net::{Ipv6Addr, SocketAddr},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering},
+    },
     time::Duration,
 };
 
@@ -17,9 +20,19 @@ use tokio::net::UdpSocket;
 /// Upper bound for convergence.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Returns each port once. The ports are below the ephemeral range, so the kernel does not assign
+/// one to another socket before the test binds it.
 async fn free_address() -> SocketAddr {
-    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    socket.local_addr().unwrap()
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let first = 20_000 + u16::try_from(std::process::id() % 300).unwrap() * 32;
+    for _ in 0..100 {
+        let port = first + NEXT.fetch_add(1, Ordering::Relaxed);
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        if UdpSocket::bind(address).await.is_ok() {
+            return address;
+        }
+    }
+    panic!("no free UDP port from {first} on");
 }
 
 fn options(name: &str, listen: SocketAddr, join: &[SocketAddr]) -> Options {
