@@ -72,122 +72,129 @@ impl Consumer for FanOut {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn long_outage_loses_nothing_and_delays_no_other_destination() {
-    const RECORDS: u64 = 360;
-    let (away, near) = (
-        ScriptedBackend::answering([]),
-        ScriptedBackend::answering([]),
-    );
-    away.down.store(true, Ordering::Relaxed);
-    let mut options = wal::Options::new("");
-    options.tail_bytes = 20_000;
-    let mut rig = DeliveryFixture::with(options, &away, in_order(1));
-    let ctx = ComponentContext::alone("otelcol.exporter.otlp.near", rig.services.clone());
-    let other = Arc::new(QueueSender::new(ctx, settings(), near.clone()));
-    let both = FanOut(rig.sender.clone(), other.clone());
-    let (running, stop) = (other.clone(), rig.stop.clone());
-    let running = tokio::spawn(async move { running.run(stop).await });
-    rig.run();
-    let began = tokio::time::Instant::now();
-    for number in 0..RECORDS {
-        let context = BatchContext {
-            tenant: Tenant::new("a").unwrap(),
-            ..BatchContext::default()
-        };
-        let payload = Payload::Otlp(OtlpPayload::plain(Signal::Logs, 1, logs([number])));
-        let batch = Batch { context, payload };
-        let intake = Intake::new(&rig.ctx);
-        intake.submit(&both, batch).await.unwrap();
-        until("the other destination has it at once", || {
-            near.taken().len() as u64 == number + 1
-        })
-        .await;
-        tokio::time::sleep(Duration::from_secs(10)).await;
-    }
-    let outage = began.elapsed();
-    assert!(outage >= Duration::from_secs(3600));
-    let attempts = away.attempts().len() as u64;
-    assert!(
-        (10..=outage.as_secs() / 15 + 10).contains(&attempts),
-        "one attempt per backoff: {attempts} in {outage:?}"
-    );
-    let log = rig.services.wal().stats();
-    assert!(log.tail_bytes <= 20_000, "memory is flat: {log:?}");
-    assert_eq!(rig.stats("a").items, RECORDS);
+#[test]
+fn long_outage_loses_nothing_and_delays_no_other_destination() {
+    clock::run(async {
+        const RECORDS: u64 = 360;
+        let (away, near) = (
+            ScriptedBackend::answering([]),
+            ScriptedBackend::answering([]),
+        );
+        away.down.store(true, Ordering::Relaxed);
+        let mut options = wal::Options::new("");
+        options.tail_bytes = 20_000;
+        let mut rig = DeliveryFixture::with(options, &away, in_order(1));
+        clock::wait_for(rig.services.wal());
+        let ctx = ComponentContext::alone("otelcol.exporter.otlp.near", rig.services.clone());
+        let other = Arc::new(QueueSender::new(ctx, settings(), near.clone()));
+        let both = FanOut(rig.sender.clone(), other.clone());
+        let (running, stop) = (other.clone(), rig.stop.clone());
+        let running = tokio::spawn(async move { running.run(stop).await });
+        rig.run();
+        let began = tokio::time::Instant::now();
+        for number in 0..RECORDS {
+            let context = BatchContext {
+                tenant: Tenant::new("a").unwrap(),
+                ..BatchContext::default()
+            };
+            let payload = Payload::Otlp(OtlpPayload::plain(Signal::Logs, 1, logs([number])));
+            let batch = Batch { context, payload };
+            let intake = Intake::new(&rig.ctx);
+            intake.submit(&both, batch).await.unwrap();
+            until("the other destination has it at once", || {
+                near.taken().len() as u64 == number + 1
+            })
+            .await;
+            tokio::time::sleep(Duration::from_secs(10)).await;
+        }
+        let outage = began.elapsed();
+        assert!(outage >= Duration::from_secs(3600));
+        let attempts = away.attempts().len() as u64;
+        assert!(
+            (10..=outage.as_secs() / 15 + 10).contains(&attempts),
+            "one attempt per backoff: {attempts} in {outage:?}"
+        );
+        let log = rig.services.wal().stats();
+        assert!(log.tail_bytes <= 20_000, "memory is flat: {log:?}");
+        assert_eq!(rig.stats("a").items, RECORDS);
 
-    away.down.store(false, Ordering::Relaxed);
-    let stats = rig.drained("a").await;
-    assert_eq!((stats.delivered, stats.dropped.len()), (RECORDS, 0));
-    let taken = away.taken();
-    assert!(taken.is_sorted(), "out of order: {taken:?}");
-    assert_eq!(taken, (0..RECORDS).collect::<Vec<_>>());
-    rig.stop.cancel();
-    running.await.unwrap().unwrap();
-    rig.end().await;
+        away.down.store(false, Ordering::Relaxed);
+        let stats = rig.drained("a").await;
+        assert_eq!((stats.delivered, stats.dropped.len()), (RECORDS, 0));
+        let taken = away.taken();
+        assert!(taken.is_sorted(), "out of order: {taken:?}");
+        assert_eq!(taken, (0..RECORDS).collect::<Vec<_>>());
+        rig.stop.cancel();
+        running.await.unwrap().unwrap();
+        rig.end().await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn new_data_passes_a_backlog_and_both_survive_a_restart() {
-    const BACKLOG: u64 = 3000;
-    let backend = ScriptedBackend::answering([]);
-    backend.down.store(true, Ordering::Relaxed);
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    let log = rig.services.wal().clone();
-    pile_up(&log, NAME, 0..BACKLOG, Duration::from_secs(300)).await;
-    rig.run();
-    until("it is tried", || !backend.attempts().is_empty()).await;
-    assert!(
-        log.find_queue(SECOND).is_none(),
-        "no second queue during the outage"
-    );
-    backend.down.store(false, Ordering::Relaxed);
-    until("the second queue exists", || {
-        log.find_queue(SECOND).is_some()
-    })
-    .await;
-    rig.submit_with(singly(), "a", logs([BACKLOG]), 1)
-        .await
-        .unwrap();
-    until("the fresh one arrived", || {
-        backend.taken().contains(&BACKLOG)
-    })
-    .await;
-    let before = backend.taken().len() as u64;
-    assert!(before < BACKLOG / 2, "{before} went before it");
+#[test]
+fn new_data_passes_a_backlog_and_both_survive_a_restart() {
+    clock::run(async {
+        const BACKLOG: u64 = 3000;
+        let backend = ScriptedBackend::answering([]);
+        backend.down.store(true, Ordering::Relaxed);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        clock::wait_for(rig.services.wal());
+        let log = rig.services.wal().clone();
+        pile_up(&log, NAME, 0..BACKLOG, Duration::from_secs(300)).await;
+        rig.run();
+        until("it is tried", || !backend.attempts().is_empty()).await;
+        assert!(
+            log.find_queue(SECOND).is_none(),
+            "no second queue during the outage"
+        );
+        backend.down.store(false, Ordering::Relaxed);
+        until("the second queue exists", || {
+            log.find_queue(SECOND).is_some()
+        })
+        .await;
+        rig.submit_with(singly(), "a", logs([BACKLOG]), 1)
+            .await
+            .unwrap();
+        until("the fresh one arrived", || {
+            backend.taken().contains(&BACKLOG)
+        })
+        .await;
+        let before = backend.taken().len() as u64;
+        assert!(before < BACKLOG / 2, "{before} went before it");
 
-    // Restart while the backlog is being sent.
-    drop(log);
-    let folder = rig.end().await;
-    let mut rig = DeliveryFixture::in_folder(folder, &backend, settings());
-    let left = rig.stats("a");
-    assert!(left.items > BACKLOG / 4, "{left:?}");
-    rig.run();
-    let stats = rig.drained("a").await;
-    assert_eq!(
-        (stats.accepted, stats.delivered),
-        (BACKLOG + 1, BACKLOG + 1)
-    );
-    let mut taken = backend.taken();
-    let sent = taken.len() as u64;
-    taken.sort_unstable();
-    taken.dedup();
-    assert_eq!(taken, (0..=BACKLOG).collect::<Vec<_>>());
-    assert!(
-        sent <= BACKLOG + 1 + 8,
-        "{sent}: only requests in flight may be duplicated"
-    );
+        // Restart while the backlog is being sent.
+        drop(log);
+        let folder = rig.end().await;
+        let mut rig = DeliveryFixture::in_folder(folder, &backend, settings());
+        clock::wait_for(rig.services.wal());
+        let left = rig.stats("a");
+        assert!(left.items > BACKLOG / 4, "{left:?}");
+        rig.run();
+        let stats = rig.drained("a").await;
+        assert_eq!(
+            (stats.accepted, stats.delivered),
+            (BACKLOG + 1, BACKLOG + 1)
+        );
+        let mut taken = backend.taken();
+        let sent = taken.len() as u64;
+        taken.sort_unstable();
+        taken.dedup();
+        assert_eq!(taken, (0..=BACKLOG).collect::<Vec<_>>());
+        assert!(
+            sent <= BACKLOG + 1 + 8,
+            "{sent}: only requests in flight may be duplicated"
+        );
 
-    // The first queue is empty now, so it takes the new data during the next backlog.
-    let log = rig.services.wal().clone();
-    pile_up(&log, SECOND, 5000..6100, Duration::from_secs(300)).await;
-    rig.drained("a").await;
-    rig.submit("a", logs([9000]), 1).await.unwrap();
-    rig.drained("a").await;
-    let first = log.find_queue(NAME).unwrap().stats().unwrap();
-    assert!(first.accepted > BACKLOG, "{first:?}");
-    drop(log);
-    rig.end().await;
+        // The first queue is empty now, so it takes the new data during the next backlog.
+        let log = rig.services.wal().clone();
+        pile_up(&log, SECOND, 5000..6100, Duration::from_secs(300)).await;
+        rig.drained("a").await;
+        rig.submit("a", logs([9000]), 1).await.unwrap();
+        rig.drained("a").await;
+        let first = log.find_queue(NAME).unwrap().stats().unwrap();
+        assert!(first.accepted > BACKLOG, "{first:?}");
+        drop(log);
+        rig.end().await;
+    });
 }
 
 #[tokio::test(start_paused = true)]
@@ -461,35 +468,38 @@ async fn zero_retry_after_still_backs_off() {
     rig.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn poison_item_is_dead_lettered_and_the_others_delivered() {
-    for breaks in [vec![3], vec![2, 3], (0..4).collect()] {
-        let backend = Arc::new(ScriptedBackend {
-            breaks: breaks.clone(),
-            ..ScriptedBackend::default()
-        });
-        let mut rig = DeliveryFixture::new(&backend, settings());
-        rig.submit("a", logs(0..4), 4).await.unwrap();
-        for number in 4..400 {
-            rig.submit_with(singly(), "a", logs([number]), 1)
-                .await
-                .unwrap();
+#[test]
+fn poison_item_is_dead_lettered_and_the_others_delivered() {
+    clock::run(async {
+        for breaks in [vec![3], vec![2, 3], (0..4).collect()] {
+            let backend = Arc::new(ScriptedBackend {
+                breaks: breaks.clone(),
+                ..ScriptedBackend::default()
+            });
+            let mut rig = DeliveryFixture::new(&backend, settings());
+            clock::wait_for(rig.services.wal());
+            rig.submit("a", logs(0..4), 4).await.unwrap();
+            for number in 4..400 {
+                rig.submit_with(singly(), "a", logs([number]), 1)
+                    .await
+                    .unwrap();
+            }
+            rig.run();
+            let stats = rig.drained("a").await;
+            let failed = stats.dropped.get("dead_lettered:failed").copied();
+            let bad = breaks.len() as u64;
+            assert_eq!(
+                (stats.delivered, failed),
+                (400 - bad, Some(bad)),
+                "{stats:?}"
+            );
+            let mut taken = backend.taken();
+            taken.sort_unstable();
+            let good = (0..400).filter(|number| !breaks.contains(number));
+            assert_eq!(taken, good.collect::<Vec<_>>());
+            rig.end().await;
         }
-        rig.run();
-        let stats = rig.drained("a").await;
-        let failed = stats.dropped.get("dead_lettered:failed").copied();
-        let bad = breaks.len() as u64;
-        assert_eq!(
-            (stats.delivered, failed),
-            (400 - bad, Some(bad)),
-            "{stats:?}"
-        );
-        let mut taken = backend.taken();
-        taken.sort_unstable();
-        let good = (0..400).filter(|number| !breaks.contains(number));
-        assert_eq!(taken, good.collect::<Vec<_>>());
-        rig.end().await;
-    }
+    });
 }
 
 #[tokio::test(start_paused = true)]
