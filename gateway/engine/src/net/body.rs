@@ -386,7 +386,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn slow_bodies_time_out() {
         for (milliseconds, answer) in [(1, Err(BodyError::Slow)), (5_000, Ok(1))] {
             let mut drip = SlowBody::new(&[b"x"], None);

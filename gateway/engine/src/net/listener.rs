@@ -616,10 +616,8 @@ mod tests {
         let busy = listeners.open(&loopback()).await.unwrap_err().to_string();
         assert!(busy.contains("127.0.0.1:0: another component"), "{busy}");
         let client = TcpStream::connect(address).await.unwrap();
-        let leaving = async {
-            sleep(RETRY_INTERVAL).await;
-            drop(first);
-        };
+        // `join!` polls `open` first, so it finds the address in use and has to retry.
+        let leaving = async { drop(first) };
         let next = loopback();
         let (second, ()) = tokio::join!(listeners.open(&next), leaving);
         let second = second.unwrap();
