@@ -81,7 +81,8 @@ struct OrderedBackend(Arc<Mutex<StoredSamples>>);
 #[derive(Default)]
 struct StoredSamples {
     is_up: bool,
-    requests: usize,
+    metric_requests: usize,
+    log_requests: usize,
     timestamps: BTreeMap<String, Vec<i64>>,
 }
 
@@ -100,6 +101,7 @@ impl OrderedBackend {
 
     async fn write(State(backend): State<Self>, body: Bytes) -> StatusCode {
         let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
+        backend.0.lock().unwrap().metric_requests += 1;
         backend.store(prometheus::series(&body).flat_map(|series| {
             let item = move |time| (series.labels().to_string(), time);
             series.samples().map(|sample| sample.timestamp).map(item)
@@ -108,6 +110,7 @@ impl OrderedBackend {
 
     async fn push(State(backend): State<Self>, body: Bytes) -> StatusCode {
         let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
+        backend.0.lock().unwrap().log_requests += 1;
         backend.store(protos::loki::streams(&body).flat_map(|stream| {
             let item = move |time| (String::from_utf8_lossy(stream.labels()).into_owned(), time);
             stream
@@ -119,7 +122,6 @@ impl OrderedBackend {
 
     fn store(&self, items: impl Iterator<Item = (String, i64)>) -> StatusCode {
         let mut stored = self.0.lock().unwrap();
-        stored.requests += 1;
         if !stored.is_up {
             // A 503 would cause probes, which may overtake log lines as far as Loki allows.
             return StatusCode::TOO_MANY_REQUESTS;
@@ -285,10 +287,14 @@ async fn backlogs_of_removed_nodes_are_delivered_before_newer_data() {
     assert!(error.contains("no other cluster member"), "{error}");
     send_round(3).await;
     // A request that was built before the adoption must fail before the backend recovers.
-    let requests = || backend.0.lock().unwrap().requests;
-    let before = requests();
+    let requests = || {
+        let stored = backend.0.lock().unwrap();
+        (stored.metric_requests, stored.log_requests)
+    };
+    let (metrics_before, logs_before) = requests();
     until("the queues have retried", async || {
-        requests() >= before + 10
+        let (metrics, logs) = requests();
+        metrics >= metrics_before + 5 && logs >= logs_before + 5
     })
     .await;
     backend.0.lock().unwrap().is_up = true;
