@@ -163,11 +163,6 @@ async fn concurrent_commits_share_syncs_and_are_atomic() {
     }
     let stats = log.stats();
     assert_eq!((stats.commits, stats.records), (640, 1280));
-    assert!(
-        stats.groups < 320,
-        "{} groups for 640 commits",
-        stats.groups
-    );
     let (in_a, in_b) = (drain(&a).await, drain(&b).await);
     assert_eq!((in_a.len(), in_b.len()), (1280, 640));
     for pair in in_a.chunks(2) {
@@ -181,6 +176,19 @@ async fn concurrent_commits_share_syncs_and_are_atomic() {
         let mine = in_b.iter().filter(|n| **n / 1000 == caller);
         assert!(mine.is_sorted(), "the commits of one caller stay in order");
     }
+
+    let commits: Vec<_> = {
+        // The writer cannot finish its first group while the index is locked.
+        let _index = a.shared.index();
+        (0..32)
+            .map(|n| log.commit(vec![append(&[&a], n, 100)]))
+            .collect()
+    };
+    for commit in commits {
+        commit.await.unwrap();
+    }
+    let groups = log.stats().groups - stats.groups;
+    assert!(groups <= 4, "{groups} groups for 32 commits");
 }
 
 #[tokio::test]
