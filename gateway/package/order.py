@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes order.txt: the functions that a gateway runs to start, to scrape and to forward OTLP.
 
-Usage: order.py CORTEN LOADTEST: the optimised programs. It needs valgrind, and takes some minutes.
+Usage: order.py CORTEN LOADTEST: the optimised programs. It needs valgrind and strace, and takes some minutes.
 
 build.rs has the linker put these functions beside each other. The kernel maps a program in pieces of 64 KiB and more, so
 a few megabytes of code that are strewn over all of it make most of it resident. A list that has become old costs only memory.
@@ -47,6 +47,8 @@ def traced(program: str, folder: Path) -> str:
     """A program that runs this one, and notes in the folder what it calls."""
     script = folder / "corten"
     tool = f"valgrind --quiet --tool=callgrind --demangle=no --show-below-main=yes --callgrind-out-file='{folder}/calls.%p'"
+    # PR_GET_AUXV reports a vDSO that valgrind has unmapped. If it fails, rustix reads valgrind's /proc/self/auxv instead.
+    tool = f"strace -D -f --seccomp-bpf -o /dev/null -e trace=prctl -e inject=prctl:error=EINVAL {tool}"
     script.write_text(f"#!/bin/sh\nexec {tool} '{Path(program).resolve()}' \"$@\"\n")
     script.chmod(0o755)
     return str(script)
