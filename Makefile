@@ -187,7 +187,9 @@ rebalance: build
 	PYTHONPATH=gateway/tests target/rebalance/bin/python -B gateway/tests/edge/rebalance.py $(CORTEN)
 
 scaling: build
-	PYTHONPATH=gateway/tests python3 -B gateway/tests/scaling/measure.py $(CORTEN) $(ARGS)
+	python3 -m venv target/scaling
+	target/scaling/bin/pip install --quiet confluent-kafka==2.16.2
+	PYTHONPATH=gateway/tests target/scaling/bin/python -B gateway/tests/scaling/measure.py $(CORTEN) $(ARGS)
 
 $(FAULTS): build
 	$(CARGO_TARGET_DIR)/release/loadtest faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
