@@ -15,8 +15,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// Concurrent calls per member, component and signal. The second is transmitted while the owner
-/// fsyncs the first.
+/// Concurrent calls per member, component, signal and tenant. The second is transmitted while the
+/// owner fsyncs the first.
 const CALLS_MAX: usize = 2;
 
 /// Maximum requests per call. Beyond a few dozen there is no measurable gain.

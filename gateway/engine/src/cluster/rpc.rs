@@ -26,7 +26,7 @@ use super::{
     wire::{self, METHOD},
 };
 use crate::{
-    batch::{Codec, MemoryBudget, MemoryReservation, Refusal},
+    batch::{Codec, MemoryBudget, MemoryReservation, Refusal, Tenant},
     error::ComponentError,
     net::{
         Listener, ServerConfig,
@@ -62,6 +62,12 @@ const FRAME_BYTES: u32 = 1 << 20;
 /// Bytes that may be buffered while waiting for the owner's flow control window.
 const SEND_BUFFER_BYTES: usize = 1 << 20;
 
+/// Concurrent calls from one member. Each blocked tenant holds two for each component and signal.
+const CONCURRENT_CALLS: u32 = 4096;
+
+/// The number of queues for one member above which the idle ones are removed.
+const QUEUES_KEPT: usize = 1024;
+
 /// The reason a peer request failed.
 #[derive(Clone, Debug)]
 pub enum PeerError {
@@ -85,12 +91,12 @@ struct PeerConnection {
     address: SocketAddr,
     certificate: CertificateFingerprint,
     channel: GrpcChannel,
-    /// One queue per component and signal, so that a slow pipeline on the peer delays only its own
-    /// requests.
-    queues: HashMap<(String, Signal), Arc<PeerChannel>>,
+    /// The requests of a call get their responses together. One queue per component, signal and
+    /// tenant keeps a request that blocks on the peer from delaying unrelated ones.
+    queues: HashMap<(String, Signal, Tenant), Arc<PeerChannel>>,
 }
 
-/// The requests for one component on one member.
+/// One tenant's requests for one component on one member.
 #[derive(Debug)]
 struct PeerChannel {
     channel: GrpcChannel,
@@ -163,14 +169,7 @@ impl PeerClient {
         let connection = connections
             .get_mut(name)
             .ok_or("the connection to the cluster member was removed")?;
-        let key = (request.component.clone(), request.signal);
-        let queue = connection.queues.entry(key).or_insert_with(|| {
-            Arc::new(PeerChannel {
-                channel: connection.channel.clone(),
-                batcher: RequestBatcher::default(),
-            })
-        });
-        Ok(queue.clone())
+        Ok(connection.queue(request))
     }
 
     fn dial(
@@ -196,6 +195,30 @@ impl PeerClient {
             send_buffer_bytes: SEND_BUFFER_BYTES,
         };
         Ok(GrpcChannel::new(settings, None, false))
+    }
+}
+
+// === impl PeerConnection ===
+
+impl PeerConnection {
+    fn queue(&mut self, request: &PeerRequest) -> Arc<PeerChannel> {
+        // Only when the table would grow, so that the cost per request is constant.
+        if self.queues.len() >= QUEUES_KEPT.max(self.queues.capacity()) {
+            self.queues.retain(|_, queue| Arc::strong_count(queue) > 1);
+            self.queues.reserve(self.queues.len());
+        }
+        let key = (
+            request.component.clone(),
+            request.signal,
+            request.tenant.clone(),
+        );
+        let queue = self.queues.entry(key).or_insert_with(|| {
+            Arc::new(PeerChannel {
+                channel: self.channel.clone(),
+                batcher: RequestBatcher::default(),
+            })
+        });
+        queue.clone()
     }
 }
 
@@ -296,6 +319,7 @@ pub(super) async fn serve(
     let server = ServerConfig {
         limits: ServerLimits {
             age: None,
+            concurrent_streams: CONCURRENT_CALLS,
             frame_size: FRAME_BYTES,
             ..ServerLimits::default()
         },
@@ -369,5 +393,96 @@ impl PeerServer {
         })?;
         let bytes = message.bytes.len() as u64;
         Ok((message.bytes, share.settle(bytes)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        batch::RequestMetadata,
+        cluster::handlers::{PeerFuture, PeerHandler},
+        net::{ListenAddress, listener::ListenerRegistry},
+        telemetry::MetricsRegistry,
+    };
+
+    /// Never responds to the tenant `blocked`.
+    struct BlockingHandler;
+
+    impl PeerHandler for BlockingHandler {
+        fn handle(
+            &self,
+            request: PeerRequest,
+            _: Option<Arc<MemoryReservation>>,
+        ) -> PeerFuture<'_> {
+            Box::pin(async move {
+                if request.tenant.as_str() == "blocked" {
+                    std::future::pending::<()>().await;
+                }
+                Ok(PeerAck::default())
+            })
+        }
+    }
+
+    fn request(tenant: &str) -> PeerRequest {
+        PeerRequest {
+            component: "receiver".to_owned(),
+            signal: Signal::Logs,
+            tenant: Tenant::new(tenant).unwrap(),
+            metadata: RequestMetadata::default(),
+            client: None,
+            ring: None,
+            body: Bytes::new(),
+        }
+    }
+
+    async fn connect(handlers: PeerHandlers) -> (PeerConnection, ListenerRegistry) {
+        let listeners = ListenerRegistry::new(&MetricsRegistry::default());
+        let any_port = ListenAddress::Tcp("127.0.0.1:0".to_owned());
+        let listener = listeners.open(&any_port).await.unwrap();
+        let address = listener.local_address().unwrap();
+        let server = ServerConfig {
+            limits: ServerLimits::default(),
+            versions: HttpVersions::Http2,
+            tls: None.into(),
+        };
+        let memory = MemoryBudget::new(1 << 20);
+        let service = PeerServer { handlers, memory };
+        tokio::spawn(server.serve_grpc(listener, service, CancellationToken::new()));
+        let settings = peers::PeerSettings {
+            destination: format!("http://{address}").parse().unwrap(),
+            dial: dial::DialSettings::default(),
+            balancing: BalancingPolicy::PickFirst,
+            pings: None,
+            send_buffer_bytes: SEND_BUFFER_BYTES,
+        };
+        let connection = PeerConnection {
+            address,
+            certificate: CertificateFingerprint(Default::default()),
+            channel: GrpcChannel::new(settings, None, false),
+            queues: HashMap::new(),
+        };
+        (connection, listeners)
+    }
+
+    #[tokio::test]
+    async fn blocked_tenant_does_not_delay_another() {
+        let handlers = PeerHandlers::default();
+        let _guard = handlers.open("receiver", Arc::new(BlockingHandler));
+        let (mut connection, _listeners) = connect(handlers).await;
+        let [_blocked, quiet] = ["blocked", "quiet"]
+            .map(|tenant| connection.queue(&request(tenant)).send(request(tenant)));
+        assert_eq!(quiet.await.unwrap().unwrap(), PeerAck::default());
+    }
+
+    #[tokio::test]
+    async fn only_idle_queues_are_removed() {
+        let (mut connection, _listeners) = connect(PeerHandlers::default()).await;
+        let busy = connection.queue(&request("busy"));
+        for tenant in 0..10 * QUEUES_KEPT {
+            connection.queue(&request(&tenant.to_string()));
+        }
+        assert!(connection.queues.len() <= 4 * QUEUES_KEPT);
+        assert!(Arc::ptr_eq(&busy, &connection.queue(&request("busy"))));
     }
 }
