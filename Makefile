@@ -12,6 +12,7 @@
 # make elastic       the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
 # make handoff-faults  the same while nodes are killed or hang in the middle of a handoff
 # make upgrade       upgrades a cluster from two old commits and rolls it back; OLD="PATH..." uses existing binaries
+# make discovery     compares discovered targets with those of Prometheus; needs micromamba. ARGS=test_linode selects a provider
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make stores        OpenSearch, Zipkin, InfluxDB, rsyslog, moto and files store every item through kills
 # make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
@@ -95,6 +96,10 @@ syslog: tested
 .PHONY: stores
 stores: tested
 	gateway/tests/stores/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
+
+.PHONY: discovery
+discovery: tested
+	gateway/tests/discovery/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
 
 .PHONY: clients
 clients: tested
