@@ -722,7 +722,8 @@ async fn pprof_endpoints_are_go_compatible() {
 #[tokio::test]
 async fn heap_profiling_is_enabled_by_environment_variable() {
     let folder = tempfile::tempdir().unwrap();
-    let rate = [("PPROF_ALLOC_SAMPLE_RATE", "4096")];
+    // Any other rate samples at random.
+    let rate = [("PPROF_ALLOC_SAMPLE_RATE", "1")];
     let gateway = test_support::Gateway::start_in(folder.path(), "", &[], &rate);
     let gateway = gateway.await.unwrap();
     let mut stream = std::net::TcpStream::connect(&gateway.admin).unwrap();
