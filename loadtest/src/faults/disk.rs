@@ -146,12 +146,49 @@ impl TestDisk {
                 Err(_) => sleep(UNMOUNT_WAIT).await,
             }
         }
+        self.release().await?;
         self.mount().await
+    }
+
+    /// Waits until the unmounted file system can no longer write to the image.
+    ///
+    /// Every mount namespace that was created on the host in the meantime has a copy of the mount.
+    /// When the last copy goes away, the kernel writes its cached metadata, which would overwrite
+    /// that of the next mount. Removing the mount point detaches the copies.
+    async fn release(&self) -> Result<(), Error> {
+        let path = self.path();
+        fs::remove_dir(&path)
+            .and_then(|()| fs::create_dir(&path))
+            .context(|| format!("recreate {}", path.display()))?;
+        for _ in 0..UNMOUNT_TRIES {
+            if self.devices().await?.is_empty() {
+                return Ok(());
+            }
+            sleep(UNMOUNT_WAIT).await;
+        }
+        Err(Error::new(format!(
+            "{} is still attached to a loop device",
+            self.image().display()
+        )))
+    }
+
+    /// The loop devices that are attached to the image.
+    async fn devices(&self) -> Result<Vec<String>, Error> {
+        let image = self.image();
+        let list = ["-nONAME".as_ref(), "-j".as_ref(), image.as_os_str()];
+        let names = run("losetup", list).await?;
+        Ok(names.split_whitespace().map(str::to_owned).collect())
     }
 
     /// Mounts the disk again while it is still in use. The new mount covers the old one, so the
     /// empty mount point is never visible.
     pub(super) async fn replace(&self) -> Result<(), Error> {
+        // The old mount must not write its cached metadata later, over that of the new one.
+        for device in self.devices().await? {
+            File::open(&device)
+                .and_then(|device| device.sync_all())
+                .context(|| format!("flush {device}"))?;
+        }
         self.mount().await?;
         self.mounts.fetch_add(1, Relaxed);
         Ok(())
@@ -239,4 +276,37 @@ pub(super) fn allocated_bytes(directory: &Path) -> u64 {
         Err(_) => 0,
     });
     bytes.sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn mount_namespace_cannot_undo_a_synced_rename() {
+        if let Err(error) = TestDisk::probe().await {
+            return test_skip::skip(error.to_string());
+        }
+        let disk = TestDisk::make(16 << 20).await.unwrap();
+        let (old, new) = (disk.path().join("old"), disk.path().join("new"));
+        let sync_and_cut = async || {
+            File::open(disk.path()).unwrap().sync_all().unwrap();
+            disk.cut().await.unwrap();
+            disk.remount().await.unwrap();
+        };
+        let mut namespace = Command::new("unshare")
+            .args(["--mount", "sh", "-c", "echo; cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        namespace.stdout.as_mut().unwrap().read_u8().await.unwrap();
+        File::create(&old).unwrap();
+        sync_and_cut().await;
+        fs::rename(&old, &new).unwrap();
+        sync_and_cut().await;
+        namespace.wait().await.unwrap();
+        sync_and_cut().await;
+        assert_eq!((old.exists(), new.exists()), (false, true));
+    }
 }

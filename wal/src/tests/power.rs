@@ -53,6 +53,9 @@ impl LoopDevice {
         // A process that was just killed may still hold the mount.
         for _ in 0..100 {
             if run("umount", &[&self.mount]) {
+                // Detaches the copies of the mount in other mount namespaces.
+                fs::remove_dir(&self.mount).unwrap();
+                fs::create_dir(&self.mount).unwrap();
                 return;
             }
             std::thread::sleep(Duration::from_millis(20));
