@@ -29,6 +29,9 @@ const READ_THREADS: usize = 2;
 /// again. Each lookup takes a few microseconds.
 const ASKED_ONE_BY_ONE: u64 = 4096;
 
+/// RocksDB allocates a read-ahead buffer for every level-0 file, even if the chunk ends before it.
+const FILE_AHEAD_BYTES_MAX: usize = 256 << 10;
+
 /// The most records in one chunk.
 const READ_CHUNK_RECORDS: usize = 8192;
 
@@ -168,10 +171,9 @@ pub(crate) fn merge(
     damage: &mut Vec<Corruption>,
 ) -> Result<RecordChunk, StoreError> {
     let ahead = AHEAD_BYTES / (2 * reading.streams.len()).max(1);
-    let ahead = ahead.clamp(
-        READ_CHUNK_BYTES_MIN,
-        reading.bytes.max(READ_CHUNK_BYTES_MIN),
-    );
+    let ahead = ahead
+        .min(reading.bytes)
+        .clamp(READ_CHUNK_BYTES_MIN, FILE_AHEAD_BYTES_MAX);
     // Read the buffer before creating the iterators, so that a record which a checkpoint moves in
     // between is seen twice rather than missed.
     let mut buffered = buffered(store, reading);

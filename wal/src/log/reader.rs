@@ -35,6 +35,9 @@ pub struct Reader {
     queue: Queue,
     chunk: Option<RecordChunk>,
     coming: Option<oneshot::Receiver<Result<RecordChunk, Error>>>,
+    /// Whether a whole chunk has been consumed. Until then nothing is prefetched, because each retry
+    /// during an outage has a new reader that needs only the first records.
+    is_draining: bool,
     /// A read watermark that has not been persisted yet.
     unnoted: Option<u64>,
     noting: Option<JoinHandle<()>>,
@@ -46,6 +49,7 @@ impl Reader {
             queue,
             chunk: None,
             coming: None,
+            is_draining: false,
             unnoted: None,
             noting: None,
         }
@@ -130,6 +134,7 @@ impl Reader {
     /// Releases the chunk after all its records were dispatched or skipped.
     fn finish_chunk(&mut self) {
         if let Some(chunk) = self.chunk.take() {
+            self.is_draining = true;
             let shared = &self.queue.shared;
             let mut index = shared.index();
             index.scanned(self.queue.id, chunk.end);
@@ -166,7 +171,8 @@ impl Reader {
         self.chunk = Some(chunk);
         let shared = &self.queue.shared;
         // Without memory for a second chunk, the next one is fetched when this one is exhausted.
-        if shared.chunks.load(Ordering::Relaxed) <= shared.options.chunks_bytes / 2 {
+        let held = shared.chunks.load(Ordering::Relaxed);
+        if self.is_draining && held <= shared.options.chunks_bytes / 2 {
             self.fetch(end);
         }
         Ok(())
