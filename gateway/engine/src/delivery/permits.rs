@@ -29,6 +29,7 @@ pub(crate) struct DestinationPermits {
     reserved: Arc<Semaphore>,
     by_rank: Mutex<BTreeMap<usize, Arc<Semaphore>>>,
     large: Semaphore,
+    scan: Semaphore,
     extended: Once,
 }
 
@@ -73,6 +74,7 @@ impl DestinationPermits {
             shared: Arc::new(Semaphore::new(requests.max(1))),
             reserved: Arc::new(Semaphore::new(RESERVED_PERMITS)),
             by_rank: Mutex::default(),
+            scan: Semaphore::new(1),
             large: Semaphore::new(LARGE_PERMITS),
             extended: Once::new(),
         })
@@ -119,6 +121,11 @@ impl QueuePermits {
         }
         let own = self.large.acquire().await.ok()?;
         Some([own, self.destination.large.acquire().await.ok()?])
+    }
+
+    /// Waits until no other queue of the destination holds records to choose a probe from.
+    pub(crate) async fn acquire_scan(&self) -> Option<SemaphorePermit<'_>> {
+        self.destination.scan.acquire().await.ok()
     }
 
     /// Waits for a shared permit, or for a reserved one if the queue holds none. Each queue has one

@@ -224,10 +224,10 @@ impl QueueConsumer {
         failure: Option<&RetryableFailure>,
     ) -> Option<()> {
         let (sender, format) = (&self.context, self.context.payload_format);
-        // The permit also limits how many queues hold scanned records in memory.
         let _permit = sender.permits.acquire().await;
         prober.last = Some(Instant::now());
         let bytes = SCAN_BYTES_MIN << (prober.sent % SCAN_DOUBLINGS);
+        let scanning = sender.permits.acquire_scan().await;
         let mut scanned = self.scan(state, bytes).await?;
         let bytes = scanned.iter().map(|(request, _)| request.plain_bytes());
         let (accepted, suspects) = (sender.health.accepted(), prober.suspects.clone());
@@ -240,6 +240,7 @@ impl QueueConsumer {
         let (all, mut scanned) = listed.await.ok()?;
         let is_stalled = state.failing().1 >= STALL_TIMEOUT;
         if all.is_empty() && is_stalled {
+            drop(scanning);
             self.dead_letter_remainders(scanned, state).await;
             return None;
         }
@@ -250,7 +251,7 @@ impl QueueConsumer {
             return None;
         };
         let (request, mut progress) = scanned.swap_remove(chosen.request);
-        drop((all, scanned));
+        drop((all, scanned, scanning));
         let (first, item) = chosen.id;
         let body = RequestBody {
             preceding: Vec::new(),
