@@ -1,6 +1,6 @@
 //! Compares a component's actual output with the expected output.
 
-use std::{collections::HashSet, fmt::Write, sync::Arc, time::Duration};
+use std::{collections::HashSet, fmt::Write, sync::Arc};
 
 use bytes::Bytes;
 use otelcol::statements::pattern;
@@ -22,12 +22,6 @@ use crate::{
     error::CommandError,
     test_mode::text::{self, DisplayedFields, OutputComparison},
 };
-
-/// Number of rechecks before output counts as missing, to tolerate a busy host.
-const RECHECKS: usize = 10;
-
-/// Delay between rechecks.
-const RECHECK_DELAY: Duration = Duration::from_millis(20);
 
 /// Maximum number of items listed in a failure.
 const ITEMS_MAX: usize = 20;
@@ -59,13 +53,6 @@ pub(super) async fn check_output(
             let expected = data.as_deref().map(strings).transpose();
             let expected = expected.map_err(|why| format!("output from {from}: {why}"))?;
             let mut error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
-            for _ in 0..RECHECKS {
-                if error.is_none() {
-                    break;
-                }
-                let _ = tokio::task::spawn_blocking(|| std::thread::sleep(RECHECK_DELAY)).await;
-                error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
-            }
             if let Some(error) = &mut error
                 && harness.output(from).await?.is_empty()
             {

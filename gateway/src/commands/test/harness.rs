@@ -412,7 +412,7 @@ impl TestHarness {
         (written, self.waiting.load(Ordering::Relaxed), captured)
     }
 
-    /// Whether a WAL write is in progress, or a component has not started reading its queue.
+    /// Whether a WAL read or write is in progress, or a component has not started reading its queue.
     fn is_busy(&self) -> bool {
         let log = self.services.wal();
         let is_unread = |queue: wal::QueueStats| {
@@ -424,7 +424,7 @@ impl TestHarness {
                 .filter(|_| runs && queue.records > 0);
             found.is_some_and(|it| it.handed_out() == wal::Position::default())
         };
-        log.waiting_bytes() > 0 || log.queues().into_iter().any(is_unread)
+        log.is_busy() || log.queues().into_iter().any(is_unread)
     }
 }
 
