@@ -7,7 +7,6 @@ use test_support::{
     ReceiverGateway, free_port,
     loki::{Loki, ResponseMode},
 };
-use tokio::time::Instant;
 
 fn config(address: &str, source: &str, stages: &str) -> String {
     format!(
@@ -68,12 +67,11 @@ async fn pending_block_does_not_delay_other_streams() {
     let stages = "stage.cri { }
         stage.multiline {
             firstline = \"^START\"
-            max_wait_time = \"20s\"
+            max_wait_time = \"1h\"
         }";
     append(&path, "2026-01-07T10:00:00Z stdout F START quiet\n");
     let configuration = config(&address, &file(&path), stages);
     let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
-    let began = Instant::now();
     for number in 0..20 {
         append(
             &path,
@@ -83,7 +81,6 @@ async fn pending_block_does_not_delay_other_streams() {
     }
     // All stderr blocks but the last are complete, while the stdout block is still pending.
     loki.until_lines(19).await;
-    assert!(began.elapsed() < Duration::from_secs(15));
     assert!(!lines(&loki).contains("START quiet"));
     drop(gateway);
 }
