@@ -17,31 +17,9 @@ pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) 
     let near = known
         .into_iter()
         .filter(|other| length <= NAME_CHARS_MAX && other.chars().count().abs_diff(length) <= reach)
-        .map(|other| (distance(name, other), other));
+        .map(|other| (strsim::osa_distance(name, other), other));
     let near = near.filter(|(distance, other)| *distance <= reach && *distance < other.len());
     near.min().map(|(_, other)| other)
-}
-
-/// Returns the edit distance, counting insertions, deletions, substitutions and adjacent
-/// transpositions.
-fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let mut before: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=b.len()).collect();
-    for i in 0..a.len() {
-        let mut row = vec![i + 1];
-        for j in 0..b.len() {
-            let mut cost = (last[j] + usize::from(a[i] != b[j]))
-                .min(last[j + 1] + 1)
-                .min(row[j] + 1);
-            if i > 0 && j > 0 && a[i] == b[j - 1] && a[i - 1] == b[j] {
-                cost = cost.min(before[j - 1] + 1);
-            }
-            row.push(cost);
-        }
-        before = std::mem::replace(&mut last, row);
-    }
-    last[b.len()]
 }
 
 #[cfg(test)]

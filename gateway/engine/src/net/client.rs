@@ -6,12 +6,12 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use cookies::CookieJar;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 
 use super::{
-    cookies::CookieJar,
     dial::{self, Dialer},
     pool::ConnectionPool,
     url::{UrlCredentials, without_account},
@@ -88,15 +88,17 @@ impl PooledClient {
     ) -> Result<BackendResponse, NoResponseError> {
         let uri = request.uri().clone();
         let headers = request.headers_mut();
-        if let Some(cookies) = self.jar.as_ref().and_then(|jar| jar.header(&uri)) {
+        let jar = self.jar.as_ref();
+        let jar = jar.and_then(|jar| Some((jar, uri.to_string().parse().ok()?)));
+        if let Some(cookies) = jar.as_ref().and_then(|(jar, url)| jar.header(url)) {
             headers.append(header::COOKIE, cookies);
         }
         let Ok(result) = timeout(limit, self.exchange(request)).await else {
             return Err(NoResponseError::timeout(&uri, limit));
         };
         let answer = result?;
-        if let Some(jar) = &self.jar {
-            jar.keep(&uri, &answer.headers);
+        if let Some((jar, url)) = &jar {
+            jar.keep(url, &answer.headers);
         }
         Ok(answer)
     }

@@ -8,7 +8,6 @@ pub mod body;
 pub mod client;
 pub mod client_certificates;
 mod connection_metrics;
-mod cookies;
 mod cork;
 pub mod cors;
 pub mod credential;

@@ -36,6 +36,7 @@ fn part(text: &str) -> Option<(f64, &str, &str)> {
     Some((number.parse().ok()?, unit.trim(), rest))
 }
 
+/// Unlike `syntax::parse_duration`, accepts days and spaces, which existing configurations may use.
 pub(crate) fn duration(text: &str) -> Option<Duration> {
     let (mut rest, mut seconds) = (text.trim(), 0.0);
     if rest == "0" {

@@ -2,7 +2,6 @@
 
 mod body;
 mod connection;
-mod cookies;
 mod credentials;
 mod proxy;
 mod settings;
@@ -10,6 +9,7 @@ mod settings;
 use std::{fs, io, net::SocketAddr, time::SystemTime};
 
 use bytes::Bytes;
+use cookies::CookieJar;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
 };
@@ -22,7 +22,6 @@ pub(super) use settings::HttpSettings;
 
 use self::{
     connection::{ProbeConnection, ProbeDialer},
-    cookies::CookieJar,
     settings::HeaderRule,
 };
 use super::{
@@ -292,7 +291,7 @@ impl HttpSettings {
         mut next: NextRequest,
         report: &mut ProbeReport,
     ) -> Result<FinalResponse, HttpError> {
-        let (first_host, mut jar) = (bare_host(&next.url), CookieJar::default());
+        let (first_host, jar) = (bare_host(&next.url), CookieJar::default());
         let (mut tls, mut redirects) = (self.tls_config.clone(), 0);
         loop {
             let dialer = ProbeDialer {
