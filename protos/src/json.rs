@@ -61,5 +61,23 @@ pub fn from_protobuf(signal: Signal, body: &[u8]) -> Result<String, WireError> {
     Ok(write::message(MessageName::request(signal), body))
 }
 
+/// Converts a JSON `ExportProfilesServiceRequest` to protobuf.
+///
+/// # Errors
+/// Fails if the input is invalid or exceeds `budget`.
+pub fn profiles_to_protobuf(json: &[u8], budget: &Budget) -> Result<Vec<u8>, JsonError> {
+    let json = String::from_utf8_lossy(json);
+    read::message(MessageName::ProfilesRequest, json.as_bytes(), budget)
+}
+
+/// Converts an encoded `ExportProfilesServiceRequest` to JSON, omitting unknown fields.
+///
+/// # Errors
+/// Fails if the body is malformed.
+pub fn profiles_from_protobuf(body: &[u8]) -> Result<String, WireError> {
+    crate::check::check_message(MessageName::ProfilesRequest, body, &Budget::UNLIMITED)?;
+    Ok(write::message(MessageName::ProfilesRequest, body))
+}
+
 #[cfg(test)]
 mod tests;

@@ -16,8 +16,9 @@
 //!
 //! The types in [`otlp`] decode a request into structs; [`check`] guarantees that decoding succeeds
 //! and estimates its memory. See [`prometheus`] for remote write and exposition formats, [`loki`]
-//! and [`pyroscope`] for push requests, and [`pprof`] for profiles. [`zipkin`], [`jaeger`] and
-//! [`datadog`] translate to OTLP. This crate does no I/O and is independent of the engine.
+//! and [`pyroscope`] for push requests, and [`pprof`] and [`profiles`] for profiles. [`zipkin`],
+//! [`jaeger`] and [`datadog`] translate to OTLP.
+//! This crate does no I/O and is independent of the engine.
 
 #![warn(missing_docs)]
 
@@ -46,6 +47,7 @@ mod metric;
 mod msgpack;
 mod outline;
 pub mod pprof;
+pub mod profiles;
 pub mod prometheus;
 pub mod pyroscope;
 mod resource;

@@ -64,11 +64,27 @@ pub(crate) enum MessageName {
     WriteSeriesV2,
     WriteExemplarV2,
     WriteMetadataV2,
+    ProfilesRequest,
+    ResourceProfiles,
+    ScopeProfiles,
+    Profile,
+    ValueType,
+    ProfileSample,
+    ProfilesDictionary,
+    Mapping,
+    Location,
+    Line,
+    Function,
+    ProfileLink,
+    KeyValueAndUnit,
+    Stack,
+    ProfilesResponse,
+    ProfilesPartialSuccess,
 }
 
 impl MessageName {
     /// All message types, indexed by discriminant.
-    pub(crate) const ALL: [Self; 52] = [
+    pub(crate) const ALL: [Self; 68] = [
         Self::LogsRequest,
         Self::ResourceLogs,
         Self::ScopeLogs,
@@ -121,6 +137,22 @@ impl MessageName {
         Self::WriteSeriesV2,
         Self::WriteExemplarV2,
         Self::WriteMetadataV2,
+        Self::ProfilesRequest,
+        Self::ResourceProfiles,
+        Self::ScopeProfiles,
+        Self::Profile,
+        Self::ValueType,
+        Self::ProfileSample,
+        Self::ProfilesDictionary,
+        Self::Mapping,
+        Self::Location,
+        Self::Line,
+        Self::Function,
+        Self::ProfileLink,
+        Self::KeyValueAndUnit,
+        Self::Stack,
+        Self::ProfilesResponse,
+        Self::ProfilesPartialSuccess,
     ];
 
     /// The request message of `signal`.
@@ -175,6 +207,7 @@ impl MessageName {
             self,
             Self::LogRecord
                 | Self::Span
+                | Self::Profile
                 | Self::NumberDataPoint
                 | Self::HistogramDataPoint
                 | Self::ExponentialHistogramDataPoint
@@ -191,6 +224,7 @@ impl MessageName {
             Self::ResourceLogs
                 | Self::ResourceMetrics
                 | Self::ResourceSpans
+                | Self::ResourceProfiles
                 | Self::WriteSeries
                 | Self::WriteSeriesV2
         )

@@ -36,7 +36,7 @@ impl FormatError {
     }
 
     #[cold]
-    fn memory_limit(limit: u64) -> Self {
+    pub(crate) fn memory_limit(limit: u64) -> Self {
         Self {
             message: format!(
                 "translating the request needs more than {limit} bytes of memory; send smaller requests"

@@ -229,5 +229,22 @@ const fn size(name: MessageName) -> usize {
         MessageName::WriteSeriesV2 => size_of::<v2::TimeSeries>(),
         MessageName::WriteExemplarV2 => size_of::<v2::Exemplar>(),
         MessageName::WriteMetadataV2 => size_of::<v2::Metadata>(),
+        // Profiles have no generated types here. No scalar or list is larger than a vector.
+        MessageName::ProfilesRequest
+        | MessageName::ResourceProfiles
+        | MessageName::ScopeProfiles
+        | MessageName::Profile
+        | MessageName::ValueType
+        | MessageName::ProfileSample
+        | MessageName::ProfilesDictionary
+        | MessageName::Mapping
+        | MessageName::Location
+        | MessageName::Line
+        | MessageName::Function
+        | MessageName::ProfileLink
+        | MessageName::KeyValueAndUnit
+        | MessageName::Stack
+        | MessageName::ProfilesResponse
+        | MessageName::ProfilesPartialSuccess => name.fields().len() * size_of::<Vec<u8>>(),
     }
 }

@@ -137,6 +137,11 @@ impl OtlpJsonReader<'_> {
                 }),
             };
             let Some(field) = field else {
+                // Skipping this field would acknowledge a profile without its samples.
+                if name == MessageName::Profile && key == "sample" {
+                    let expected = "the `samples` field of OTLP 1.10 instead of `sample`";
+                    return Err(self.parser.error(Problem::Type(expected)));
+                }
                 self.parser.skip()?;
                 continue;
             };
@@ -278,6 +283,12 @@ impl OtlpJsonReader<'_> {
             }
             FieldKind::Bytes => {
                 let bytes = scalar::bytes(&mut self.parser)?;
+                self.bytes(&bytes)
+            }
+            // The Collector writes this ID in hexadecimal, and protobuf libraries in base64.
+            FieldKind::Id(_) if field.name == "profile_id" => {
+                let mut start = self.parser.clone();
+                let bytes = scalar::id(&mut self.parser).or_else(|_| scalar::bytes(&mut start))?;
                 self.bytes(&bytes)
             }
             FieldKind::Id(_) => {

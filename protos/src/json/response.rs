@@ -30,6 +30,20 @@ impl PartialSuccess {
         // The reader's output is always well formed.
         Ok(Self::decode(&encoded).unwrap_or_default())
     }
+
+    /// Encodes the response to a profiles request as JSON.
+    pub fn encode_profiles_json(&self) -> String {
+        write::message(MessageName::ProfilesResponse, &self.encode())
+    }
+
+    /// Decodes a JSON response to a profiles request.
+    ///
+    /// # Errors
+    /// Fails if the response is malformed.
+    pub fn decode_profiles_json(json: &[u8]) -> Result<Self, JsonError> {
+        let encoded = read::message(MessageName::ProfilesResponse, json, &Budget::default())?;
+        Ok(Self::decode(&encoded).unwrap_or_default())
+    }
 }
 
 impl Status {

@@ -65,6 +65,22 @@ pub(super) const fn fields(name: MessageName) -> &'static [FieldDescriptor] {
         MessageName::WriteSeriesV2 => WRITE_SERIES_V2,
         MessageName::WriteExemplarV2 => WRITE_EXEMPLAR_V2,
         MessageName::WriteMetadataV2 => WRITE_METADATA_V2,
+        MessageName::ProfilesRequest => PROFILES_REQUEST,
+        MessageName::ResourceProfiles => RESOURCE_PROFILES,
+        MessageName::ScopeProfiles => SCOPE_PROFILES,
+        MessageName::Profile => PROFILE,
+        MessageName::ValueType => VALUE_TYPE,
+        MessageName::ProfileSample => PROFILE_SAMPLE,
+        MessageName::ProfilesDictionary => PROFILES_DICTIONARY,
+        MessageName::Mapping => MAPPING,
+        MessageName::Location => LOCATION,
+        MessageName::Line => LINE,
+        MessageName::Function => FUNCTION,
+        MessageName::ProfileLink => PROFILE_LINK,
+        MessageName::KeyValueAndUnit => KEY_VALUE_AND_UNIT,
+        MessageName::Stack => STACK,
+        MessageName::ProfilesResponse => PROFILES_RESPONSE,
+        MessageName::ProfilesPartialSuccess => PROFILES_PARTIAL_SUCCESS,
     }
 }
 
@@ -467,4 +483,112 @@ const WRITE_METADATA_V2: &[FieldDescriptor] = &[
     one(1, "type", UNNAMED),
     one(3, "help_ref", Uint32),
     one(4, "unit_ref", Uint32),
+];
+
+const PROFILES_REQUEST: &[FieldDescriptor] = &[
+    many(
+        1,
+        "resource_profiles",
+        Message(MessageName::ResourceProfiles),
+    ),
+    one(2, "dictionary", Message(MessageName::ProfilesDictionary)),
+];
+
+const RESOURCE_PROFILES: &[FieldDescriptor] = &[
+    one(1, "resource", Message(MessageName::Resource)),
+    many(2, "scope_profiles", Message(MessageName::ScopeProfiles)),
+    one(3, "schema_url", Text),
+];
+
+const SCOPE_PROFILES: &[FieldDescriptor] = &[
+    one(1, "scope", Message(MessageName::Scope)),
+    many(2, "profiles", Message(MessageName::Profile)),
+    one(3, "schema_url", Text),
+];
+
+const PROFILE: &[FieldDescriptor] = &[
+    one(1, "sample_type", Message(MessageName::ValueType)),
+    many(2, "samples", Message(MessageName::ProfileSample)),
+    one(3, "time_unix_nano", Fixed64),
+    one(4, "duration_nano", Uint64),
+    one(5, "period_type", Message(MessageName::ValueType)),
+    one(6, "period", Int64),
+    one(7, "profile_id", Id(16)),
+    one(8, "dropped_attributes_count", Uint32),
+    one(9, "original_payload_format", Text),
+    one(10, "original_payload", Bytes),
+    many(11, "attribute_indices", Int32),
+];
+
+const VALUE_TYPE: &[FieldDescriptor] = &[
+    one(1, "type_strindex", Int32),
+    one(2, "unit_strindex", Int32),
+];
+
+const PROFILE_SAMPLE: &[FieldDescriptor] = &[
+    one(1, "stack_index", Int32),
+    many(2, "attribute_indices", Int32),
+    one(3, "link_index", Int32),
+    many(4, "values", Int64),
+    many(5, "timestamps_unix_nano", Fixed64),
+];
+
+const PROFILES_DICTIONARY: &[FieldDescriptor] = &[
+    many(1, "mapping_table", Message(MessageName::Mapping)),
+    many(2, "location_table", Message(MessageName::Location)),
+    many(3, "function_table", Message(MessageName::Function)),
+    many(4, "link_table", Message(MessageName::ProfileLink)),
+    many(5, "string_table", Text),
+    many(6, "attribute_table", Message(MessageName::KeyValueAndUnit)),
+    many(7, "stack_table", Message(MessageName::Stack)),
+];
+
+const MAPPING: &[FieldDescriptor] = &[
+    one(1, "memory_start", Uint64),
+    one(2, "memory_limit", Uint64),
+    one(3, "file_offset", Uint64),
+    one(4, "filename_strindex", Int32),
+    many(5, "attribute_indices", Int32),
+];
+
+const LOCATION: &[FieldDescriptor] = &[
+    one(1, "mapping_index", Int32),
+    one(2, "address", Uint64),
+    many(3, "lines", Message(MessageName::Line)),
+    many(4, "attribute_indices", Int32),
+];
+
+const LINE: &[FieldDescriptor] = &[
+    one(1, "function_index", Int32),
+    one(2, "line", Int64),
+    one(3, "column", Int64),
+];
+
+const FUNCTION: &[FieldDescriptor] = &[
+    one(1, "name_strindex", Int32),
+    one(2, "system_name_strindex", Int32),
+    one(3, "filename_strindex", Int32),
+    one(4, "start_line", Int64),
+];
+
+const PROFILE_LINK: &[FieldDescriptor] =
+    &[one(1, "trace_id", TRACE_ID), one(2, "span_id", SPAN_ID)];
+
+const KEY_VALUE_AND_UNIT: &[FieldDescriptor] = &[
+    one(1, "key_strindex", Int32),
+    one(2, "value", Message(MessageName::AnyValue)),
+    one(3, "unit_strindex", Int32),
+];
+
+const STACK: &[FieldDescriptor] = &[many(1, "location_indices", Int32)];
+
+const PROFILES_RESPONSE: &[FieldDescriptor] = &[one(
+    1,
+    "partial_success",
+    Message(MessageName::ProfilesPartialSuccess),
+)];
+
+const PROFILES_PARTIAL_SUCCESS: &[FieldDescriptor] = &[
+    one(1, "rejected_profiles", Int64),
+    one(2, "error_message", Text),
 ];
