@@ -39,6 +39,10 @@ fn families() -> [&'static [Definition]; 8] {
 pub fn describe(batch: &Batch) -> String {
     match &batch.payload {
         Payload::Otlp(otlp) => otelcol::exporter::debug::describe(otlp),
+        Payload::OtlpProfiles(profiles) => {
+            const LINES_MAX: usize = 2000;
+            otelcol::exporter::debug::describe_profiles(&profiles.body, LINES_MAX)
+        }
         Payload::Prometheus(series) => prometheus::describe(series),
         Payload::Loki(loki) => loki::describe(loki),
         Payload::Pyroscope(profiles) => pyroscope::describe(profiles),

@@ -143,7 +143,7 @@ pub(super) async fn query_selected<T: DeserializeOwned>(
 pub(super) async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
     let peer_request = PeerRequest {
         component: HANDLER.to_owned(),
-        signal: protos::Signal::Logs,
+        signal: crate::batch::Signal::Logs,
         tenant: Tenant::default(),
         metadata: RequestMetadata::default(),
         client: None,

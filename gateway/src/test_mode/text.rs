@@ -447,6 +447,7 @@ pub(crate) fn written(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
             let request = first.and_then(|part| json::from_protobuf(signal, &part.body).ok());
             request.into_iter().collect()
         }
+        Payload::OtlpProfiles(_) => Vec::new(),
         Payload::Pyroscope(_) => items(payload, DisplayedFields::ALL),
     };
     let count = usize::try_from(items_max.get()).unwrap_or(usize::MAX);
@@ -468,6 +469,9 @@ pub(crate) fn items(payload: &Payload, shown: DisplayedFields) -> Vec<String> {
             samples.map(|(text, _)| text).collect()
         }
         Payload::Otlp(otlp) => otlp_items(otlp, shown).unwrap_or_default(),
+        Payload::OtlpProfiles(profiles) => json::profiles_from_protobuf(&profiles.body)
+            .into_iter()
+            .collect(),
         Payload::Pyroscope(profiles) => {
             let profiles = profiles.profiles().iter();
             profiles.map(|profile| profile.labels.to_string()).collect()

@@ -68,7 +68,7 @@ struct BatchTotals {
 /// Returns a batch's totals per group.
 pub(super) fn measure(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
     let form = match &batch.payload {
-        Payload::Otlp(_) => DataModel::Otlp,
+        Payload::Otlp(_) | Payload::OtlpProfiles(_) => DataModel::Otlp,
         Payload::Prometheus(_) => DataModel::Prometheus,
         Payload::Loki(_) => DataModel::Loki,
         Payload::Pyroscope(_) => DataModel::Pyroscope,
@@ -85,6 +85,7 @@ pub(super) fn measure(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
                 measure.otlp(&body);
             }
         }
+        Payload::OtlpProfiles(profiles) => measure.otlp_profiles(&profiles.body),
         Payload::Prometheus(series) => {
             for series in protos::prometheus::series(series.body()) {
                 let labels = series.labels();
@@ -239,6 +240,23 @@ impl BatchTotals {
             }
             self.attributes(UsageDimension::Resource, resource.attributes(), items);
             let bytes = resource.bytes().len() as u64;
+            self.add(
+                UsageDimension::Service(SERVICE_ATTRIBUTE),
+                &service,
+                items,
+                bytes,
+            );
+        }
+    }
+
+    /// Divides the size of the shared dictionary among the resources, in proportion to their sizes.
+    fn otlp_profiles(&mut self, body: &[u8]) {
+        let total: usize = resources(body).map(|resource| resource.bytes().len()).sum();
+        for resource in resources(body) {
+            let service = resource.attribute(SERVICE_ATTRIBUTE);
+            let service = service.map(|value| value.to_text()).unwrap_or_default();
+            let items = protos::profiles::of_resource(resource).count() as u64;
+            let bytes = resource.bytes().len() as u64 * body.len() as u64 / total.max(1) as u64;
             self.add(
                 UsageDimension::Service(SERVICE_ATTRIBUTE),
                 &service,

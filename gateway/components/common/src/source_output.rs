@@ -238,7 +238,7 @@ fn halve(payload: &Payload) -> Option<Vec<Payload>> {
             Some(vec![first.into(), LokiPayload::gather(lines).into()])
         }
         Payload::Otlp(otlp) => Some(otlp.halves()?.into_iter().map(Payload::Otlp).collect()),
-        Payload::Prometheus(_) | Payload::Pyroscope(_) => None,
+        Payload::OtlpProfiles(_) | Payload::Prometheus(_) | Payload::Pyroscope(_) => None,
     }
 }
 

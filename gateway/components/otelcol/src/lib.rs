@@ -24,6 +24,6 @@ pub use common::{handler, tls::ServerTlsBlock};
 pub use debug_metrics::DebugMetrics;
 pub use engine::graph::ConsumerHandle;
 pub use handler::{AuthHandler, ClientAuth, ClientAuthError, ServerAuth};
-pub use output::OutputBlock;
+pub use output::{OutputBlock, ProfilesOutputBlock};
 
 use common::rate_limited_log;

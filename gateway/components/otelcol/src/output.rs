@@ -1,10 +1,10 @@
 //! The `output` block.
 
+use common::ArgumentError;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, OtlpPayload},
+    batch::{Batch, ConsumeFuture, Consumer, Payload, Signal},
     graph::{ComponentContext, ConsumerHandle, Fanout},
 };
-use protos::Signal;
 
 /// Where to send telemetry. A receiver rejects a signal that has no consumer.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
@@ -23,15 +23,54 @@ pub struct OutputBlock {
 impl OutputBlock {
     /// Builds the component's fanout for each signal.
     pub fn outputs(&self, ctx: &ComponentContext) -> SignalRouter {
-        let fanout = |handles: &[ConsumerHandle]| {
-            Fanout::new(handles.iter().map(|handle| handle.0.clone())).of(ctx)
-        };
         SignalRouter {
-            logs: fanout(&self.logs),
-            metrics: fanout(&self.metrics),
-            traces: fanout(&self.traces),
+            logs: fanout(ctx, &self.logs),
+            metrics: fanout(ctx, &self.metrics),
+            profiles: Fanout::default(),
+            traces: fanout(ctx, &self.traces),
         }
     }
+}
+
+/// Where to send telemetry, including profiles. A receiver rejects a signal that has no consumer.
+#[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct ProfilesOutputBlock {
+    #[squash]
+    pub stable: OutputBlock,
+    /// Consumers to send OTLP profiles to. Specific to Corten.
+    #[attr(default)]
+    pub profiles: Vec<ConsumerHandle>,
+}
+
+impl ProfilesOutputBlock {
+    fn check(&self) -> Result<(), ArgumentError> {
+        let Some(handle) = self
+            .profiles
+            .iter()
+            .find(|handle| !handle.0.accepts_profiles())
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "includes {}, which cannot process OTLP profiles; send them to \
+             otelcol.exporter.otlp or otelcol.exporter.otlphttp instead",
+            handle.0.id()
+        );
+        Err(ArgumentError::new("profiles", message))
+    }
+
+    /// Builds the component's fanout for each signal.
+    pub fn outputs(&self, ctx: &ComponentContext) -> SignalRouter {
+        SignalRouter {
+            profiles: fanout(ctx, &self.profiles),
+            ..self.stable.outputs(ctx)
+        }
+    }
+}
+
+fn fanout(ctx: &ComponentContext, handles: &[ConsumerHandle]) -> Fanout {
+    Fanout::new(handles.iter().map(|handle| handle.0.clone())).of(ctx)
 }
 
 /// A consumer that routes each batch by its signal.
@@ -39,15 +78,17 @@ impl OutputBlock {
 pub struct SignalRouter {
     logs: Fanout,
     metrics: Fanout,
+    profiles: Fanout,
     traces: Fanout,
 }
 
 impl SignalRouter {
     /// The consumers of one signal.
-    pub fn of(&self, signal: Signal) -> &Fanout {
-        match signal {
+    pub fn of(&self, signal: impl Into<Signal>) -> &Fanout {
+        match signal.into() {
             Signal::Logs => &self.logs,
             Signal::Metrics => &self.metrics,
+            Signal::Profiles => &self.profiles,
             Signal::Traces => &self.traces,
         }
     }
@@ -55,7 +96,10 @@ impl SignalRouter {
 
 impl Consumer for SignalRouter {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        match batch.payload.otlp().map(OtlpPayload::signal) {
+        if matches!(batch.payload, Payload::OtlpProfiles(_)) {
+            return self.profiles.consume(batch);
+        }
+        match batch.payload.otlp().map(|otlp| otlp.signal()) {
             Ok(signal) => self.of(signal).consume(batch),
             Err(refusal) => Box::pin(async { Err(refusal) }),
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use common::sharding::ShardFormat;
 pub use common::sharding::ShardRouter as Sharing;
 use engine::{
-    batch::{self, OtlpPayload, Payload, Refusal},
+    batch::{self, OtlpPayload, OtlpProfilesPayload, Payload, Refusal},
     cluster::Workload,
     graph::ComponentError,
 };
@@ -98,6 +98,14 @@ impl ShardFormat for ShardingKeys {
         workload: &Workload,
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
         let (signal, body) = self.encode(payload)?;
+        let Some(signal) = signal.otlp() else {
+            // Profiles stay together, because each shard would repeat much of the dictionary.
+            let first = protos::resources(&body).next().map(Resource::bytes);
+            let position = ShardingKey::Resource.of(first.unwrap_or_default());
+            workload.weigh(vec![(position, body.len() as u64)]);
+            let owner = ring.owner_index(position).unwrap_or_default();
+            return Ok(vec![(owner, payload.clone())]);
+        };
         let key = self.of(signal);
         let mut costs = Vec::new();
         let parts = protos::split(signal, &body, key.grain(), |piece| {
@@ -117,18 +125,23 @@ impl ShardFormat for ShardingKeys {
     }
 
     fn size(&self, payload: &Payload) -> u64 {
-        payload.otlp().map_or(0, |otlp| otlp.frame().plain_length)
+        payload.uncompressed_bytes()
     }
 
-    fn encode(&self, payload: &Payload) -> Result<(Signal, Bytes), Refusal> {
-        let otlp = payload.otlp()?;
-        let body = otlp.bytes();
-        let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-        Ok((otlp.signal(), body))
+    fn encode(&self, payload: &Payload) -> Result<(batch::Signal, Bytes), Refusal> {
+        let signal = match payload {
+            Payload::OtlpProfiles(_) => batch::Signal::Profiles,
+            other => other.otlp()?.signal().into(),
+        };
+        Ok((signal, payload.otlp_body()?))
     }
 
-    fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, ComponentError> {
+    fn decode(&self, signal: batch::Signal, body: Bytes) -> Result<Payload, ComponentError> {
         let budget = protos::Budget::for_bodies(body.len() as u64);
+        let Some(signal) = signal.otlp() else {
+            let counts = protos::profiles::check(&body, &budget)?;
+            return Ok(OtlpProfilesPayload::plain(counts.items, body).into());
+        };
         let counts = protos::check(signal, &body, &budget)?;
         Ok(Payload::Otlp(OtlpPayload::shard(
             signal,

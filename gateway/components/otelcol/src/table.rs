@@ -20,7 +20,9 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     )
     .runs_in_tests(),
-    component::<connector::forward::Component>("otelcol.connector.forward").runs_in_tests(),
+    component::<connector::forward::Component>("otelcol.connector.forward")
+        .with_profiles()
+        .runs_in_tests(),
     component::<connector::host_info::Component>("otelcol.connector.host_info").runs_in_tests(),
     component::<connector::routing::Component>("otelcol.connector.routing").runs_in_tests(),
     component::<connector::servicegraph::Component>("otelcol.connector.servicegraph")
@@ -32,13 +34,13 @@ pub static TABLE: &[Definition] = &[
     .runs_in_tests(),
     component::<connector::spanlogs::Component>("otelcol.connector.spanlogs").runs_in_tests(),
     component::<connector::spanmetrics::Component>("otelcol.connector.spanmetrics").runs_in_tests(),
-    component::<exporter::debug::Component>("otelcol.exporter.debug"),
+    component::<exporter::debug::Component>("otelcol.exporter.debug").with_profiles(),
     #[cfg(feature = "kafka")]
     component::<exporter::kafka::Component>("otelcol.exporter.kafka"),
     component::<exporter::loadbalancing::Component>("otelcol.exporter.loadbalancing"),
     component::<exporter::loki::Component>("otelcol.exporter.loki").runs_in_tests(),
-    component::<exporter::otlp::Component>("otelcol.exporter.otlp"),
-    component::<exporter::otlphttp::Component>("otelcol.exporter.otlphttp"),
+    component::<exporter::otlp::Component>("otelcol.exporter.otlp").with_profiles(),
+    component::<exporter::otlphttp::Component>("otelcol.exporter.otlphttp").with_profiles(),
     component::<exporter::prometheus::Component>("otelcol.exporter.prometheus").runs_in_tests(),
     component::<exporter::prometheus_pull::Component>("otelcol.exporter.prometheus_pull"),
     component::<extension::health_check::Component>("otelcol.extension.health_check").patient(),
@@ -49,7 +51,9 @@ pub static TABLE: &[Definition] = &[
     )
     .patient(),
     component::<processor::attributes::Component>("otelcol.processor.attributes").runs_in_tests(),
-    component::<processor::batch::Component>("otelcol.processor.batch").runs_in_tests(),
+    component::<processor::batch::Component>("otelcol.processor.batch")
+        .with_profiles()
+        .runs_in_tests(),
     Definition::component::<processor::cumulativetodelta::Component>(
         "otelcol.processor.cumulativetodelta",
         Stability::PublicPreview,
@@ -69,8 +73,10 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     )
     .runs_in_tests(),
-    component::<processor::k8sattributes::Component>("otelcol.processor.k8sattributes"),
+    component::<processor::k8sattributes::Component>("otelcol.processor.k8sattributes")
+        .with_profiles(),
     component::<processor::memory_limiter::Component>("otelcol.processor.memory_limiter")
+        .with_profiles()
         .runs_in_tests(),
     component::<processor::metric_start_time::Component>("otelcol.processor.metric_start_time")
         .runs_in_tests(),
@@ -85,11 +91,14 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     )
     .runs_in_tests(),
-    component::<processor::resourcedetection::Component>("otelcol.processor.resourcedetection"),
+    component::<processor::resourcedetection::Component>("otelcol.processor.resourcedetection")
+        .with_profiles(),
     component::<processor::span::Component>("otelcol.processor.span").runs_in_tests(),
     component::<processor::tail_sampling::Component>("otelcol.processor.tail_sampling")
         .runs_in_tests(),
-    component::<processor::tenant::Component>("otelcol.processor.tenant").runs_in_tests(),
+    component::<processor::tenant::Component>("otelcol.processor.tenant")
+        .with_profiles()
+        .runs_in_tests(),
     component::<processor::transform::Component>("otelcol.processor.transform").runs_in_tests(),
     Definition::component::<receiver::datadog::Component>(
         "otelcol.receiver.datadog",

@@ -151,13 +151,7 @@ impl graph::Component for Component {
         let clustering = self.arguments.clustering.as_ref();
         let router = clustering.filter(|block| block.enabled).and_then(|_| {
             let (intake, outputs) = (Intake::new(&self.ctx), Arc::new(outputs.clone()));
-            ShardRouter::new(
-                SeriesShards,
-                &self.ctx,
-                intake,
-                outputs,
-                [protos::Signal::Metrics],
-            )
+            ShardRouter::new(SeriesShards, &self.ctx, intake, outputs, [Signal::Metrics])
         });
         let _registration = router.as_ref().map(ShardRouter::register);
         let entrance = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;

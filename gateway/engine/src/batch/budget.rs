@@ -182,6 +182,11 @@ pub struct MemoryReservation {
 }
 
 impl MemoryReservation {
+    /// The budget that this reservation is part of.
+    pub(super) fn budget(&self) -> &MemoryBudget {
+        &self.budget
+    }
+
     /// Returns another, empty reservation for the same request.
     pub(super) fn sibling(&self) -> Self {
         Self {

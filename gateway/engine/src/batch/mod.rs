@@ -13,6 +13,7 @@ mod labels;
 mod loki;
 mod offload;
 mod otlp;
+mod otlp_profiles;
 pub(crate) mod otlp_series;
 mod partition;
 mod prometheus;
@@ -31,6 +32,7 @@ pub use labels::{Labels, SERVICE_NAME};
 pub use loki::{LokiEntry, LokiPayload, LokiStream, TENANT_LABEL};
 pub use offload::offload;
 pub use otlp::{OtlpFrame, OtlpPayload};
+pub use otlp_profiles::OtlpProfilesPayload;
 pub use prometheus::PrometheusPayload;
 pub use pyroscope::{LabeledProfile, ProfileContent, PyroscopePayload};
 pub use queue_key::{QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of};
@@ -64,7 +66,7 @@ impl Batch {
             Payload::Otlp(otlp) => otlp.signal().into(),
             Payload::Prometheus(_) => Signal::Metrics,
             Payload::Loki(_) => Signal::Logs,
-            Payload::Pyroscope(_) => Signal::Profiles,
+            Payload::OtlpProfiles(_) | Payload::Pyroscope(_) => Signal::Profiles,
         }
     }
 }
@@ -130,6 +132,8 @@ impl MergeSettings {
 pub enum Payload {
     /// OpenTelemetry logs, metrics or traces.
     Otlp(OtlpPayload),
+    /// OpenTelemetry profiles.
+    OtlpProfiles(Arc<OtlpProfilesPayload>),
     /// Prometheus series.
     Prometheus(PrometheusPayload),
     /// Loki log streams.
@@ -155,6 +159,7 @@ impl Payload {
     pub fn items(&self) -> u64 {
         match self {
             Self::Otlp(otlp) => otlp.items(),
+            Self::OtlpProfiles(profiles) => profiles.items,
             Self::Prometheus(series) => series.items(),
             Self::Loki(loki) => loki.entries(),
             Self::Pyroscope(pyroscope) => pyroscope.profiles().len() as u64,
@@ -166,6 +171,7 @@ impl Payload {
     pub fn uncompressed_bytes(&self) -> u64 {
         match self {
             Self::Otlp(otlp) => otlp.frame().plain_length,
+            Self::OtlpProfiles(profiles) => profiles.frame.plain_length,
             Self::Prometheus(series) => series.body().len() as u64,
             Self::Loki(loki) => {
                 let entries = loki.streams().iter().flat_map(|stream| &stream.entries);
@@ -197,6 +203,18 @@ impl Payload {
             Self::Otlp(otlp) => Ok(otlp),
             other => Err(other.wrong_family("OTLP")),
         }
+    }
+
+    /// Returns the uncompressed OTLP request of any signal, including profiles.
+    ///
+    /// # Errors
+    /// As [`Payload::otlp`], or if the request is corrupt.
+    pub fn otlp_body(&self) -> Result<bytes::Bytes, Refusal> {
+        if let Self::OtlpProfiles(profiles) = self {
+            return Ok(profiles.body.clone());
+        }
+        let body = self.otlp()?.bytes();
+        body.map_err(|error| Refusal::invalid("malformed", error.to_string()))
     }
 
     /// Returns the payload for a component that only accepts Prometheus series.
@@ -235,6 +253,7 @@ impl Payload {
     fn wrong_family(&self, expected: &str) -> Refusal {
         let got = match self {
             Self::Otlp(_) => "OTLP",
+            Self::OtlpProfiles(_) => "OTLP profiles",
             Self::Prometheus(_) => "Prometheus series",
             Self::Loki(_) => "Loki streams",
             Self::Pyroscope(_) => "profiles",

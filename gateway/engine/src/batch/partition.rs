@@ -29,7 +29,7 @@ impl Batch {
     ///
     /// # Errors
     /// If the batch names too many tenants, or is corrupt.
-    pub fn split_by_tenant(self, key: &str) -> Result<Vec<Self>, Refusal> {
+    pub fn split_by_tenant(mut self, key: &str) -> Result<Vec<Self>, Refusal> {
         let mut tenants = indexmap::IndexSet::from([self.context.tenant.clone()]);
         let mut part_of = |name: Option<&str>| match name {
             Some(name) if !name.is_empty() && tenants.len() <= TENANTS_MAX + 1 => {
@@ -42,6 +42,16 @@ impl Batch {
                 let value = Resource::new(resource).attribute(key);
                 part_of(value.map(|value| value.to_text()).as_deref())
             })?,
+            Payload::OtlpProfiles(profiles) => {
+                profiles.partition(&mut self.context, |resource| {
+                    part_of(
+                        resource
+                            .attribute(key)
+                            .map(|value| value.to_text())
+                            .as_deref(),
+                    )
+                })?
+            }
             Payload::Prometheus(series) => {
                 series.partition(|labels| part_of(Some(labels.get(key))), |_| 0)
             }
@@ -67,6 +77,8 @@ impl Batch {
         }
         match &mut parts[..] {
             [] => return Ok(vec![self]),
+            // The part omits the dictionary entries of other tenants' empty resources.
+            [(_, Payload::OtlpProfiles(_))] => {}
             // The original keeps its compressed form.
             [(_, only)] => *only = self.payload,
             _ => {}

@@ -1,4 +1,4 @@
-//! The telemetry signals: those of OTLP, and profiles.
+//! The telemetry signals.
 
 use std::{fmt, str::FromStr};
 
@@ -29,7 +29,7 @@ impl Signal {
         }
     }
 
-    /// The corresponding OTLP signal, or `None` for profiles.
+    /// The corresponding stable OTLP signal, or `None` for profiles.
     pub const fn otlp(self) -> Option<protos::Signal> {
         match self {
             Self::Logs => Some(protos::Signal::Logs),

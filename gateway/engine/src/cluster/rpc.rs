@@ -11,7 +11,6 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use http::{HeaderMap, Method, Response, StatusCode, Uri, uri::PathAndQuery};
-use protos::Signal;
 use ring::{Member, View};
 use tokio::{
     sync::{oneshot, watch},
@@ -26,7 +25,7 @@ use super::{
     wire::{self, METHOD},
 };
 use crate::{
-    batch::{Codec, MemoryBudget, MemoryReservation, Refusal, Tenant},
+    batch::{Codec, MemoryBudget, MemoryReservation, Refusal, Signal, Tenant},
     error::ComponentError,
     net::{
         Listener, ServerConfig,

@@ -8,12 +8,11 @@ use prost::{
     Message,
     encoding::{WireType, encode_key, encode_varint},
 };
-use protos::Signal;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
 use crate::{
-    batch::{Refusal, RefusalKind, RequestMetadata, Tenant},
+    batch::{Refusal, RefusalKind, RequestMetadata, Signal, Tenant},
     net::grpc,
 };
 

@@ -7,16 +7,18 @@
 //! other items of the request.
 
 pub mod exemplars;
+pub mod pyroscope;
 pub mod rejections;
 pub mod remote_write;
 
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, StatusCode, header};
-use protos::{Signal, response::PartialSuccess, status};
+use protos::{response::PartialSuccess, status};
 use tonic::Code;
 
 use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::words};
+use crate::batch::Signal;
 use rejections::{
     KnownRejection, RejectionCause, ValidItemsOutcome, look_up, without_label_values,
 };
@@ -79,7 +81,7 @@ const NO_TLS_WORDS: &[u8] = b"Client sent an HTTP request to an HTTPS server";
 const CANCELED: u16 = 499;
 
 /// Classifies the error status or the response message of a gRPC call.
-pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> DeliveryVerdict {
+pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) -> DeliveryVerdict {
     let status = match result {
         Ok(message) => return success(PartialSuccess::decode(message).unwrap_or_default()),
         Err(status) => status,
@@ -93,7 +95,8 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> DeliveryVe
     let details = status::Status::decode(status.details()).unwrap_or_default();
     let after = details.delay().map(|delay| delay.min(RETRY_AFTER_MAX));
     let said = status.message();
-    let known = look_up(signal, said);
+    let signal: Signal = signal.into();
+    let known = recognise(signal, said);
     match status.code() {
         _ if words.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
         Code::ResourceExhausted if is_above_burst(&words) => DeliveryVerdict::TooLarge { message },
@@ -113,6 +116,7 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> DeliveryVe
         Code::Cancelled | Code::DeadlineExceeded | Code::Aborted | Code::DataLoss => {
             DeliveryVerdict::Unanswered { after, message }
         }
+        Code::Unknown if signal == Signal::Profiles => pyroscope::server_error(after, message),
         Code::Unknown | Code::Internal => DeliveryVerdict::Failed { after, message },
         Code::Unauthenticated | Code::PermissionDenied | Code::NotFound | Code::Unimplemented => {
             DeliveryVerdict::Pause { message }
@@ -121,6 +125,16 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> DeliveryVe
         Code::AlreadyExists | Code::FailedPrecondition | Code::Ok => {
             refused("refused", message, said, known)
         }
+    }
+}
+
+fn recognise(signal: Signal, message: &str) -> KnownRejection {
+    match signal.otlp() {
+        Some(signal) => look_up(signal, message),
+        None => KnownRejection {
+            reason: pyroscope::reason_in(message),
+            ..KnownRejection::default()
+        },
     }
 }
 
@@ -147,11 +161,12 @@ fn refused(
 
 /// Classifies the response to an OTLP/HTTP request.
 pub fn http(
-    signal: Signal,
+    signal: impl Into<Signal>,
     status: StatusCode,
     headers: &HeaderMap,
     body: &[u8],
 ) -> DeliveryVerdict {
+    let signal: Signal = signal.into();
     if status.is_success() && status.as_u16() != BLOCKED {
         return http_success(signal, headers, body);
     }
@@ -160,7 +175,10 @@ pub fn http(
         "" => format!("HTTP status {status}"),
         words => format!("HTTP status {status}: {words}"),
     };
-    let (words, known) = (words(&without_label_values(&said)), look_up(signal, &said));
+    let (words, known) = (
+        words(&without_label_values(&said)),
+        recognise(signal, &said),
+    );
     let after = retry_after(headers, SystemTime::now());
     let is_blocked = status.as_u16() == BLOCKED || words.contains(BLOCKED_WORDS);
     match status.as_u16() {
@@ -189,6 +207,7 @@ pub fn http(
         503 => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
         502 | 504 | CANCELED => DeliveryVerdict::Unanswered { after, message },
         500 if known.is_rollback() => refused("refused", message, &said, known),
+        500 if signal == Signal::Profiles => pyroscope::server_error(after, message),
         500 | 506..=599 => DeliveryVerdict::Failed { after, message },
         // Following a redirect would send data and credentials to an address that is not
         // configured.
@@ -214,7 +233,10 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVer
     }
     let partial = match content_type(headers) {
         "application/x-protobuf" => PartialSuccess::decode(body).ok(),
-        "application/json" => PartialSuccess::decode_json(signal, body).ok(),
+        "application/json" => match signal.otlp() {
+            Some(signal) => PartialSuccess::decode_json(signal, body).ok(),
+            None => PartialSuccess::decode_profiles_json(body).ok(),
+        },
         _ => None,
     };
     success(partial.unwrap_or_default())

@@ -47,7 +47,7 @@ fn without_request_id(metadata: &RequestMetadata) -> impl Iterator<Item = (Strin
 pub(super) fn take_request_id(component: &str, batch: &mut Batch) -> Option<wal::RequestKey> {
     let id = batch.context.metadata.values(REQUEST_ID).next()?.to_owned();
     batch.context.metadata = RequestMetadata::new(without_request_id(&batch.context.metadata));
-    let body = xxh3_128(&batch.payload.otlp().ok()?.bytes().ok()?);
+    let body = xxh3_128(&batch.payload.otlp_body().ok()?);
     let (signal, tenant) = (batch.signal(), batch.context.tenant.as_str());
     let mut sum = Sha256::new();
     sum.update(format!("{component}\0{signal}\0{tenant}\0{body:x}\0{id}"));
@@ -58,7 +58,7 @@ pub(super) fn take_request_id(component: &str, batch: &mut Batch) -> Option<wal:
 /// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
 pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
     let is_recognised = match &batch.payload {
-        Payload::Otlp(_) => !batch.context.own,
+        Payload::Otlp(_) | Payload::OtlpProfiles(_) => !batch.context.own,
         Payload::Pyroscope(_) => batch.context.is_dated,
         // Their backends deduplicate.
         Payload::Prometheus(_) | Payload::Loki(_) => false,
@@ -85,6 +85,7 @@ pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
             add(frame.codec.as_str().as_bytes());
             add(&frame.bytes);
         }
+        Payload::OtlpProfiles(profiles) => add(&profiles.body),
         Payload::Pyroscope(pyroscope) => {
             for LabeledProfile { labels, content } in pyroscope.profiles() {
                 add(labels.to_string().as_bytes());

@@ -93,10 +93,10 @@ impl ExportRequest {
     /// The OTLP signal of the request.
     ///
     /// # Errors
-    /// Returns a rejection if OTLP does not support the signal.
+    /// Returns a rejection for profiles.
     pub fn otlp(&self) -> Result<protos::Signal, DeliveryVerdict> {
         self.signal.otlp().ok_or_else(|| {
-            let message = format!("OTLP has no message for {}", self.signal);
+            let message = format!("this exporter cannot send {}", self.signal);
             DeliveryVerdict::refused("unsupported", message)
         })
     }

@@ -31,7 +31,9 @@ pub fn partition_record(
         PayloadFormat::Otlp(signal) => split_otlp(signal, &body, count),
         PayloadFormat::Prometheus => split_series(body, count),
         PayloadFormat::Loki => split_streams(&body, count),
-        PayloadFormat::Profile => vec![(xxh64(&body, 0) % count, whole.items, body)],
+        PayloadFormat::OtlpProfiles | PayloadFormat::Profile => {
+            vec![(xxh64(&body, 0) % count, whole.items, body)]
+        }
     };
     if parts.len() < 2 {
         let partition = parts.first().map_or(0, |part| part.0 as u32);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use protos::{Signal, SplitGranularity, loki, prometheus};
+use protos::{Signal, SplitGranularity, loki, profiles, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
 use super::bisect::item_order::{ItemRun, SplitBoundary};
@@ -35,6 +35,8 @@ pub enum PayloadFamily {
 pub(crate) enum PayloadFormat {
     /// Encoded OTLP requests of a signal.
     Otlp(Signal),
+    /// Encoded OTLP profiles requests.
+    OtlpProfiles,
     /// Write requests in Corten's internal encoding.
     Prometheus,
     /// Encoded Loki push requests.
@@ -68,7 +70,8 @@ impl PayloadFormat {
             (PayloadFamily::Otlp, Some(signal)) => Self::Otlp(signal),
             (PayloadFamily::Prometheus, _) => Self::Prometheus,
             (PayloadFamily::Loki, _) => Self::Loki,
-            (PayloadFamily::Pyroscope, _) | (PayloadFamily::Otlp, None) => Self::Profile,
+            (PayloadFamily::Otlp, None) => Self::OtlpProfiles,
+            (PayloadFamily::Pyroscope, _) => Self::Profile,
         }
     }
 
@@ -79,7 +82,7 @@ impl PayloadFormat {
             Self::Otlp(Signal::Metrics) | Self::Prometheus | Self::Loki => OvertakePolicy::Never,
             Self::Otlp(Signal::Logs) => OvertakePolicy::Before(LOGS_BEHIND_MAX),
             Self::Otlp(Signal::Traces) => OvertakePolicy::Always,
-            Self::Profile => OvertakePolicy::Before(PROFILES_BEHIND_MAX),
+            Self::OtlpProfiles | Self::Profile => OvertakePolicy::Before(PROFILES_BEHIND_MAX),
         }
     }
 
@@ -88,7 +91,7 @@ impl PayloadFormat {
     pub(super) fn order(self, body: &Bytes) -> Vec<u64> {
         match self {
             Self::Otlp(Signal::Metrics) => otlp_series::order_keys(body),
-            Self::Otlp(_) | Self::Profile => Vec::new(),
+            Self::Otlp(_) | Self::Profile | Self::OtlpProfiles => Vec::new(),
             Self::Prometheus => prometheus::series_hashes(body).collect(),
             Self::Loki => loki::streams(body)
                 .map(|stream| xxh64(stream.labels(), 0))
@@ -109,6 +112,11 @@ impl PayloadFormat {
         self.has_series() || self == Self::Loki
     }
 
+    /// Whether a request may hold several records. Each OTLP profiles request has its own dictionary.
+    pub(super) fn is_mergeable(self) -> bool {
+        self != Self::OtlpProfiles
+    }
+
     /// Whether concatenated requests form a valid request.
     pub(super) fn is_concatenable(self) -> bool {
         matches!(self, Self::Otlp(_) | Self::Prometheus)
@@ -117,7 +125,9 @@ impl PayloadFormat {
     /// Merges requests, keeping their order.
     pub(super) fn merge(self, bodies: &[Bytes]) -> Bytes {
         match self {
-            Self::Otlp(_) | Self::Prometheus | Self::Profile => protos::merge(bodies),
+            Self::Otlp(_) | Self::Prometheus | Self::Profile | Self::OtlpProfiles => {
+                protos::merge(bodies)
+            }
             Self::Loki => loki::merge(bodies).into(),
         }
     }
@@ -134,7 +144,7 @@ impl PayloadFormat {
             Self::Otlp(signal) => signal,
             Self::Prometheus => Signal::Metrics,
             Self::Loki => Signal::Logs,
-            Self::Profile => Signal::Traces,
+            Self::OtlpProfiles | Self::Profile => Signal::Traces,
         }
     }
 
@@ -152,6 +162,7 @@ impl PayloadFormat {
             }
             Self::Prometheus => prometheus::select(body, wanted).into(),
             Self::Loki => loki::select(body, wanted).into(),
+            Self::OtlpProfiles => profiles::select(body, wanted).into(),
             Self::Profile => body.clone(),
         }
     }
@@ -188,7 +199,7 @@ impl PayloadFormat {
                     push(series, milliseconds, xxh64(point.bytes(), 0));
                 }
             }
-            Self::Otlp(_) | Self::Loki | Self::Profile => {}
+            Self::Otlp(_) | Self::Loki | Self::Profile | Self::OtlpProfiles => {}
         }
         samples
     }
@@ -208,7 +219,7 @@ impl PayloadFormat {
                     boundary: SplitBoundary::Origin,
                 })
                 .collect(),
-            Self::Otlp(_) => {
+            Self::Otlp(_) | Self::OtlpProfiles => {
                 let mut runs = Vec::new();
                 for resource in protos::resources(body) {
                     let mut boundary = SplitBoundary::Origin;
@@ -247,6 +258,13 @@ impl PayloadFormat {
             Self::Otlp(signal) => protos::split_bytes(signal, body, bytes_max),
             Self::Prometheus => return prometheus::split_points(body, bytes_max),
             Self::Loki => return loki::split_points(body, bytes_max),
+            // The size of a part depends on its dictionary, so it is only known after a split.
+            Self::OtlpProfiles => {
+                return match profiles::count(body) / 2 {
+                    0 => Vec::new(),
+                    half => vec![half],
+                };
+            }
             Self::Profile => return Vec::new(),
         };
         let mut ends = sums(parts.iter().map(|part| part.items));

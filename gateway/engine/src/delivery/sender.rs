@@ -458,12 +458,14 @@ impl Consumer for QueueSender {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let frame = match self.family {
-                PayloadFamily::Otlp => match (batch.payload.otlp()?, &self.settings.queue) {
-                    (otlp, Some(queue)) => {
+                PayloadFamily::Otlp => match (&batch.payload, &self.settings.queue) {
+                    (Payload::OtlpProfiles(profiles), _) => profiles.frame.clone(),
+                    (payload, Some(queue)) => {
                         let is_batched = batch.context.merging.or(queue.merging).is_some();
+                        let otlp = payload.otlp()?;
                         otlp.frame_for_queue(self.settings.codec, is_batched).await
                     }
-                    (otlp, None) => otlp.frame().clone(),
+                    (payload, None) => payload.otlp()?.frame().clone(),
                 },
                 PayloadFamily::Prometheus => batch.payload.prometheus()?.frame(),
                 PayloadFamily::Loki | PayloadFamily::Pyroscope => {

@@ -66,6 +66,8 @@ pub struct Definition {
     pub(super) read: Option<Read>,
     /// Whether the graph may run without it while files named in its arguments are missing.
     pub(super) is_patient: bool,
+    /// Whether its input accepts OTLP profiles.
+    pub(super) accepts_profiles: bool,
 }
 
 /// Defines a generally available component.
@@ -92,6 +94,7 @@ impl Definition {
             open: None,
             read: None,
             is_patient: false,
+            accepts_profiles: false,
         }
     }
 
@@ -109,6 +112,15 @@ impl Definition {
     pub const fn patient(self) -> Self {
         Self {
             is_patient: true,
+            ..self
+        }
+    }
+
+    /// Marks a component whose input accepts OTLP profiles.
+    #[must_use]
+    pub const fn with_profiles(self) -> Self {
+        Self {
+            accepts_profiles: true,
             ..self
         }
     }

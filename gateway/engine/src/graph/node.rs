@@ -51,8 +51,11 @@ impl ComponentSlot {
     /// Creates them for a new component.
     pub(super) fn new(node: &PlannedNode, services: &Services) -> Self {
         let services = services_of(node, services);
+        let mut port = ComponentPort::new(node.id.clone(), &services);
+        port.accepts_profiles =
+            matches!(node.kind, BlockKind::Component(definition) if definition.accepts_profiles);
         Self {
-            port: Arc::new(ComponentPort::new(node.id.clone(), &services)),
+            port: Arc::new(port),
             health: HealthReport::new(),
         }
     }

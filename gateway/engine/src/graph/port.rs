@@ -45,6 +45,7 @@ pub struct ComponentPort {
     handed_on: broadcast::Sender<Batch>,
     /// Whether the component has outputs.
     hands_on: AtomicBool,
+    pub(super) accepts_profiles: bool,
     reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
     /// Has one reference per uncommitted batch, plus one.
     in_flight: Arc<()>,
@@ -67,6 +68,7 @@ impl ComponentPort {
             taken,
             handed_on,
             hands_on: AtomicBool::new(false),
+            accepts_profiles: false,
             reload_state: OnceLock::new(),
             in_flight: Arc::default(),
         }
@@ -137,6 +139,11 @@ impl ComponentPort {
         let reload_state = self.reload_state.get_or_init(|| Arc::new(T::default()));
         let reload_state = reload_state.clone().downcast();
         reload_state.expect("a component's reload state has one type")
+    }
+
+    /// Whether the component accepts OTLP profiles.
+    pub fn accepts_profiles(&self) -> bool {
+        self.accepts_profiles
     }
 
     /// The component ID.

@@ -48,7 +48,7 @@ impl TenantPolicy {
     /// The attribute or label that names the tenants in a payload.
     pub fn tenant_key(&self, payload: &Payload) -> Option<&str> {
         match payload {
-            Payload::Otlp(_) => self.resource_attribute.as_deref(),
+            Payload::Otlp(_) | Payload::OtlpProfiles(_) => self.resource_attribute.as_deref(),
             _ => self.label.as_deref(),
         }
     }

@@ -47,7 +47,7 @@ pub(super) fn classify(
                 }
             }
         }
-        Payload::Pyroscope(_) => {}
+        Payload::OtlpProfiles(_) | Payload::Pyroscope(_) => {}
     }
     Ok(kept)
 }
@@ -64,7 +64,7 @@ pub(super) fn retain(payload: &Payload, kept: Vec<bool>) -> Result<Option<Payloa
             let streams = loki.streams().iter().filter(|_| next_part() == KEPT);
             vec![(KEPT, LokiPayload::new(streams.cloned().collect()).into())]
         }
-        Payload::Pyroscope(_) => vec![(KEPT, payload.clone())],
+        Payload::OtlpProfiles(_) | Payload::Pyroscope(_) => vec![(KEPT, payload.clone())],
     };
     let mut parts = parts.into_iter();
     Ok(parts.find_map(|(part, payload)| (part == KEPT && !payload.is_empty()).then_some(payload)))

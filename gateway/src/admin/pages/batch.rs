@@ -31,6 +31,7 @@ type Labels = Vec<(String, String)>;
 pub(super) fn decode(batch: &Batch, at: SystemTime) -> ui::BatchView {
     let content = match &batch.payload {
         Payload::Otlp(otlp) => open(otlp),
+        Payload::OtlpProfiles(profiles) => BatchContent::Profiles(otlp_profiles(&profiles.body)),
         Payload::Prometheus(series) => BatchContent::Samples(samples(series)),
         Payload::Loki(loki) => BatchContent::Lines(lines(loki)),
         Payload::Pyroscope(profiles) => BatchContent::Profiles(self::profiles(profiles)),
@@ -228,6 +229,17 @@ fn profiles(profiles: &PyroscopePayload) -> Vec<ProfileView> {
         .take(PROFILES_SHOWN)
         .map(profile)
         .collect()
+}
+
+fn otlp_profiles(body: &[u8]) -> Vec<ProfileView> {
+    let views = resources(body).flat_map(|resource| {
+        protos::profiles::of_resource(resource).map(move |profile| ProfileView {
+            labels: attributes(resource.attributes().take(SHOWN)),
+            size: profile.len() as u64,
+            ..ProfileView::default()
+        })
+    });
+    views.take(PROFILES_SHOWN).collect()
 }
 
 fn call(flame: &pprof::FlameNode<'_>) -> CallNode {

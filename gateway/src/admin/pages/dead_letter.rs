@@ -14,7 +14,9 @@ use super::{PageRequest, owner};
 use crate::{
     admin::{auth::refuse_payloads, redact},
     app::App,
-    batch::{Batch, BatchContext, OtlpPayload, Payload, PrometheusPayload},
+    batch::{
+        Batch, BatchContext, OtlpPayload, OtlpProfilesPayload, Payload, PrometheusPayload, Signal,
+    },
     delivery::{DeadLetter, DeadLetterSelection, DeadLetters},
 };
 
@@ -69,6 +71,13 @@ fn describe(destination: &str, letter: &DeadLetter) -> Option<String> {
     let (family, _) = owner(destination).rsplit('/').next()?.split_once('.')?;
     let payload = match family {
         "loki" => return Some(log_lines(&body)),
+        "otelcol" if letter.key.signal == Signal::Profiles => {
+            let first = protos::profiles::select(&body, |item| item < SHOWN);
+            Payload::from(OtlpProfilesPayload::plain(
+                letter.items.min(SHOWN),
+                first.into(),
+            ))
+        }
         "otelcol" => {
             let signal = letter.key.signal.otlp()?;
             let first = protos::split_items(signal, &body, NonZeroU64::new(SHOWN)?)

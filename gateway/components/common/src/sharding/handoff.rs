@@ -29,7 +29,7 @@ pub fn peer_request(component: &str, signal: Signal, item: u64, text: &[u8]) -> 
     body.put_slice(text);
     PeerRequest {
         component: component.to_owned(),
-        signal,
+        signal: signal.into(),
         tenant: Tenant::default(),
         metadata: RequestMetadata::default(),
         client: None,

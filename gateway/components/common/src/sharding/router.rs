@@ -7,7 +7,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    batch::{self, Batch, BatchContext, Consumer, MemoryReservation, Payload, Refusal},
+    batch::{Batch, BatchContext, Consumer, MemoryReservation, Payload, Refusal, Signal},
     cluster::{
         ClusterNode, HandlerGuard, OwnershipLease, OwnershipSnapshot, PeerAck, PeerError,
         PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
@@ -18,7 +18,6 @@ use engine::{
 };
 use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
-use protos::Signal;
 use tokio::{sync::watch, task::yield_now, time::timeout};
 
 use crate::{component_metrics::counter, tenant_admission::combine};
@@ -32,7 +31,7 @@ pub trait ShardFormat: Send + Sync + 'static {
     ///
     /// If so, no other node stores a shard while its owner is unavailable: that node would deliver
     /// it ahead of the owner's backlog. The client is told to retry instead.
-    fn is_ordered(&self, signal: batch::Signal) -> bool;
+    fn is_ordered(&self, signal: Signal) -> bool;
 
     /// Splits a payload into one shard per owner, given as an index into [`Ring::members`]. Keys
     /// that can be heavy enough to pin are recorded in `workload`.
@@ -138,7 +137,7 @@ impl ShardRouter {
     pub async fn submit(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
         let signal = batch.signal();
         let result = self.route(batch).await;
-        if signal == batch::Signal::Metrics {
+        if signal == Signal::Metrics {
             // If this node stalled during the request, the client's next one could reach a member
             // that still stores these series itself.
             self.cluster.wait_for_rejoin().await;
@@ -172,7 +171,7 @@ impl ShardRouter {
     /// The owners by which to route a batch. Metrics wait until all members use the same ring, so
     /// that the samples of a series do not alternate between two nodes.
     async fn owners_for(&self, batch: &Batch) -> (Arc<OwnershipSnapshot>, OwnershipLease) {
-        if batch.signal() == batch::Signal::Metrics {
+        if batch.signal() == Signal::Metrics {
             self.cluster.agreed_owners().await
         } else {
             (

@@ -144,7 +144,7 @@ impl graph::Component for Component {
                 &self.ctx,
                 intake,
                 outputs,
-                [protos::Signal::Logs],
+                [engine::batch::Signal::Logs],
             )
         });
         let _registration = router.as_ref().map(ShardRouter::register);

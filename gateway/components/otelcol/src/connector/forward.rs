@@ -17,14 +17,14 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 
-use crate::{ConsumerHandle, OutputBlock, output::SignalRouter};
+use crate::{ConsumerHandle, ProfilesOutputBlock, output::SignalRouter};
 
 /// Arguments of `otelcol.connector.forward`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     /// Where to send the data.
     #[block]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<crate::DebugMetrics>,
@@ -33,7 +33,7 @@ pub struct Arguments {
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }

@@ -14,6 +14,7 @@ mod detailed;
 mod metrics;
 mod normal;
 mod outputs;
+mod profiles;
 mod sampler;
 pub(crate) mod text;
 
@@ -25,13 +26,13 @@ use std::sync::{
 use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Refusal, StagedWrites},
+    batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Refusal, Signal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
     ledger::ItemOutcome,
     telemetry::SHOWN,
 };
-use protos::Signal;
 
+pub use self::profiles::describe_profiles;
 use self::{outputs::DebugOutputs, sampler::LogSampler};
 use super::super::DebugMetrics;
 
@@ -83,7 +84,7 @@ pub struct Arguments {
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     pub input: ConsumerHandle,
 }
@@ -122,15 +123,15 @@ impl Component {
     /// Writes a batch and records the outcome. Failures are not retried, so that a console cannot
     /// hold up other destinations.
     async fn print_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
-        let otlp = batch.payload.otlp()?;
-        let (signal, items) = (otlp.signal(), otlp.items());
-        let body = otlp
-            .bytes()
-            .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        let (signal, items) = (batch.signal(), batch.items());
+        let body = batch.payload.otlp_body()?;
         let mut memory = self.ctx.working_memory(&batch);
         if self.printer.verbosity != Verbosity::Basic {
             // The text is about as large as the decoded request.
-            let counts = protos::check(signal, &body, &protos::Budget::UNLIMITED);
+            let counts = match signal.otlp() {
+                Some(signal) => protos::check(signal, &body, &protos::Budget::UNLIMITED).ok(),
+                None => protos::profiles::check(&body, &protos::Budget::UNLIMITED).ok(),
+            };
             memory.reserve(2 * counts.unwrap_or_default().heap_estimate as usize)?;
         }
         let printer = self.printer.clone();
@@ -229,9 +230,15 @@ impl DebugPrinter {
         if self.verbosity == Verbosity::Basic || !self.sampler.allows(signal, true) {
             return Ok(());
         }
-        let text = match self.verbosity {
-            Verbosity::Detailed => detailed::text(signal, body),
-            _ => normal::text(signal, body),
+        let text = match (signal.otlp(), self.verbosity) {
+            (Some(signal), Verbosity::Detailed) => {
+                detailed::text(signal, body).map_err(|error| error.to_string())
+            }
+            (Some(signal), _) => normal::text(signal, body).map_err(|error| error.to_string()),
+            (None, Verbosity::Detailed) => {
+                protos::json::profiles_from_protobuf(body).map_err(|error| error.to_string())
+            }
+            (None, _) => Ok(describe_profiles(body, usize::MAX)),
         };
         let text = text.map_err(|error| format!("failed to decode the request: {error}"))?;
         let text = text.trim_end_matches('\n');
@@ -262,6 +269,10 @@ impl DebugPrinter {
                     target: SHOWN,
                     component_id = %id, resource_metrics = resources, metrics,
                     data_points = items, "Metrics"
+                ),
+                Signal::Profiles => tracing::info!(
+                    target: SHOWN,
+                    component_id = %id, resource_profiles = resources, profiles = items, "Profiles"
                 ),
                 Signal::Traces => tracing::info!(
                     target: SHOWN,
@@ -320,6 +331,10 @@ impl std::fmt::Display for RequestSummary {
                 formatter,
                 "Metrics\t{{\"resource metrics\": {resources}, \"metrics\": {metrics}, \
                  \"data points\": {items}}}"
+            ),
+            Signal::Profiles => write!(
+                formatter,
+                "Profiles\t{{\"resource profiles\": {resources}, \"profiles\": {items}}}"
             ),
             Signal::Traces => {
                 write!(

@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, path::PathBuf, pin::pin, sync::Arc, time::Durat
 
 use bytes::Bytes;
 use engine::{
-    batch::{Codec, Consumer, RequestMetadata},
+    batch::{Codec, Consumer, RequestMetadata, Signal},
     delivery::{
         DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
         Uplink, UplinkResponse, admit, classify,
@@ -34,7 +34,6 @@ use engine::{
     },
 };
 use http::{HeaderMap, Uri, uri::PathAndQuery};
-use protos::Signal;
 use syntax::{ByteSize, OptionalSecret};
 use tokio_util::sync::CancellationToken;
 
@@ -169,7 +168,7 @@ impl Arguments {
 /// The exports of `otelcol.exporter.otlp`.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     pub input: ConsumerHandle,
 }
@@ -339,10 +338,7 @@ impl GrpcBackend {
     }
 
     async fn attempt(&self, mut request: ExportRequest) -> DeliveryVerdict {
-        let signal = match request.otlp() {
-            Ok(signal) => signal,
-            Err(verdict) => return verdict,
-        };
+        let signal = request.signal;
         let mut headers = match self.request_headers(&request.metadata) {
             Ok(headers) => headers,
             Err(error) => {
@@ -458,6 +454,7 @@ fn path(signal: Signal) -> PathAndQuery {
     PathAndQuery::from_static(match signal {
         Signal::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
         Signal::Metrics => "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
+        Signal::Profiles => protos::profiles::GRPC_PATH,
         Signal::Traces => "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
     })
 }

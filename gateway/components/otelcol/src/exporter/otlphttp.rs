@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, path::PathBuf, pin::pin, sync::Arc, time::Durat
 
 use common::blocks::user;
 use engine::{
-    batch::{Codec, Consumer, OtlpFrame, offload},
+    batch::{Codec, Consumer, OtlpFrame, Signal, offload},
     delivery::{
         DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
         SendFuture, Uplink, UplinkResponse, admit, classify,
@@ -35,7 +35,6 @@ use http::{
     header::{self, AUTHORIZATION},
 };
 use http_body_util::Full;
-use protos::Signal;
 use syntax::{ByteSize, OptionalSecret};
 use tokio_util::sync::CancellationToken;
 
@@ -59,6 +58,10 @@ pub struct Arguments {
     /// The URL for metrics. Defaults to `client.endpoint` followed by `/v1/metrics`.
     #[attr(default)]
     pub metrics_endpoint: String,
+    /// The URL for profiles. Defaults to `client.endpoint` followed by `/v1development/profiles`.
+    /// Specific to Corten.
+    #[attr(default)]
+    pub profiles_endpoint: String,
     /// The URL for traces. Defaults to `client.endpoint` followed by `/v1/traces`.
     #[attr(default)]
     pub traces_endpoint: String,
@@ -179,7 +182,7 @@ pub struct CookiesBlock {
 /// The exports of `otelcol.exporter.otlphttp`.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     pub input: ConsumerHandle,
 }
@@ -250,9 +253,9 @@ pub struct OtlpHttpBackend {
     client: client::PooledClient,
     tls: Option<Arc<ClientTls>>,
     /// The URL of each signal, or why it has none.
-    urls: [Result<Uri, String>; 3],
+    urls: [Result<Uri, String>; Signal::ALL.len()],
     /// The `Authorization` header from the credentials in each URL.
-    users: [Option<HeaderValue>; 3],
+    users: [Option<HeaderValue>; Signal::ALL.len()],
     form: BodyFormat,
     headers: HeaderMap,
     auth: Option<Arc<dyn ClientAuth>>,
@@ -295,7 +298,7 @@ impl OtlpHttpBackend {
             tls: settings.dial.tls.clone(),
             client: client::PooledClient::new(settings),
             urls,
-            users: SIGNALS.map(|signal| user::authorization(url_argument(arguments, signal).1)),
+            users: Signal::ALL.map(|signal| user::authorization(url_argument(arguments, signal).1)),
             form,
             uplink,
             headers,
@@ -305,11 +308,8 @@ impl OtlpHttpBackend {
     }
 
     async fn attempt(&self, mut request: ExportRequest) -> DeliveryVerdict {
-        let signal = match request.otlp() {
-            Ok(signal) => signal,
-            Err(verdict) => return verdict,
-        };
-        let url = match &self.urls[index(signal)] {
+        let signal = request.signal;
+        let url = match &self.urls[signal as usize] {
             Ok(url) => url.clone(),
             Err(message) => {
                 let message = message.clone();
@@ -323,7 +323,7 @@ impl OtlpHttpBackend {
             let message = error.to_string();
             return DeliveryVerdict::Unready { message };
         }
-        if let Some(user) = &self.users[index(signal)]
+        if let Some(user) = &self.users[signal as usize]
             && !headers.contains_key(AUTHORIZATION)
         {
             headers.insert(AUTHORIZATION, user.clone());
@@ -428,9 +428,14 @@ impl BodyFormat {
         let plain = plain.map_err(|error| error.to_string())?;
         let message = match self.encoding {
             RequestEncoding::Proto => plain,
-            RequestEncoding::Json => protos::json::from_protobuf(signal, &plain)
-                .map_err(|error| format!("cannot encode the request as JSON: {error}"))?
-                .into(),
+            RequestEncoding::Json => {
+                let json = match signal.otlp() {
+                    Some(signal) => protos::json::from_protobuf(signal, &plain),
+                    None => protos::json::profiles_from_protobuf(&plain),
+                };
+                json.map_err(|error| format!("cannot encode the request as JSON: {error}"))?
+                    .into()
+            }
         };
         let bytes = match (self.codec, self.level) {
             (codec, None) => codec.compress(&message),
@@ -525,24 +530,13 @@ impl HttpClientBlock {
     }
 }
 
-/// The signals by index.
-const SIGNALS: [Signal; 3] = [Signal::Logs, Signal::Metrics, Signal::Traces];
-
-fn index(signal: Signal) -> usize {
-    match signal {
-        Signal::Logs => 0,
-        Signal::Metrics => 1,
-        Signal::Traces => 2,
-    }
-}
-
 /// The URL of each signal. As in Alloy, an empty or invalid `client.endpoint` is allowed if a
 /// signal has its own URL. Unlike in Alloy, the data of the other signals stays queued.
-fn urls(arguments: &Arguments) -> Result<[Result<Uri, String>; 3], String> {
+fn urls(arguments: &Arguments) -> Result<[Result<Uri, String>; Signal::ALL.len()], String> {
     let has_own = |signal: &Signal| !signal_url(arguments, *signal).is_empty();
-    let may_lack = SIGNALS.iter().any(has_own);
-    let urls = SIGNALS.map(|signal| url(arguments, signal));
-    for (signal, url) in SIGNALS.iter().zip(&urls) {
+    let may_lack = Signal::ALL.iter().any(has_own);
+    let urls = Signal::ALL.map(|signal| url(arguments, signal));
+    for (signal, url) in Signal::ALL.iter().zip(&urls) {
         if let Err(fault) = url
             && (has_own(signal) || !may_lack)
         {
@@ -557,6 +551,7 @@ fn signal_url(arguments: &Arguments, signal: Signal) -> &str {
     match signal {
         Signal::Logs => &arguments.logs_endpoint,
         Signal::Metrics => &arguments.metrics_endpoint,
+        Signal::Profiles => &arguments.profiles_endpoint,
         Signal::Traces => &arguments.traces_endpoint,
     }
 }
@@ -577,8 +572,10 @@ fn url(arguments: &Arguments, signal: Signal) -> Result<Uri, String> {
         return Err(format!("set client.endpoint or {signal}_endpoint"));
     }
     if signal_url(arguments, signal).is_empty() {
-        let slash = if text.ends_with('/') { "" } else { "/" };
-        text = format!("{text}{slash}v1/{signal}");
+        let path = signal
+            .otlp()
+            .map_or(protos::profiles::HTTP_PATH, protos::Signal::http_path);
+        text = format!("{}{path}", text.strip_suffix('/').unwrap_or(&text));
     }
     let fault = |why: &str| format!("{argument} {why}: expected http://host:port or https://host");
     let uri: Uri = text.parse().map_err(|_| fault("is not a valid URL"))?;

@@ -38,7 +38,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 
-use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
+use super::super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
 
 /// Default maximum number of items per request.
 const SEND_BATCH_MAX_SIZE: u32 = 3000;
@@ -68,7 +68,7 @@ pub struct Arguments {
     timeout: Duration,
     /// Where to send the data.
     #[block]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -108,7 +108,7 @@ impl Arguments {
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }
@@ -269,7 +269,7 @@ mod tests {
             send_batch_max_size: Some(0),
             send_batch_size: 10,
             timeout: Duration::from_millis(200),
-            output: OutputBlock::default(),
+            output: ProfilesOutputBlock::default(),
             debug_metrics: None,
         };
         assert_eq!(good.check(), Ok(()));

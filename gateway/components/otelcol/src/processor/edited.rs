@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, OtlpPayload, Payload, Refusal, WorkingMemory},
+    batch::{Batch, OtlpPayload, OtlpProfilesPayload, Payload, Refusal, WorkingMemory},
     graph::ComponentContext,
 };
 use protos::{MemoryMeter, Signal};
@@ -32,15 +32,17 @@ pub(super) fn rewrite(
     }
 }
 
-/// Returns the uncompressed request of a batch.
+/// Returns the uncompressed request of a batch, and the signal whose layout it has.
 ///
 /// # Errors
 /// Fails if the payload is not OTLP or is malformed.
 pub(super) fn request(batch: &Batch) -> Result<(Signal, Bytes), Refusal> {
-    let otlp = batch.payload.otlp()?;
-    let body = otlp.bytes();
-    let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-    Ok((otlp.signal(), body))
+    let signal = match &batch.payload {
+        // Processors that accept profiles edit only resources, which are alike in all signals.
+        Payload::OtlpProfiles(_) => Signal::Logs,
+        other => other.otlp()?.signal(),
+    };
+    Ok((signal, batch.payload.otlp_body()?))
 }
 
 /// Replaces the batch's request with one that was built within `memory`.
@@ -52,9 +54,11 @@ pub(super) fn replace(
     memory: WorkingMemory,
     edited: EditedRequest,
 ) -> Result<(), Refusal> {
-    let signal = batch.payload.otlp()?.signal();
     let EditedRequest { body, items } = edited;
     memory.attach(&mut batch.context, body.len())?;
-    batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, body.into()));
+    batch.payload = match batch.signal().otlp() {
+        Some(signal) => OtlpPayload::plain(signal, items, body.into()).into(),
+        None => OtlpProfilesPayload::plain(items, body.into()).into(),
+    };
     Ok(())
 }

@@ -63,7 +63,7 @@ use self::{
     view::SyncStatus,
 };
 use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock},
     edited::{EditedRequest, replace, request},
 };
 
@@ -110,7 +110,7 @@ pub struct Arguments {
     pod_delete_grace_period: Duration,
     /// Where to send the processed data.
     #[block]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -143,7 +143,7 @@ impl Arguments {
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }

@@ -31,7 +31,7 @@ use engine::{
 };
 use syntax::ByteSize;
 
-use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
+use super::super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
 
 /// The Collector rounds memory limits down to this unit.
 const MEBIBYTE: u64 = 1 << 20;
@@ -71,7 +71,7 @@ pub struct Arguments {
     spike_limit_percentage: u32,
     /// Where to send the data.
     #[block]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -176,7 +176,7 @@ impl Arguments {
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }
@@ -267,7 +267,7 @@ mod tests {
             min_gc_interval_when_soft_limited: Duration::from_secs(10),
             spike_limit: ByteSize(spike),
             spike_limit_percentage: percentages.1,
-            output: OutputBlock::default(),
+            output: ProfilesOutputBlock::default(),
             debug_metrics: None,
         }
     }

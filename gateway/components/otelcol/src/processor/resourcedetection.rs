@@ -49,7 +49,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::{blocks::DetectorBlocks, detected::DetectedAttributes, host_env::HostEnvironment};
 use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock},
+    super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock},
     edited::{EditedRequest, rewrite},
 };
 
@@ -79,7 +79,7 @@ pub struct Arguments {
     blocks: DetectorBlocks,
     /// Where to send the processed data.
     #[block]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -164,7 +164,7 @@ impl Arguments {
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }

@@ -281,7 +281,7 @@ impl Component {
                     &ctx,
                     intake.clone(),
                     backlog.clone(),
-                    [Signal::Traces],
+                    [Signal::Traces.into()],
                 )
             });
         let drop_reason = |name: &str| format!("drop_policy: {name}");

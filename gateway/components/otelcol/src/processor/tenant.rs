@@ -23,7 +23,7 @@ use engine::{
     graph::{ComponentContext, ComponentPort},
 };
 
-use crate::{ConsumerHandle, OutputBlock};
+use crate::{ConsumerHandle, ProfilesOutputBlock};
 
 /// The arguments of `otelcol.processor.tenant`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -33,13 +33,13 @@ pub struct Arguments {
     from_resource: String,
     /// The components to send telemetry to.
     #[block]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
 }
 
 /// The exports of `otelcol.processor.tenant`.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }

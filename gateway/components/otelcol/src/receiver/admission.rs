@@ -8,7 +8,7 @@ use common::tenant_admission;
 use engine::{
     batch::{
         Batch, BatchContext, Codec, CodecError, Consumer, MemoryBudget, OtlpFrame, OtlpPayload,
-        Payload, Refusal, Tenant, columns,
+        OtlpProfilesPayload, Payload, Refusal, Signal, Tenant, columns,
     },
     delivery::{AcceptedBatch, Intake, in_own_buffer},
     graph::ComponentContext,
@@ -16,7 +16,7 @@ use engine::{
     tenancy::TenantGuard,
 };
 use futures::future::Either;
-use protos::{Budget, Counts, FormatError, Signal, Translated, json};
+use protos::{Budget, Counts, FormatError, Translated, json, profiles};
 
 use super::identity::ClientIdentity;
 use crate::{OutputBlock, output::SignalRouter, sharding::Sharing};
@@ -106,7 +106,8 @@ impl RequestAdmission {
 
     /// Returns an error message if the signal has no consumer, because acknowledged data would be
     /// lost. The Collector does not serve such a signal either.
-    pub(super) fn refuse_unrouted(&self, signal: Signal) -> Option<String> {
+    pub(super) fn refuse_unrouted(&self, signal: impl Into<Signal>) -> Option<String> {
+        let signal: Signal = signal.into();
         self.outputs.of(signal).is_empty().then(|| {
             let nobody = Tenant::default();
             self.intake.refused(signal, &nobody, "no_consumer", 1);
@@ -156,7 +157,12 @@ impl RequestAdmission {
 
     /// Counts a request that was refused before it was decoded. Its number of items is unknown, so
     /// it counts as one.
-    pub(super) fn refuse(&self, signal: Signal, tenant: &Tenant, refusal: Refusal) -> Refusal {
+    pub(super) fn refuse(
+        &self,
+        signal: impl Into<Signal>,
+        tenant: &Tenant,
+        refusal: Refusal,
+    ) -> Refusal {
         self.intake.refused(signal, tenant, refusal.reason, 1);
         refusal
     }
@@ -187,7 +193,10 @@ impl IncomingRequest {
             }
             BodyFormat::Protobuf => None,
             BodyFormat::Json => Some(share.translate(plain.len(), |budget| {
-                Ok(json::translate(signal, &plain, budget)?)
+                Ok(match signal.otlp() {
+                    Some(signal) => json::translate(signal, &plain, budget)?,
+                    None => complete(json::profiles_to_protobuf(&plain, budget)?),
+                })
             })?),
             BodyFormat::Other(translate) => {
                 Some(share.translate(plain.len(), |budget| translate(&plain, budget))?)
@@ -204,43 +213,56 @@ impl IncomingRequest {
         }
         // The limits follow the translated size, which can be much larger than the original.
         let budget = Budget::for_bodies(plain.len() as u64);
-        let accepted = protos::accept(signal, &plain, &budget)
-            .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-        if let Some(reason) = accepted.reason {
-            let (items, _) = rejected.get_or_insert_with(|| (0, reason.to_string()));
-            *items += accepted.rejected;
-        }
-        let items = accepted.counts.items;
+        let (counts, rewritten) = match signal.otlp() {
+            Some(signal) => {
+                let accepted = protos::accept(signal, &plain, &budget)
+                    .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+                if let Some(reason) = accepted.reason {
+                    let (items, _) = rejected.get_or_insert_with(|| (0, reason.to_string()));
+                    *items += accepted.rejected;
+                }
+                (accepted.counts, accepted.body)
+            }
+            None => accept_profiles(&plain, &budget, plain_max, &mut share)?,
+        };
+        let items = counts.items;
         if items == 0 {
             // This is reported as a partial success too, because some clients retry errors
             // indefinitely.
             return Ok((None, rejected));
         }
-        let is_changed = is_translated || accepted.body.is_some();
-        if let Some(body) = accepted.body {
+        let is_changed = is_translated || rewritten.is_some();
+        if let Some(body) = rewritten {
             plain = body.into();
         }
         let plain_length = plain.len() as u64;
         // The compressed body is stored unchanged, unless some receivers could not read all of it.
         let as_it_came = codec != Codec::Identity && !is_changed && inflated.is_usual;
-        let otlp = if as_it_came {
+        let compressed = if as_it_came { body.len() as u64 } else { 0 };
+        let payload: Payload = if as_it_came {
             let frame = OtlpFrame {
                 codec,
                 bytes: in_own_buffer(body),
                 plain_length,
             };
-            OtlpPayload::new(signal, items, frame, Some(plain))
+            match signal.otlp() {
+                Some(signal) => OtlpPayload::new(signal, items, frame, Some(plain)).into(),
+                None => OtlpProfilesPayload {
+                    items,
+                    frame,
+                    body: plain,
+                }
+                .into(),
+            }
         } else {
             // Without compression, `body` and `plain` share one buffer.
             drop(body);
-            OtlpPayload::plain(signal, items, in_own_buffer(plain))
+            match signal.otlp() {
+                Some(signal) => OtlpPayload::plain(signal, items, in_own_buffer(plain)).into(),
+                None => OtlpProfilesPayload::plain(items, plain).into(),
+            }
         };
-        let compressed = if as_it_came {
-            otlp.frame().bytes.len() as u64
-        } else {
-            0
-        };
-        let held = plain_length + compressed + index_bytes(&accepted.counts, plain_length);
+        let held = plain_length + compressed + index_bytes(&counts, plain_length);
         share.reserve(held.saturating_sub(share.bytes()))?;
         let context = BatchContext {
             tenant: sender.tenant,
@@ -249,12 +271,30 @@ impl IncomingRequest {
             reservation: share.settle(held),
             ..BatchContext::default()
         };
-        let batch = Batch {
-            context,
-            payload: Payload::Otlp(otlp),
-        };
+        let batch = Batch { context, payload };
         Ok((Some(batch), rejected))
     }
+}
+
+/// Validates profiles. Also returns a new body if attributes had to be resolved.
+fn accept_profiles(
+    plain: &[u8],
+    budget: &Budget,
+    plain_max: u64,
+    share: &mut RequestReservation,
+) -> Result<(Counts, Option<Vec<u8>>), Refusal> {
+    let counts = profiles::check(plain, budget)
+        .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+    if !profiles::has_string_references(plain) {
+        return Ok((counts, None));
+    }
+    let body = share.translate(plain.len(), |budget| {
+        profiles::inline_strings(plain, budget)
+    })?;
+    if body.len() as u64 > plain_max {
+        return Err(share.undo(&CodecError::TooLarge { limit: plain_max }));
+    }
+    Ok((counts, Some(body)))
 }
 
 /// The extra charge for a request of unusually small messages. Components that edit or split a

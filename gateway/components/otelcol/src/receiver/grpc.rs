@@ -4,7 +4,7 @@ use std::{mem, pin::pin};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Codec, Tenant},
+    batch::{Codec, Signal, Tenant},
     delivery::AcceptedBatch,
     graph::{ComponentError, ErrorContext},
     net::{
@@ -18,7 +18,7 @@ use engine::{
     },
 };
 use http::{HeaderValue, Response, StatusCode};
-use protos::{Signal, response::PartialSuccess};
+use protos::response::PartialSuccess;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -139,7 +139,7 @@ impl GrpcService {
         let refuse = |tenant: &Tenant, refusal| {
             grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
         };
-        let (intake, signal) = (&self.admission.intake, method.signal.into());
+        let (intake, signal) = (&self.admission.intake, method.signal);
         let sender = self
             .identification
             .identify(&call.head, intake, signal)

@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Codec, Refusal, Tenant},
+    batch::{Codec, Refusal, Signal, Tenant},
     delivery::AcceptedBatch,
     graph::{ComponentContext, ComponentError},
     net::{
@@ -22,7 +22,6 @@ use http::{
 };
 use http_body::Body;
 use hyper::body::Incoming;
-use protos::Signal;
 use tower::Service;
 
 use super::{
@@ -142,12 +141,13 @@ impl HttpIngest {
     /// Reads a request and passes it through the pipeline.
     pub(super) async fn ingest_request<B: Body<Data = Bytes> + Unpin>(
         &self,
-        signal: Signal,
+        signal: impl Into<Signal>,
         form: BodyFormat,
         codec: Codec,
         head: &Parts,
         body: B,
     ) -> Result<AcceptedBatch, Refusal> {
+        let signal: Signal = signal.into();
         let received = self.receive(signal, codec, head, body).await?;
         self.submit(signal, form, received).await
     }
@@ -155,17 +155,15 @@ impl HttpIngest {
     /// Reads a request. A failure is counted under `signal`.
     pub(super) async fn receive<B: Body<Data = Bytes> + Unpin>(
         &self,
-        signal: Signal,
+        signal: impl Into<Signal>,
         codec: Codec,
         head: &Parts,
         body: B,
     ) -> Result<ReceivedRequest, Refusal> {
+        let signal: Signal = signal.into();
         let refuse = |tenant: &Tenant, refusal| self.admission.refuse(signal, tenant, refusal);
         let intake = &self.admission.intake;
-        let sender = self
-            .identification
-            .identify(head, intake, signal.into())
-            .await?;
+        let sender = self.identification.identify(head, intake, signal).await?;
         let mut share = self.admission.share(&sender.tenant);
         let mut pace = PacedBodyReader::new(body, self.read_timeout);
         let body = share.read_body(&mut pace, self.body_max).await;
@@ -196,7 +194,7 @@ impl HttpIngest {
     /// Passes a received request through the pipeline.
     pub(super) async fn submit(
         &self,
-        signal: Signal,
+        signal: impl Into<Signal>,
         form: BodyFormat,
         received: ReceivedRequest,
     ) -> Result<AcceptedBatch, Refusal> {
@@ -207,7 +205,7 @@ impl HttpIngest {
             share,
         } = received;
         let arrival = IncomingRequest {
-            signal,
+            signal: signal.into(),
             sender,
             codec,
             body,

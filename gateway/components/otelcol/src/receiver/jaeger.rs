@@ -276,7 +276,7 @@ impl Component {
             Self::identification(settings.auth.as_ref(), settings.include_metadata)?;
         let post_spans = grpc::UnaryMethod {
             path: "/jaeger.api_v2.CollectorService/PostSpans",
-            signal: Signal::Traces,
+            signal: Signal::Traces.into(),
             form: BodyFormat::all_or_nothing(from_proto),
         };
         let (admission, methods) = (self.admission(), vec![post_spans]);

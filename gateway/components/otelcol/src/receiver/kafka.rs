@@ -672,7 +672,7 @@ impl RecordForwarder {
         };
         while !self.stop.is_cancelled() {
             let arrival = IncomingRequest {
-                signal: self.signal,
+                signal: self.signal.into(),
                 sender: ClientIdentity {
                     tenant: tenant.clone(),
                     ..ClientIdentity::default()

@@ -26,11 +26,11 @@ mod http;
 use std::{sync::Arc, time::Duration};
 
 use engine::{
+    batch::Signal,
     delivery::Intake,
     graph::{self, ComponentContext, ComponentError, ErrorContext, TenantRole},
     net::{ListenAddress, Listener, ListenerRegistry, ServerConfig, cors::CorsPolicy},
 };
-use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
 use self::http::HttpService;
@@ -50,7 +50,7 @@ const CLUSTER_CONNECTION_AGE: Duration = Duration::from_secs(90);
 pub use common::tenant::TenantBlock;
 
 /// The `Export` method of each OTLP service.
-const METHODS: [(&str, Signal); 3] = [
+const METHODS: [(&str, Signal); 4] = [
     (
         "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
         Signal::Logs,
@@ -63,6 +63,7 @@ const METHODS: [(&str, Signal); 3] = [
         "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
         Signal::Traces,
     ),
+    (protos::profiles::GRPC_PATH, Signal::Profiles),
 ];
 
 /// The component has no exports.

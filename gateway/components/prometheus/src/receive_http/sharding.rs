@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use common::sharding::ShardFormat;
 use engine::{
-    batch::{self, Payload, PrometheusPayload, Refusal},
+    batch::{Payload, PrometheusPayload, Refusal, Signal},
     cluster::{Ring, RingKey, Workload},
     graph::ComponentError,
 };
 use protos::{
-    Budget, Signal,
+    Budget,
     prometheus::{self, Labels, Version, Written, check_write},
 };
 
@@ -16,7 +16,7 @@ use protos::{
 pub(super) struct SeriesShards;
 
 impl ShardFormat for SeriesShards {
-    fn is_ordered(&self, _: batch::Signal) -> bool {
+    fn is_ordered(&self, _: Signal) -> bool {
         true
     }
 

@@ -6,7 +6,8 @@ use common::blocks::push_endpoint::{PushClient, PushEndpoint};
 use engine::{
     batch::{RequestMetadata, Tenant},
     delivery::{
-        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink, classify,
+        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
+        classify::{self, pyroscope::reason_in},
     },
     graph::ComponentError,
     net::{body::media_type, tenant::TENANT_HEADER},
@@ -163,21 +164,6 @@ fn below(url: &Uri, path: &str) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-/// Fragments of Pyroscope's permanent errors, and their `reason` labels. Status codes alone are
-/// ambiguous.
-const REASONS: [(&str, &str); 10] = [
-    ("outside of ingestion window", "not_in_ingestion_window"),
-    ("payload size exceeds limit", "profile_size_limit"),
-    ("exceeds the size limit", "profile_size_limit"),
-    ("exceeds the samples count limit", "samples_limit"),
-    ("exceeds the sample labels limit", "sample_labels_limit"),
-    ("label names; limit", "max_label_names_per_series"),
-    ("label name too long", "label_name_too_long"),
-    ("label value too long", "label_value_too_long"),
-    ("duplicate label name", "duplicate_label_names"),
-    ("invalid labels", "invalid_labels"),
-];
-
 /// A Connect error response from the push API.
 #[derive(Deserialize)]
 struct ConnectError {
@@ -236,11 +222,6 @@ fn classify_response(
         },
         verdict => verdict,
     }
-}
-
-fn reason_in(message: &str) -> Option<&'static str> {
-    let known = REASONS.iter().find(|(words, _)| message.contains(words));
-    known.map(|(_, reason)| *reason)
 }
 
 /// Converts a Connect error code to a gRPC code.

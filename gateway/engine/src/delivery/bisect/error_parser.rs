@@ -147,7 +147,7 @@ impl<'w> RejectionRules<'w> {
                     (0..histograms).for_each(|_| judge(false));
                 }
             }
-            PayloadFormat::Otlp(_) | PayloadFormat::Profile => {}
+            PayloadFormat::Otlp(_) | PayloadFormat::OtlpProfiles | PayloadFormat::Profile => {}
         }
         items
     }

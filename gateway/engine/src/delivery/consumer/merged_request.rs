@@ -96,7 +96,7 @@ impl MergedRequest {
             Some(merging) => self.items >= merging.items,
             None => first.is_ready(codec),
         };
-        is_enough || self.plain_bytes >= self.bytes_max
+        is_enough || self.plain_bytes >= self.bytes_max || !self.payload_format.is_mergeable()
     }
 
     /// Adds the next record if it can be merged, and returns whether it did.
@@ -117,7 +117,7 @@ impl MergedRequest {
         let too_many = items_max > 0 && self.items + next.items > items_max;
         let too_big = self.plain_bytes + next.frame.plain_length > self.bytes_max;
         let alike = first.metadata == next.metadata && first.merging == next.merging;
-        if apart || too_many || too_big || !alike {
+        if apart || too_many || too_big || !alike || !self.payload_format.is_mergeable() {
             return false;
         }
         self.has_late_samples = self.has_late_samples || !self.keeps_time_order(&next);

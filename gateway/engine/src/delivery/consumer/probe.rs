@@ -181,8 +181,8 @@ fn candidates(
     accepted: u64,
     suspects: &HashSet<ItemId>,
 ) -> Vec<ProbeCandidate> {
-    let is_order_free =
-        format.passing() == OvertakePolicy::Always || format == PayloadFormat::Profile;
+    let is_order_free = format.passing() == OvertakePolicy::Always
+        || matches!(format, PayloadFormat::OtlpProfiles | PayloadFormat::Profile);
     let (mut candidates, mut seen) = (Vec::new(), HashMap::<u64, u64>::new());
     for (index, (request, progress)) in scanned.iter_mut().enumerate() {
         let order = request.ensure_order(progress, None);

@@ -253,7 +253,7 @@ impl RequestSender {
         let preceding_bytes = body.preceding.iter().map(Bytes::len).sum::<usize>();
         let plain_bytes = body.frame.plain_length + preceding_bytes as u64;
         let metadata = match self.payload_format {
-            PayloadFormat::Otlp(_) => {
+            PayloadFormat::Otlp(_) | PayloadFormat::OtlpProfiles => {
                 tenant_header::for_request(&first.metadata, &self.key.tenant, &self.context_keys)
             }
             _ => first.metadata.clone(),

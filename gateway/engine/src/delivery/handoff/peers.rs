@@ -40,7 +40,7 @@ impl HandoffTarget for ClusterNode {
         let request = PeerRequest {
             component: HANDLER.to_owned(),
             // The protocol requires a signal, but the handler reads it from the queue's name.
-            signal: protos::Signal::Logs,
+            signal: crate::batch::Signal::Logs,
             tenant: Tenant::default(),
             metadata: RequestMetadata::default(),
             client: None,

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::sharding::{ShardFormat, ShardRouter};
 use engine::{
-    batch::{self, Batch, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, Payload, Refusal},
+    batch::{
+        Batch, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, Payload, Refusal, Signal,
+    },
     cluster::{Ring, RingKey, Workload},
     delivery::{AcceptedBatch, Intake},
     graph::ComponentError,
 };
 use prost::Message;
-use protos::Signal;
 
 /// Assigns each stream to one node, which then delivers all of its entries in order.
 pub(super) struct StreamShards;
@@ -73,7 +74,7 @@ pub(super) async fn submit(
 }
 
 impl ShardFormat for StreamShards {
-    fn is_ordered(&self, _: batch::Signal) -> bool {
+    fn is_ordered(&self, _: Signal) -> bool {
         true
     }
 

@@ -8,8 +8,9 @@ use engine::{batch::Signal, delivery::UplinkSettings};
 pub struct LinkBlock {
     #[squash]
     pub limits: LinkLimits,
-    /// The order in which `metrics`, `traces` and `logs` are sent while the link is full. Omitted
-    /// signals go last. With `max_bandwidth` or a Corten receiver, the default is that order.
+    /// The order in which `metrics`, `traces`, `logs` and `profiles` are sent while the link is
+    /// full. Omitted signals go last. With `max_bandwidth` or a Corten receiver, the default is that
+    /// order.
     #[attr]
     pub priorities: Option<Vec<PrioritySignal>>,
     /// Whether to detect that the receiver is another Corten. Requests are then merged for up to a
@@ -27,6 +28,9 @@ pub enum PrioritySignal {
     /// Data points.
     #[keyword("metrics")]
     Metrics,
+    /// Profiles.
+    #[keyword("profiles")]
+    Profiles,
     /// Spans.
     #[keyword("traces")]
     Traces,
@@ -48,6 +52,7 @@ impl LinkBlock {
         let signal = |signal: &PrioritySignal| match signal {
             PrioritySignal::Logs => Signal::Logs,
             PrioritySignal::Metrics => Signal::Metrics,
+            PrioritySignal::Profiles => Signal::Profiles,
             PrioritySignal::Traces => Signal::Traces,
         };
         UplinkSettings {

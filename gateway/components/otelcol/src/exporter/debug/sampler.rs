@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use protos::Signal;
+use engine::batch::Signal;
 use tokio::time::Instant;
 
 /// The sampling window.
@@ -16,7 +16,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 pub(super) struct LogSampler {
     initial: u64,
     thereafter: u64,
-    kinds: Mutex<[SamplingWindow; 6]>,
+    kinds: Mutex<[SamplingWindow; 2 * Signal::ALL.len()]>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,11 +36,7 @@ impl LogSampler {
 
     /// Whether to write the next message. Summaries and contents are sampled separately per signal.
     pub(super) fn allows(&self, signal: Signal, is_content: bool) -> bool {
-        let row = match signal {
-            Signal::Logs => 0,
-            Signal::Metrics => 1,
-            Signal::Traces => 2,
-        };
+        let row = signal as usize;
         // A panic cannot leave a count in an inconsistent state.
         let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
         let window = &mut kinds[row * 2 + usize::from(is_content)];

@@ -126,7 +126,7 @@ impl UdpAgentServer {
     async fn forward(&self, spans: Bytes, stop: &CancellationToken) {
         loop {
             let arrival = IncomingRequest {
-                signal: Signal::Traces,
+                signal: Signal::Traces.into(),
                 sender: ClientIdentity::default(),
                 codec: Codec::Identity,
                 body: spans.clone(),

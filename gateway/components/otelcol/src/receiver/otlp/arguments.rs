@@ -7,7 +7,7 @@ use engine::{graph::ComponentError, net::ListenAddress};
 
 use super::super::{
     super::{
-        DebugMetrics, OutputBlock,
+        DebugMetrics, ProfilesOutputBlock,
         sharding::{ShardingKey, ShardingKeys},
     },
     settings::{GrpcSettings, HttpSettings},
@@ -34,7 +34,7 @@ pub struct Arguments {
     pub clustering: Option<ClusteringBlock>,
     /// Where to send the data.
     #[block]
-    pub output: OutputBlock,
+    pub output: ProfilesOutputBlock,
     /// Configures the component's debug metrics.
     #[block]
     pub debug_metrics: Option<DebugMetrics>,
@@ -104,6 +104,9 @@ pub struct HttpServerBlock {
     /// The URL path for metrics.
     #[attr(default = "/v1/metrics")]
     pub metrics_url_path: String,
+    /// The URL path for profiles. Specific to Corten.
+    #[attr(default = "/v1development/profiles")]
+    pub profiles_url_path: String,
     /// The URL path for traces.
     #[attr(default = "/v1/traces")]
     pub traces_url_path: String,
@@ -149,6 +152,7 @@ impl HttpServerBlock {
             ("logs_url_path", &self.logs_url_path),
             ("metrics_url_path", &self.metrics_url_path),
             ("traces_url_path", &self.traces_url_path),
+            ("profiles_url_path", &self.profiles_url_path),
         ];
         for (name, path) in paths {
             if path.is_empty() || path.contains(['?', '#', ' ']) {
@@ -159,17 +163,13 @@ impl HttpServerBlock {
             }
         }
         let same = |a: &String, b: &String| a.trim_start_matches('/') == b.trim_start_matches('/');
-        if same(paths[0].1, paths[1].1) || same(paths[0].1, paths[2].1) {
-            return Err(ArgumentError::new(
-                "logs_url_path",
-                "is already used for another signal",
-            ));
-        }
-        if same(paths[1].1, paths[2].1) {
-            return Err(ArgumentError::new(
-                "metrics_url_path",
-                "is already used for another signal",
-            ));
+        for (index, &(name, path)) in paths.iter().enumerate() {
+            if paths[index + 1..].iter().any(|other| same(path, other.1)) {
+                return Err(ArgumentError::new(
+                    name,
+                    "is already used for another signal",
+                ));
+            }
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Refusal, RefusalKind},
+    batch::{Refusal, RefusalKind, Signal},
     net::{
         grpc::shorten,
         response::{HttpResponse, only_post, plain},
@@ -18,7 +18,7 @@ use http::{
 use http_body::Body;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use protos::{Signal, status::Status};
+use protos::status::Status;
 use tonic::Code;
 use tower::Service;
 
@@ -37,7 +37,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 #[derive(Debug)]
 pub(super) struct HttpService {
     ingest: HttpIngest,
-    paths: [(String, Signal); 3],
+    paths: [(String, Signal); 4],
 }
 
 /// The two encodings of OTLP/HTTP.
@@ -56,6 +56,7 @@ impl HttpService {
                 (path(&http.logs_url_path), Signal::Logs),
                 (path(&http.metrics_url_path), Signal::Metrics),
                 (path(&http.traces_url_path), Signal::Traces),
+                (path(&http.profiles_url_path), Signal::Profiles),
             ],
         }
     }
@@ -114,7 +115,10 @@ impl HttpService {
                 let partial = partial_success(accepted);
                 let body = match form {
                     HttpEncoding::Protobuf => partial.encode(),
-                    HttpEncoding::Json => partial.encode_json(signal).into(),
+                    HttpEncoding::Json => match signal.otlp() {
+                        Some(signal) => partial.encode_json(signal).into(),
+                        None => partial.encode_profiles_json().into(),
+                    },
                 };
                 form.respond(StatusCode::OK, body)
             }
