@@ -14,6 +14,7 @@ mod internal_metrics;
 mod kafka;
 mod loki;
 mod processors;
+mod profiles;
 mod prometheus;
 mod receivers;
 mod routing;
@@ -163,18 +164,17 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
 /// Returns the pipelines sorted by group, then in [`SIGNALS`] order.
 fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<CollectorPipeline> {
     let mut pipelines = Vec::new();
+    let has_profiles = profiles::are_convertible(converter, service);
     for entry in service
         .get("pipelines")
         .map(YamlNode::entries)
         .unwrap_or_default()
     {
         let (signal, group) = parts(&entry.key);
-        if signal == "profiles" && receives_only_otlp(&entry.value) {
-            let message = "`profiles` pipelines are not supported; OTLP profiles are refused";
-            converter.report.inexact(entry.line, message);
+        if signal == profiles::SIGNAL && !has_profiles {
             continue;
         }
-        if !SIGNALS.contains(&signal) {
+        if !SIGNALS.contains(&signal) && signal != profiles::SIGNAL {
             let message = format!("`{signal}` pipelines are not supported");
             converter.report.error(entry.line, message);
             continue;
@@ -208,25 +208,18 @@ fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<C
             exporters,
         });
     }
-    let place = |signal: &str| SIGNALS.iter().position(|known| *known == signal);
+    let place = |signal: &str| {
+        SIGNALS
+            .iter()
+            .position(|known| *known == signal)
+            .unwrap_or(SIGNALS.len())
+    };
     pipelines.sort_by(|a, b| (&a.group, place(&a.signal)).cmp(&(&b.group, place(&b.signal))));
     part(
         &mut pipelines,
         root.get("connectors").unwrap_or(&YamlNode::default()),
     );
     pipelines
-}
-
-/// Omitting such a pipeline loses no data silently, because its clients get an error.
-fn receives_only_otlp(pipeline: &YamlNode) -> bool {
-    let receivers = pipeline
-        .get("receivers")
-        .map(YamlNode::elements)
-        .unwrap_or_default();
-    receivers
-        .iter()
-        .filter_map(YamlNode::text)
-        .all(|id| parts(id).0 == "otlp")
 }
 
 /// Gives a pipeline its own processors if it shares one with a pipeline of the same group that
@@ -243,7 +236,8 @@ fn part(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
     };
     let own: Vec<bool> = pipelines.iter().map(loops).collect();
     for (pipeline, own) in pipelines.iter_mut().zip(own) {
-        if own {
+        // Profiles often pass the same processors in another order, which would also be a cycle.
+        if own || pipeline.signal == profiles::SIGNAL {
             let parts = [pipeline.group.as_str(), pipeline.signal.as_str()];
             pipeline.place = parts.join("_").trim_start_matches('_').to_owned();
         }
@@ -475,7 +469,7 @@ impl PipelineBuilder<'_> {
                 }
             }
             let mut output = BlockBody::default();
-            for signal in component.signals {
+            for signal in component.signals.iter().chain(&[profiles::SIGNAL]) {
                 let consumers = next(signal);
                 if !consumers.is_empty() {
                     output.set(signal, list(&consumers));

@@ -531,7 +531,7 @@ fn otlp(
         elsewhere("grpc"),
         ignored(
             "profiles_uri",
-            "OTLP profiles are not supported; send profiles with `pyroscope.write`",
+            "profiles are not converted; add `profiles` to the receiver's `output`",
         ),
         ignored("batch_size", "requests are sized automatically"),
         ignored("http2", "HTTP/2 is used if the backend supports it"),

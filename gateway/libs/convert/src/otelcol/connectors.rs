@@ -58,7 +58,7 @@ const COUNT: &[FieldMapping] = &[
     elsewhere("datapoints"),
     // This one field converts the counts of all signals.
     custom("logs", counts).absent("one metric"),
-    unsupported("profiles", "profiles pipelines are not supported"),
+    unsupported("profiles", "this connector does not support profiles"),
 ];
 
 /// The countable item types and their default metrics.
@@ -103,7 +103,7 @@ const SIGNALTOMETRICS: &[FieldMapping] = &[
     blocks("spans", METRIC),
     blocks("datapoints", METRIC),
     blocks("logs", METRIC),
-    unsupported("profiles", "profiles pipelines are not supported"),
+    unsupported("profiles", "this connector does not support profiles"),
 ];
 
 const METRIC: &[FieldMapping] = &[

@@ -104,10 +104,7 @@ const OTLPHTTP: &[FieldMapping] = &[
     text("traces_endpoint"),
     text("metrics_endpoint"),
     text("logs_endpoint"),
-    unsupported(
-        "profiles_endpoint",
-        "OTLP profiles are not supported; send profiles with `pyroscope.write`",
-    ),
+    text("profiles_endpoint"),
 ];
 
 const PROMETHEUS_PULL: &[FieldMapping] = &[

@@ -168,6 +168,7 @@ const OTLP: &[FieldMapping] = &[group(
                 text("traces_url_path").default("/v1/traces"),
                 text("metrics_url_path").default("/v1/metrics"),
                 text("logs_url_path").default("/v1/logs"),
+                text("profiles_url_path").default("/v1development/profiles"),
                 also(HTTP_SERVER),
             ],
         ),
