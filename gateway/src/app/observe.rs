@@ -1,6 +1,9 @@
 //! Samples throughput periodically, so that the web UI can show rates and the last hour.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
 
 use futures::future::join_all;
 
@@ -11,14 +14,23 @@ use crate::{
     usage::{ROUND, UsageSample},
 };
 
+/// Younger data is usually about to be delivered, so it does not cause a scan of all queues.
+const BACKLOG_AGE_MIN: Duration = Duration::from_secs(1);
+
+fn has_backlog(account: &LedgerAccount) -> bool {
+    let oldest = account.owed.as_ref().and_then(|queued| queued.oldest);
+    oldest.is_some_and(|oldest| !oldest.elapsed().is_ok_and(|age| age < BACKLOG_AGE_MIN))
+}
+
 impl App {
     /// Samples the ledger until the process exits. A sample costs as much as a scrape of
     /// `/metrics`.
     pub async fn observe(&self) {
         loop {
-            self.observe_once().await;
             // Imports and `foreach` change the graph without a reload.
-            self.mark_orphans().await;
+            if self.observe_once().await.iter().any(has_backlog) {
+                self.mark_orphans().await;
+            }
             tokio::time::sleep(INTERVAL).await;
         }
     }
@@ -46,13 +58,14 @@ impl App {
         }
     }
 
-    async fn observe_once(&self) {
+    async fn observe_once(&self) -> Vec<LedgerAccount> {
         let views = self.components().await;
         let ledger = self.services.ledger();
         let handing_on = views.iter().filter(|view| view.hands_on);
         let handing_on: HashSet<&str> = handing_on.map(|view| &*view.id).collect();
         let accounts = ledger.record(|component| handing_on.contains(component));
         self.record_rates(&views, &accounts);
+        accounts
     }
 
     /// The components of both graphs, including those in modules.

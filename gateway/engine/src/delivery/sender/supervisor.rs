@@ -5,9 +5,11 @@
 
 use std::{
     collections::HashMap,
+    future::poll_fn,
     panic::AssertUnwindSafe,
     pin::pin,
     sync::{Arc, Mutex, Weak},
+    task::Poll,
     time::Duration,
 };
 
@@ -53,6 +55,10 @@ const RESIDENT_CONSUMERS: usize = 64;
 /// The first and the longest interval at which any other consumer checks whether it is idle.
 const IDLE_CHECKS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(30)];
 
+/// A queue that was parked for this long is parked again as soon as it is empty. More data is unlikely
+/// to follow, and the next consumer can reuse memory that is still in the CPU's cache.
+const SPARSE_GAP: Duration = Duration::from_secs(1);
+
 /// Queues removed in one round. Each removal is an fsync, and new consumers start between rounds.
 const REMOVALS_PER_ROUND: usize = 64;
 
@@ -92,12 +98,16 @@ struct ParkedQueue {
     owned: Owned,
     slot: QueueSlot,
     queue: wal::Queue,
+    /// Whether it was last parked for at least [`SPARSE_GAP`].
+    is_sparse: bool,
 }
 
 impl ParkedQueue {
-    fn until_pending(self) -> BoxFuture<'static, Self> {
+    fn until_pending(mut self) -> BoxFuture<'static, Self> {
         Box::pin(async move {
+            let since = Instant::now();
             self.queue.until_pending().await;
+            self.is_sparse = since.elapsed() >= SPARSE_GAP;
             self
         })
     }
@@ -204,7 +214,12 @@ impl<'a> ConsumerSupervisor<'a> {
             for (place, queue) in queues {
                 let (owned, pair) = (owned.clone(), pair.clone());
                 let slot = QueueSlot { pair, place };
-                let opened = ParkedQueue { owned, slot, queue };
+                let opened = ParkedQueue {
+                    owned,
+                    slot,
+                    queue,
+                    is_sparse: false,
+                };
                 if self.may_park(&opened.owned) {
                     self.parked.push(opened.until_pending());
                 } else {
@@ -245,7 +260,7 @@ impl<'a> ConsumerSupervisor<'a> {
         let (queue, slot) = (parked.queue.clone(), QueueSlot { pair, place });
         let context = sender.context(key, limit, self.permits.for_queue(), &self.bisection);
         let consumer = sender.consumer(context, queue, slot, &self.settings);
-        let supervised = supervise(Arc::new(consumer), stop, may_park);
+        let supervised = supervise(Arc::new(consumer), stop, may_park, parked.is_sparse);
         self.tasks
             .spawn(supervised.map(|is_idle| is_idle.then_some(parked)));
     }
@@ -354,6 +369,7 @@ async fn supervise(
     consumer: Arc<QueueConsumer>,
     stop: Arc<CancellationToken>,
     may_park: bool,
+    is_sparse: bool,
 ) -> bool {
     let (ctx, queue) = (&consumer.ctx, consumer.queue.name());
     let queue_lock = ctx.services().queues().lock_of(queue);
@@ -364,8 +380,9 @@ async fn supervise(
         let pause = stop.child_token();
         let mut run = pin!(AssertUnwindSafe(consumer.clone().run(pause.clone())).catch_unwind());
         let ended = tokio::select! {
+            biased;
             ended = &mut run => ended,
-            () = until_idle(&consumer), if may_park => {
+            () = until_idle(&consumer, is_sparse), if may_park => {
                 // The consumer runs in this task, so it cannot start a request before it stops.
                 pause.cancel();
                 match run.await {
@@ -401,7 +418,18 @@ async fn supervise(
 
 /// Completes when a consumer has had nothing to send for one interval. The intervals grow, so the
 /// consumer of a busy queue outlasts short gaps.
-async fn until_idle(consumer: &QueueConsumer) {
+async fn until_idle(consumer: &QueueConsumer, is_sparse: bool) {
+    if is_sparse {
+        // No waker is needed: the consumer acknowledges records in this task, and is polled first.
+        return poll_fn(|_| {
+            if consumer.is_replaceable() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+    }
     let [mut interval, longest] = IDLE_CHECKS;
     let accepted = || consumer.slot.pair.accepted();
     loop {
