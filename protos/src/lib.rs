@@ -57,6 +57,7 @@ mod signal;
 mod span;
 mod split;
 pub mod splunk;
+mod state_charge;
 pub mod status;
 mod temporality;
 mod thrift;
@@ -81,6 +82,7 @@ pub use resource::{Resource, Scope, count_items, resource_attribute, resources};
 pub use signal::{ParseSignalError, Signal};
 pub use span::{Span, SpanHead};
 pub use split::{SplitPart, split, split_bytes, split_except, split_items};
+pub use state_charge::{StateCharge, StateMeter};
 pub use temporality::{
     AppliedDeltas, Converted, DeltaState, ExpiringState, FirstPointPolicy, RunningTotals,
     SentDeltas, StartTimePolicy, StartTimes, UndoableState, add_delta, totals,

@@ -15,7 +15,7 @@ use crate::edit::edit;
 use crate::field::{Fields, write_bytes, write_varint};
 use crate::latest::{Identity, identity, metric_identity, sorted};
 use crate::metric::{DataPoint, Metric, MetricKind, POINTS};
-use crate::{Resource, Scope, Signal};
+use crate::{Resource, Scope, Signal, StateCharge};
 
 /// Field number and values of `aggregation_temporality`.
 const TEMPORALITY: u32 = 2;
@@ -27,6 +27,22 @@ const NO_VALUE: u32 = 1;
 
 /// Longer attributes are hashed, so that a limit on series also limits the memory of their keys.
 const KEY_ATTRIBUTES_BYTES_MAX: usize = 256;
+
+/// The drop reason for a point whose series exceeds a limit.
+const TOO_MANY_SERIES: &str = "too_many_series";
+
+/// Estimates the memory of a series in a hash table, which is less than half full after it has grown.
+fn series_bytes<S>(key: &[u8], value: &point_value::PointValue) -> usize {
+    3 * size_of::<(Identity, S)>() + key.len() + 2 * value.heap_bytes()
+}
+
+/// Raises the charge for a series from `charged` to `needed` bytes, and returns its new size.
+fn charge_series(charge: &mut StateCharge, charged: Option<usize>, needed: usize) -> Option<usize> {
+    let charged = charged.unwrap_or_default();
+    charge
+        .grow(needed.saturating_sub(charged))
+        .then_some(needed.max(charged))
+}
 
 /// Per-series state that can expire.
 pub trait ExpiringState: Default {

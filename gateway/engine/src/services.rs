@@ -6,6 +6,7 @@ mod readiness;
 mod remote_graph;
 mod shared_log;
 mod shutdown;
+mod state_budget;
 
 use std::{
     path::{Path, PathBuf},
@@ -17,6 +18,7 @@ pub use readiness::ReadinessProbe;
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
 pub use shared_log::{SharedLog, SharedLogSlot};
 pub use shutdown::ShutdownState;
+pub use state_budget::StateBudget;
 
 use crate::{
     batch::MemoryBudget,
@@ -43,6 +45,7 @@ struct ServicesInner {
     storage: OnceLock<PathBuf>,
     requires_request_ids: OnceLock<()>,
     memory: MemoryBudget,
+    state_budget: StateBudget,
     listeners: ListenerRegistry,
     gate: AdminAuth,
     beside: RemoteGraph,
@@ -69,7 +72,10 @@ impl Services {
         let tenants = TenantRegistry::new(memory.limit());
         memory.set_weights(tenants.weights());
         metrics.collect(Box::new(tenants.clone()));
+        let state_budget = StateBudget::default();
+        metrics.collect(Box::new(state_budget.clone()));
         let shared = ServicesInner {
+            state_budget,
             tenants,
             log: OnceLock::new(),
             tier: OnceLock::new(),
@@ -113,6 +119,11 @@ impl Services {
             shared: self.shared.clone(),
             metrics: MetricsRegistry::default(),
         }
+    }
+
+    /// The memory budget for the state of components.
+    pub fn state_budget(&self) -> &StateBudget {
+        &self.shared.state_budget
     }
 
     /// Installs the WAL.

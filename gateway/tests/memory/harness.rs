@@ -111,7 +111,8 @@ pub(crate) async fn start_gateway(
         .replace("BODY_LIMIT", &format!("{}MiB", budget_mib * 20 / 256))
         .replace("BACKEND", &start_backend().await);
     let budget = format!("--memory.budget={budget_mib}MiB");
-    let flags = [&*budget, "--stability.level=experimental"];
+    let state_budget = format!("--memory.state-budget={}MiB", budget_mib / 2);
+    let flags = [&*budget, &*state_budget, "--stability.level=experimental"];
     let mut environment = vec![("TOKIO_WORKER_THREADS", "2")];
     environment.extend_from_slice(variables);
     if std::env::var(BUDGET_VARIABLE).is_err() {

@@ -11,4 +11,5 @@ mod pipelines;
 mod processors;
 mod pulling;
 mod receivers;
+mod state;
 mod transport;

@@ -84,7 +84,26 @@ async fn prometheus_scrape() {
     assert_pull_bounded(
         &pipeline,
         gzip(lines.concat().as_bytes()),
-        "raise --memory.budget",
+        "raise --memory.",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn prometheus_scrape_of_large_responses() {
+    let target = |id| format!(r#"{{__address__ = "SERVER", id = "{id}"}},"#);
+    let targets: String = (0..4).map(target).collect();
+    let arguments =
+        format!("targets = [{targets}]\nscrape_interval = \"2s\"\nscrape_timeout = \"2s\"");
+    let pipeline = forwarding("prometheus.scrape", &arguments, PROMETHEUS);
+    let value = long();
+    let lines: Vec<_> = (0..16 * budget_mib())
+        .map(|id| format!("m{id}{{a=\"{value}\"}} 1\n"))
+        .collect();
+    assert_pull_bounded(
+        &pipeline,
+        lines.concat().into(),
+        "not available: raise --memory.state-budget",
     )
     .await;
 }

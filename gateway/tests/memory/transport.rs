@@ -100,13 +100,17 @@ impl Transport<'_> {
                 for _ in 0..4 {
                     socket.send_to(&body, address).await.unwrap();
                 }
-                let port = address.rsplit_once(':').unwrap().1.parse().unwrap();
-                while has_unread_packets(port) {
-                    sleep(POLL_INTERVAL).await;
-                }
+                until_packets_are_read(address).await;
                 Ok(())
             }
         }
+    }
+}
+
+pub(crate) async fn until_packets_are_read(address: &str) {
+    let port = address.rsplit_once(':').unwrap().1.parse().unwrap();
+    while has_unread_packets(port) {
+        sleep(Duration::from_millis(2)).await;
     }
 }
 

@@ -4,8 +4,10 @@ use std::collections::HashMap;
 
 use super::point_value::{Discontinuity, PointValue};
 use super::{
-    Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, UndoableState, convert, is_total,
+    Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, TOO_MANY_SERIES, UndoableState,
+    charge_series, convert, is_total, series_bytes,
 };
+use crate::StateCharge;
 use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
@@ -26,10 +28,13 @@ pub enum FirstPointPolicy {
 #[derive(Debug, Default)]
 pub struct DeltaState {
     series: HashMap<Identity, SentTotal>,
+    charge: StateCharge,
 }
 
 #[derive(Debug)]
 struct SentTotal {
+    /// The memory that is charged for the series.
+    bytes: usize,
     /// Time of the last point.
     time: u64,
     total: PointValue,
@@ -50,6 +55,9 @@ struct SentDelta {
 impl ExpiringState for DeltaState {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, sent| sent.time >= before);
+        self.series.shrink_to(2 * self.series.len());
+        self.charge
+            .set(self.series.values().map(|series| series.bytes).sum());
     }
 
     fn is_empty(&self) -> bool {
@@ -79,6 +87,11 @@ impl UndoableState for DeltaState {
 }
 
 impl DeltaState {
+    /// The memory of all series. A series that does not fit is not tracked.
+    pub fn charge(&mut self) -> &mut StateCharge {
+        &mut self.charge
+    }
+
     /// Converts the `chosen` monotonic cumulative metrics. The body must have passed
     /// [`check`](crate::check()).
     pub fn convert(
@@ -95,10 +108,25 @@ impl DeltaState {
         (converted, parts)
     }
 
+    /// Removes from `totals` the series that did not fit when the request was `converted`. Returns
+    /// `None` if all did.
+    pub fn without_untracked(&self, totals: &[u8], converted: &Converted) -> Option<Vec<u8>> {
+        converted.dropped.get(TOO_MANY_SERIES)?;
+        let tracked = convert(totals, None, is_total, |point, series| {
+            let key = PointValue::read(point).map(|total| series_key(series, point, &total));
+            if key.is_some_and(|key| self.series.contains_key(&key)) {
+                PointOutcome::Kept
+            } else {
+                PointOutcome::Dropped(TOO_MANY_SERIES)
+            }
+        });
+        tracked.body
+    }
+
     fn point(
         &mut self,
         point: DataPoint<'_>,
-        mut series: Vec<u8>,
+        series: Vec<u8>,
         first: FirstPointPolicy,
         parts: &mut SentDeltas,
     ) -> PointOutcome {
@@ -109,11 +137,20 @@ impl DeltaState {
             return PointOutcome::Kept;
         };
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
-        // A new start time makes a new series.
-        write_fixed64(&mut series, 3, start);
-        series.push(u8::from(matches!(total, PointValue::Int(_))));
-        let series: Identity = series.into();
-        let (before, changed, amount) = match self.series.get(&series) {
+        let series = series_key(series, point, &total);
+        let known = self.series.get(&series);
+        if known.is_some_and(|sent| time < sent.time) {
+            return PointOutcome::Dropped("older");
+        }
+        // A caller that persists the totals holds copies of each point while it compacts them. The
+        // rounding leaves space for exemplars, which vary.
+        let copies = 3 * point.bytes().len().next_multiple_of(256);
+        let needed = series_bytes::<SentTotal>(&series, &total) + copies;
+        let Some(bytes) = charge_series(&mut self.charge, known.map(|sent| sent.bytes), needed)
+        else {
+            return PointOutcome::Dropped(TOO_MANY_SERIES);
+        };
+        let (before, changed, amount) = match known {
             None => {
                 let counts = match first {
                     FirstPointPolicy::Since(begin) => start >= begin && time != start,
@@ -121,7 +158,7 @@ impl DeltaState {
                     FirstPointPolicy::Dropped => false,
                 };
                 if !counts {
-                    self.series.insert(series, SentTotal { time, total });
+                    self.series.insert(series, SentTotal { bytes, time, total });
                     return PointOutcome::Dropped("initial");
                 }
                 // The Collector reports a start time only if the policy has checked it.
@@ -132,11 +169,10 @@ impl DeltaState {
                 };
                 (start, first_delta(point, start), total.clone())
             }
-            Some(sent) if time < sent.time => return PointOutcome::Dropped("older"),
             Some(sent) => match total.since(&sent.total) {
                 Ok(amount) => (sent.time, amount.write(point, sent.time), amount),
                 Err(why) => {
-                    self.series.insert(series, SentTotal { time, total });
+                    self.series.insert(series, SentTotal { bytes, time, total });
                     return PointOutcome::Dropped(match why {
                         Discontinuity::Reset => "reset",
                         Discontinuity::Buckets => "bucket_mismatch",
@@ -146,7 +182,7 @@ impl DeltaState {
         };
 
         self.series
-            .insert(series.clone(), SentTotal { time, total });
+            .insert(series.clone(), SentTotal { bytes, time, total });
         parts.0.push(SentDelta {
             series,
             amount,
@@ -154,6 +190,13 @@ impl DeltaState {
         });
         PointOutcome::Changed(changed)
     }
+}
+
+/// A new start time or value type makes a new series.
+fn series_key(mut series: Vec<u8>, point: DataPoint<'_>, total: &PointValue) -> Identity {
+    write_fixed64(&mut series, 3, point.start_time_unix_nano());
+    series.push(u8::from(matches!(total, PointValue::Int(_))));
+    series.into()
 }
 
 /// Encodes the first point of a series as a delta. Like later deltas, it has no minimum or maximum.

@@ -62,6 +62,18 @@ struct BucketCounts {
 }
 
 impl PointValue {
+    /// The memory of the buckets. An exponential histogram gains buckets over time, so it counts as
+    /// having at least the usual maximum.
+    pub(super) fn heap_bytes(&self) -> usize {
+        let buckets = match self {
+            Self::Histogram(value) => value.bounds.len() + value.buckets.len(),
+            Self::Exponential(value) => (value.positive.counts.len() + value.negative.counts.len())
+                .max(BUCKETS_MAX as usize),
+            Self::Int(_) | Self::Double(_) | Self::Summary { .. } => 0,
+        };
+        buckets * size_of::<u64>()
+    }
+
     /// Returns `None` for a gauge or a point without a value.
     pub(super) fn read(point: DataPoint<'_>) -> Option<Self> {
         let message = point.bytes();

@@ -4,7 +4,11 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use super::point_value::PointValue;
-use super::{CUMULATIVE, Converted, ExpiringState, NO_VALUE, PointOutcome, convert, is_total};
+use super::{
+    CUMULATIVE, Converted, ExpiringState, NO_VALUE, PointOutcome, TOO_MANY_SERIES, charge_series,
+    convert, is_total, series_bytes,
+};
+use crate::StateCharge;
 use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
@@ -27,10 +31,13 @@ pub enum StartTimePolicy {
 #[derive(Debug, Default)]
 pub struct StartTimes {
     series: HashMap<Identity, SeriesStart>,
+    charge: StateCharge,
 }
 
 #[derive(Debug)]
 struct SeriesStart {
+    /// The memory that is charged for the series.
+    bytes: usize,
     start: u64,
     /// The first point's value, if it is subtracted from later points.
     first: Option<PointValue>,
@@ -44,6 +51,9 @@ struct SeriesStart {
 impl ExpiringState for StartTimes {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, series| series.seen >= before);
+        self.series.shrink_to(2 * self.series.len());
+        self.charge
+            .set(self.series.values().map(|series| series.bytes).sum());
     }
 
     fn is_empty(&self) -> bool {
@@ -52,6 +62,11 @@ impl ExpiringState for StartTimes {
 }
 
 impl StartTimes {
+    /// The memory of all series. A series that does not fit is not tracked.
+    pub fn charge(&mut self) -> &mut StateCharge {
+        &mut self.charge
+    }
+
     /// Sets the start time of points that lack one. Times are in Unix nanoseconds. The body must
     /// have passed [`check`](crate::check()).
     pub fn convert(&mut self, body: &[u8], begin: StartTimePolicy, now: u64) -> Converted {
@@ -87,10 +102,18 @@ impl StartTimes {
         let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
             return PointOutcome::Kept;
         };
+        let charged = self.series.get(series.as_slice()).map(|known| known.bytes);
+        let needed = series_bytes::<SeriesStart>(&series, &total);
+        let Some(bytes) = charge_series(&mut self.charge, charged, needed) else {
+            return match begin {
+                StartTimePolicy::BehindFirst => PointOutcome::Dropped(TOO_MANY_SERIES),
+                StartTimePolicy::AtFirst | StartTimePolicy::At(_) => PointOutcome::Kept,
+            };
+        };
         match self.series.entry(series.into()) {
             Entry::Occupied(place) => {
                 let known = place.into_mut();
-                known.seen = now;
+                (known.seen, known.bytes) = (now, bytes);
                 known.update(&total, time);
                 known.outcome(point, &total, time)
             }
@@ -100,6 +123,7 @@ impl StartTimes {
                     StartTimePolicy::AtFirst | StartTimePolicy::BehindFirst => time,
                 };
                 let known = place.insert(SeriesStart {
+                    bytes,
                     start,
                     first: (begin == StartTimePolicy::BehindFirst).then(|| total.clone()),
                     last: total.clone(),

@@ -6,8 +6,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::point_value::PointValue;
 use super::{
-    CUMULATIVE, Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, UndoableState, convert,
+    CUMULATIVE, Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, TOO_MANY_SERIES,
+    UndoableState, charge_series, convert, series_bytes,
 };
+use crate::StateCharge;
 use crate::field::{Fields, write_fixed64};
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
@@ -23,11 +25,14 @@ const STEP: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub struct RunningTotals {
     series: HashMap<Identity, SeriesTotal>,
+    charge: StateCharge,
     requires_order: bool,
 }
 
 #[derive(Debug)]
 struct SeriesTotal {
+    /// The memory that is charged for the series.
+    bytes: usize,
     /// The start time.
     start: u64,
     total: PointValue,
@@ -61,6 +66,9 @@ struct AppliedDelta {
 impl ExpiringState for RunningTotals {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, series| series.seen >= before);
+        self.series.shrink_to(2 * self.series.len());
+        self.charge
+            .set(self.series.values().map(|series| series.bytes).sum());
     }
 
     fn is_empty(&self) -> bool {
@@ -82,6 +90,11 @@ impl UndoableState for RunningTotals {
 }
 
 impl RunningTotals {
+    /// The memory of all series. A series that does not fit is not tracked.
+    pub fn charge(&mut self) -> &mut StateCharge {
+        &mut self.charge
+    }
+
     /// Selects whether a point is dropped, as in the Collector, if it starts before its series or is
     /// not newer than the last point. By default, it is added.
     pub fn require_order(&mut self, requires_order: bool) {
@@ -117,14 +130,20 @@ impl RunningTotals {
             let total = known.and_then(|known| known.repeat_sum(point, now));
             return total.map_or(PointOutcome::Dropped("no_value"), PointOutcome::Changed);
         };
-        let has_room = self.series.len() < series_max;
+        let charged = self.series.get(series.as_slice()).map(|known| known.bytes);
+        if charged.is_none() && self.series.len() >= series_max {
+            return PointOutcome::Dropped(TOO_MANY_SERIES);
+        }
+        let needed = series_bytes::<SeriesTotal>(&series, &amount);
+        let Some(bytes) = charge_series(&mut self.charge, charged, needed) else {
+            return PointOutcome::Dropped(TOO_MANY_SERIES);
+        };
         let id: Identity = series.into();
         let (series, is_new) = match self.series.entry(id.clone()) {
-            Entry::Vacant(_) if !has_room => return PointOutcome::Dropped("too_many_series"),
             Entry::Vacant(place) => (place.insert(SeriesTotal::new(point, &amount)), true),
             Entry::Occupied(place) => (place.into_mut(), false),
         };
-        series.seen = now;
+        (series.seen, series.bytes) = (now, bytes);
         let hash = hash(point);
         if is_interval(point) && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
@@ -176,6 +195,7 @@ impl SeriesTotal {
             sent: 0,
             known: Vec::new(),
             seen: 0,
+            bytes: 0,
         }
     }
 
@@ -201,6 +221,7 @@ impl SeriesTotal {
                 *self = Self {
                     sent: self.sent,
                     seen: self.seen,
+                    bytes: self.bytes,
                     ..Self::new(point, amount)
                 };
             }

@@ -12,7 +12,7 @@ use engine::{
     services::Services,
     tenancy::TenantGuard,
 };
-use protos::Signal;
+use protos::{Signal, StateCharge};
 use tokio::time::sleep;
 
 use crate::{
@@ -97,6 +97,12 @@ impl SourceOutput {
             tenant: Some(tenant),
             ..self.clone()
         }
+    }
+
+    /// Returns an empty charge for the lines that the source buffers.
+    pub fn buffer_charge(&self) -> StateCharge {
+        let budget = self.services.state_budget();
+        budget.charge(self.intake.component(), &Tenant::default())
     }
 
     /// Forwards lines and returns when they are durable. It retries during backpressure, and

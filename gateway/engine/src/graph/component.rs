@@ -2,6 +2,7 @@
 
 use std::{future::Future, sync::Arc};
 
+use protos::StateCharge;
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
@@ -10,7 +11,7 @@ use super::{
     export::ExportPublisher,
 };
 use crate::{
-    batch::{Batch, Consumer, WorkingMemory},
+    batch::{Batch, Consumer, Tenant, WorkingMemory},
     services::Services,
 };
 
@@ -112,6 +113,18 @@ impl ComponentContext {
     /// Returns the account for the memory that this component needs to process `batch`.
     pub fn working_memory(&self, batch: &Batch) -> WorkingMemory {
         WorkingMemory::new(self.services().memory(), &batch.context)
+    }
+
+    /// Returns an empty charge for state that this component keeps for a tenant.
+    pub fn state_charge(&self, tenant: &Tenant) -> StateCharge {
+        self.services().state_budget().charge(self.id(), tenant)
+    }
+
+    /// Makes an existing charge count towards the state budget, unless it already does.
+    pub fn limit_state(&self, charge: &mut StateCharge, tenant: &Tenant) {
+        self.services()
+            .state_budget()
+            .attach(charge, self.id(), tenant);
     }
 
     /// Creates a context outside any graph, for tests.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use protos::{
-    AttributeValue,
+    AttributeValue, StateCharge,
     otlp::metrics::v1::{Gauge, Metric, NumberDataPoint, metric::Data, number_data_point},
     resources,
 };
@@ -11,7 +11,7 @@ use protos::{
 use crate::{
     SpanAggregator,
     labels::attribute,
-    series::{SERIES_MAX, request},
+    series::{SERIES_BYTES, SERIES_MAX, request},
 };
 
 const METRIC: &str = "traces_host_info";
@@ -26,6 +26,7 @@ const SCOPE: &str = "hostinfoconnector";
 pub struct HostInfo {
     identifiers: Arc<Vec<String>>,
     hosts: BTreeSet<String>,
+    charge: StateCharge,
 }
 
 impl SpanAggregator for HostInfo {
@@ -35,7 +36,12 @@ impl SpanAggregator for HostInfo {
         Self {
             identifiers,
             hosts: BTreeSet::new(),
+            charge: StateCharge::default(),
         }
+    }
+
+    fn charge(&mut self) -> &mut StateCharge {
+        &mut self.charge
     }
 
     fn ingest(&mut self, body: &[u8], _now: u64) {
@@ -43,7 +49,11 @@ impl SpanAggregator for HostInfo {
             for attribute in resource.attributes() {
                 let host = attribute.value.to_text();
                 let names_host = self.identifiers.iter().any(|name| name == attribute.key);
-                if names_host && self.hosts.len() < SERIES_MAX && !self.hosts.contains(&*host) {
+                if names_host
+                    && self.hosts.len() < SERIES_MAX
+                    && !self.hosts.contains(&*host)
+                    && self.charge.grow(SERIES_BYTES + 3 * host.len())
+                {
                     self.hosts.insert(host.into_owned());
                 }
             }
@@ -52,6 +62,7 @@ impl SpanAggregator for HostInfo {
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let hosts = std::mem::take(&mut self.hosts);
+        self.charge.set(0);
         if hosts.is_empty() {
             return Vec::new();
         }

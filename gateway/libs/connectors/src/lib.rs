@@ -22,6 +22,8 @@ pub use histogram::BucketLayout;
 
 use std::sync::Arc;
 
+use protos::StateCharge;
+
 /// Aggregates spans into metrics over time.
 pub trait SpanAggregator: Send + 'static {
     /// The configuration. State can be kept across a reload if the settings are equal.
@@ -29,6 +31,9 @@ pub trait SpanAggregator: Send + 'static {
 
     /// Creates an empty aggregate. All times are Unix times in nanoseconds.
     fn new(settings: Arc<Self::Settings>, now: u64) -> Self;
+
+    /// The memory of the aggregate, which limits new series.
+    fn charge(&mut self) -> &mut StateCharge;
 
     /// Aggregates the spans of an encoded request that has passed [`protos::check()`].
     fn ingest(&mut self, body: &[u8], now: u64);

@@ -2,7 +2,7 @@
 
 use hashbrown::HashMap;
 use protos::{
-    AttributeValue, Span,
+    AttributeValue, Span, StateCharge,
     otlp::{
         ExportMetricsServiceRequest, Message,
         common::v1::{InstrumentationScope, KeyValue},
@@ -26,6 +26,9 @@ const LONG_LABELS_BYTES: usize = 4 << 10;
 /// How far the labels of a connector and tenant may exceed that size in total. Further series with
 /// long labels go to the overflow series.
 const EXCESS_BYTES_MAX: usize = 2 << 20;
+
+/// The memory of a series without its labels, and of its data points during a flush.
+pub(crate) const SERIES_BYTES: usize = 768;
 
 /// The label of the overflow series.
 const OVERFLOW: &str = "otel.metric.overflow";
@@ -121,18 +124,25 @@ pub(crate) struct SeriesBudget {
     pub(crate) left: usize,
     /// The sum of [`SeriesTable::excess_bytes`] across all tables.
     pub(crate) excess_bytes: usize,
+    pub(crate) charge: StateCharge,
 }
 
 impl SeriesBudget {
     /// Whether a new series with these attributes fits, and counts their size if so.
     fn admit(&mut self, attributes: &[KeyValue]) -> bool {
         let total = self.excess_bytes + excess_bytes(attributes);
-        let fits = total <= EXCESS_BYTES_MAX;
+        let fits = total <= EXCESS_BYTES_MAX && self.charge.grow(series_bytes(attributes));
         if fits {
             self.excess_bytes = total;
         }
         fits
     }
+}
+
+/// Estimates the memory of a series. A flush copies its labels into up to two points, and encodes them.
+pub(crate) fn series_bytes(attributes: &[KeyValue]) -> usize {
+    let encoded: usize = attributes.iter().map(Message::encoded_len).sum();
+    SERIES_BYTES + 3 * size_of_val(attributes) + 5 * encoded
 }
 
 fn excess_bytes(attributes: &[KeyValue]) -> usize {
@@ -177,6 +187,14 @@ impl<V> SeriesTable<V> {
 
     pub(crate) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// The sum of [`series_bytes`].
+    pub(crate) fn memory_size(&self) -> usize {
+        self.0
+            .values()
+            .map(|series| series_bytes(&series.attributes))
+            .sum()
     }
 
     /// The bytes by which the series' labels exceed [`LONG_LABELS_BYTES`].

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hashbrown::HashMap;
 use protos::{
-    Attribute, AttributeValue, Span,
+    Attribute, AttributeValue, Span, StateCharge,
     otlp::metrics::v1::{AggregationTemporality, Metric, metric::Data},
     resources,
 };
@@ -87,6 +87,7 @@ impl SpanAggregator for ServiceGraph {
             table: 0,
             left: SERIES_MAX,
             excess_bytes: 0,
+            charge: StateCharge::default(),
         };
         Self {
             settings,
@@ -101,6 +102,10 @@ impl SpanAggregator for ServiceGraph {
             server: SeriesTable::default(),
             room,
         }
+    }
+
+    fn charge(&mut self) -> &mut StateCharge {
+        &mut self.room.charge
     }
 
     fn ingest(&mut self, body: &[u8], now: u64) {
@@ -209,7 +214,9 @@ impl ServiceGraph {
 
     /// Stores an incomplete edge, or counts it as dropped if the store is full.
     fn wait(&mut self, key: Key, mut edge: ServiceEdge, now: u64) {
-        if self.edges.len() >= self.settings.waiting_max {
+        if self.edges.len() >= self.settings.waiting_max
+            || !self.room.charge.grow(edge.memory_size())
+        {
             let instance = self.settings.instance.as_deref();
             let (labels, room) = (edge.labels(instance), &mut self.room);
             let dropped =
@@ -230,6 +237,7 @@ impl ServiceGraph {
     fn remove(&mut self, key: &Key) -> Option<ServiceEdge> {
         let edge = self.edges.remove(key)?;
         self.order.remove(&edge.number);
+        self.room.charge.shrink(edge.memory_size());
         Some(edge)
     }
 
@@ -310,6 +318,7 @@ impl ServiceGraph {
     fn evict(&mut self, now: u64) {
         let since = now.saturating_sub(SERIES_EXPIRATION.as_nanos() as u64);
         let mut series = 0;
+        let mut bytes: usize = self.edges.values().map(ServiceEdge::memory_size).sum();
         self.room.excess_bytes = 0;
         for table in [
             &mut self.requests,
@@ -319,13 +328,16 @@ impl ServiceGraph {
         ] {
             table.expire(since);
             series += table.len();
+            bytes += table.memory_size();
             self.room.excess_bytes += table.excess_bytes();
         }
         for table in [&mut self.client, &mut self.server] {
             table.expire(since);
             series += table.len();
+            bytes += table.memory_size();
             self.room.excess_bytes += table.excess_bytes();
         }
         self.room.left = SERIES_MAX.saturating_sub(series);
+        self.room.charge.set(bytes);
     }
 }

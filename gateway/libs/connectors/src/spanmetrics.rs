@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use protos::{
-    Attribute, Span,
+    Attribute, Span, StateCharge,
     otlp::{ExportMetricsServiceRequest, Message, metrics::v1::AggregationTemporality},
     resources,
 };
@@ -45,6 +45,7 @@ impl SpanAggregator for SpanMetrics {
             table: settings.series_max,
             left: SERIES_MAX,
             excess_bytes: 0,
+            charge: StateCharge::default(),
         };
         Self {
             settings,
@@ -52,6 +53,10 @@ impl SpanAggregator for SpanMetrics {
             room,
             flushed: now,
         }
+    }
+
+    fn charge(&mut self) -> &mut StateCharge {
+        &mut self.room.charge
     }
 
     fn ingest(&mut self, body: &[u8], now: u64) {
@@ -116,19 +121,29 @@ impl SpanAggregator for SpanMetrics {
                 .map(ResourceState::excess_bytes)
                 .sum();
         }
+        self.room.charge.set(
+            self.resources
+                .values()
+                .map(ResourceState::memory_size)
+                .sum(),
+        );
         request.encode_to_vec()
     }
 }
 
 impl SpanMetrics {
-    /// Writes the key of a resource, or the overflow key if the series limit is reached.
-    fn write_key(&self, attributes: &[Attribute<'_>], key: &mut Vec<u8>) {
+    /// Writes the key of a resource, or the overflow key if a new resource exceeds a limit.
+    fn write_key(&mut self, attributes: &[Attribute<'_>], key: &mut Vec<u8>) {
         let keys = &self.settings.resource_keys;
         let counts = |it: &&Attribute<'_>| keys.is_empty() || keys.iter().any(|key| key == it.key);
         let mut labels = UniqueLabels::default();
         labels.add_sorted(attributes.iter().filter(counts));
         labels.write_key(key);
-        if self.room.left == 0 && !self.resources.contains_key(key.as_slice()) {
+        if self.resources.contains_key(key.as_slice()) {
+            return;
+        }
+        let bytes = ResourceState::new(attributes).memory_size();
+        if self.room.left == 0 || !self.room.charge.grow(bytes) {
             OTHERS.clone_into(key);
         }
     }

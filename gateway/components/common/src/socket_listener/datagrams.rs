@@ -18,6 +18,9 @@ const BATCH_LINES: usize = 1000;
 /// The size at which a batch is complete, however few lines it has.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// The memory of a parsed datagram, as a multiple of its size.
+const PARSED_FACTOR: usize = 3;
+
 /// How often the kernel's count of dropped datagrams is checked.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
@@ -37,7 +40,7 @@ pub(super) async fn listen<S: LineProtocol>(
     let mut lost = KernelDropCounter::new(socket);
     let outlet = &service.way().outlet.without_backpressure();
     let waiting_bytes_max = BATCH_BYTES.max(service.way().memory.limit() as usize / 32);
-    let mut bytes = 0;
+    let (mut bytes, mut charge) = (0, outlet.buffer_charge());
     loop {
         let is_last = stop.is_cancelled();
         if datagrams.is_empty() && !is_last {
@@ -54,12 +57,15 @@ pub(super) async fn listen<S: LineProtocol>(
             bytes += received.0;
             receive_batch(&mut datagrams, Ok(received), &buffer).await;
         }
-        bytes = 0;
+        charge.set(PARSED_FACTOR * bytes);
+        let forwarding = std::mem::take(&mut bytes);
         let taken = datagrams.take();
         let mut written = pin!(forward(service, outlet, taken, None, stop));
         loop {
-            let has_room =
-                datagrams.len() < datagrams.waiting_max() && bytes < waiting_bytes_max && !is_last;
+            let has_room = datagrams.len() < datagrams.waiting_max()
+                && bytes < waiting_bytes_max
+                && !is_last
+                && (bytes < BATCH_BYTES || charge.resize(PARSED_FACTOR * (forwarding + bytes)));
             tokio::select! {
                 _ = &mut written => break,
                 received = socket.recv_from(&mut buffer), if has_room => {
@@ -69,6 +75,7 @@ pub(super) async fn listen<S: LineProtocol>(
                 () = lost.count(outlet) => {}
             }
         }
+        charge.set(PARSED_FACTOR * bytes);
         if is_last {
             return;
         }

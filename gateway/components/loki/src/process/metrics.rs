@@ -8,12 +8,16 @@ use std::{
 };
 
 use common::ArgumentError;
-use engine::{batch::Labels, graph::ComponentContext};
+use engine::{
+    batch::{Labels, Tenant},
+    graph::ComponentContext,
+};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
     metrics::MetricType,
 };
+use protos::StateCharge;
 use tokio::time::Instant;
 
 use super::{
@@ -236,6 +240,33 @@ pub(super) struct CustomMetrics {
 struct MetricTable {
     by_name: BTreeMap<String, CustomMetric>,
     series: usize,
+    charge: StateCharge,
+}
+
+impl MetricTable {
+    /// Updates the number and the memory of the series after some were removed.
+    fn recount(&mut self) {
+        let (mut series, mut bytes) = (0, 0);
+        for metric in self.by_name.values() {
+            series += metric.series.len();
+            let sizes = metric
+                .series
+                .keys()
+                .map(|labels| series_bytes(labels, &metric.kind));
+            bytes += sizes.sum::<usize>();
+        }
+        self.series = series;
+        self.charge.set(bytes);
+    }
+}
+
+/// Estimates the memory of a series, and of its lines on `/metrics`.
+fn series_bytes(labels: &Labels, kind: &MetricKind) -> usize {
+    let lines = match kind {
+        MetricKind::Histogram(buckets) => buckets.len() + 3,
+        MetricKind::Counter | MetricKind::Gauge => 1,
+    };
+    3 * size_of::<(Labels, CustomSeries)>() + (2 + lines) * labels.memory_size()
 }
 
 struct CustomMetric {
@@ -265,6 +296,7 @@ impl CustomMetrics {
     pub(super) fn of(ctx: &ComponentContext) -> Arc<Self> {
         let custom: Arc<Self> = ctx.reload_state();
         custom.is_shown.get_or_init(|| {
+            ctx.limit_state(&mut custom.lock().charge, &Tenant::default());
             ctx.services()
                 .metrics()
                 .collect(Box::new(CustomMetricsCollector {
@@ -301,8 +333,7 @@ impl CustomMetrics {
     pub(super) fn keep(&self, names: &BTreeSet<String>) {
         let mut metrics = self.lock();
         metrics.by_name.retain(|name, _| names.contains(name));
-        let left = metrics.by_name.values().map(|metric| metric.series.len());
-        metrics.series = left.sum();
+        metrics.recount();
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, MetricTable> {
@@ -322,12 +353,16 @@ impl CustomMetrics {
             .map(|(name, value)| (sanitize(name), value))
             .collect();
         let mut metrics = self.lock();
-        let MetricTable { by_name, series } = &mut *metrics;
+        let MetricTable {
+            by_name,
+            series,
+            charge,
+        } = &mut *metrics;
         let Some(metric) = by_name.get_mut(name) else {
             return;
         };
         if !metric.series.contains_key(&labels) {
-            if *series >= SERIES_MAX {
+            if *series >= SERIES_MAX || !charge.grow(series_bytes(&labels, &metric.kind)) {
                 return;
             }
             *series += 1;
@@ -368,13 +403,11 @@ impl Collector for CustomMetricsCollector {
         };
         let mut metrics = metrics.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let mut left = 0;
         for (name, metric) in &mut metrics.by_name {
             let idle = metric.idle;
             metric
                 .series
                 .retain(|_, series| now.duration_since(series.at) < idle);
-            left += metric.series.len();
             // The client library appends `_total` to counters, whereas Alloy exposes the name
             // unchanged.
             let (name, kind) = match (&metric.kind, name.strip_suffix("_total")) {
@@ -407,7 +440,7 @@ impl Collector for CustomMetricsCollector {
                 }
             }
         }
-        metrics.series = left;
+        metrics.recount();
         Ok(())
     }
 }

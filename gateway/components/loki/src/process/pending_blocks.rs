@@ -9,6 +9,7 @@ use std::{
 };
 
 use engine::batch::Labels;
+use protos::StateCharge;
 use tokio::time::Instant;
 
 use super::{
@@ -49,6 +50,7 @@ struct HeldLines {
     bytes: usize,
     /// The size above which all blocks are flushed.
     bytes_max: usize,
+    charge: StateCharge,
     /// Whether more input can follow. If not, all blocks are flushed after each round and nothing
     /// is tracked.
     is_streaming: bool,
@@ -67,10 +69,11 @@ struct HeldLines {
 
 impl PendingBlocks {
     /// Creates state that keeps up to `bytes_max` of blocks between rounds.
-    pub(super) fn streaming(bytes_max: usize) -> Self {
+    pub(super) fn streaming(bytes_max: usize, charge: StateCharge) -> Self {
         let tracked = HeldLines {
             is_streaming: true,
             bytes_max,
+            charge,
             ..HeldLines::default()
         };
         Self {
@@ -98,6 +101,7 @@ impl PendingBlocks {
 
     /// Ends a round. Returns the earlier records that no longer have held lines.
     pub(super) fn finished(&mut self) -> Vec<usize> {
+        self.tracked.charge.set(self.tracked.bytes);
         let HeldLines {
             records,
             left,
@@ -257,7 +261,10 @@ impl StageBlocksView<'_> {
 
     /// Flushes the blocks whose deadline has passed.
     pub(super) fn due(&mut self) -> Vec<PipelineLine> {
-        if !self.tracked.is_streaming || self.tracked.bytes > self.tracked.bytes_max {
+        if !self.tracked.is_streaming
+            || self.tracked.bytes > self.tracked.bytes_max
+            || !self.tracked.charge.resize(self.tracked.bytes)
+        {
             return self.end_all();
         }
         let soonest = self.stage.soonest;

@@ -374,7 +374,7 @@ impl PipelineDriver {
     fn new(stages: &str) -> Self {
         Self {
             pipeline: pipeline(stages).unwrap(),
-            pending_blocks: PendingBlocks::streaming(usize::MAX),
+            pending_blocks: PendingBlocks::streaming(usize::MAX, protos::StateCharge::default()),
             next: 0,
             start: Instant::now(),
         }

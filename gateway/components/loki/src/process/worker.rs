@@ -93,7 +93,10 @@ impl TenantWorker {
     pub(super) fn new(component: Arc<Component>, key: QueueKey, queue: wal::Queue) -> Self {
         Self {
             intake: Intake::behind_backlog(&component.ctx),
-            pending_blocks: PendingBlocks::streaming(memory_share(&component)),
+            pending_blocks: PendingBlocks::streaming(
+                memory_share(&component),
+                component.ctx.state_charge(&key.tenant),
+            ),
             component,
             key,
             queue,

@@ -126,7 +126,10 @@ impl graph::Component for Component {
         };
         let outlet =
             SourceOutput::new(&self.ctx, &self.arguments.forward_to).without_backpressure();
-        let (mut reader, mut chunks) = (GelfDecoder::new(&self), ChunkAssembler::default());
+        let (mut reader, mut chunks) = (
+            GelfDecoder::new(&self),
+            ChunkAssembler::new(outlet.buffer_charge()),
+        );
         let mut buffer = vec![0; DATAGRAM_BYTES];
         while !stop.is_cancelled() {
             tokio::select! {

@@ -1,6 +1,7 @@
 //! Batches the entries of a source that tracks its position.
 
 use engine::batch::{Labels, LokiEntry, LokiPayload, LokiStream};
+use protos::StateCharge;
 
 use super::{
     positions::TargetPosition,
@@ -12,6 +13,9 @@ const BATCH_LINES: usize = 2000;
 
 /// Approximate maximum batch size.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// A batch may reach this size even if the state budget is used up.
+const BATCH_BYTES_MIN: usize = 16 << 10;
 
 /// An entry and its source position.
 #[derive(Debug)]
@@ -28,11 +32,13 @@ pub(super) struct PendingEntries<const N: usize> {
     position: TargetPosition<N>,
     lines: Vec<PendingLine<N>>,
     bytes: usize,
+    charge: StateCharge,
 }
 
 impl<const N: usize> PendingEntries<N> {
     pub(super) fn new(outlet: SourceOutput, labels: Labels, position: TargetPosition<N>) -> Self {
         Self {
+            charge: outlet.buffer_charge(),
             outlet,
             labels,
             position,
@@ -59,11 +65,17 @@ impl<const N: usize> PendingEntries<N> {
     pub(super) fn clear(&mut self) {
         self.lines.clear();
         self.bytes = 0;
+        self.charge.set(0);
     }
 
     /// Forwards the batch if it is full. Returns the number of entries forwarded.
     pub(super) async fn forward_full(&mut self) -> usize {
-        if self.lines.len() >= BATCH_LINES || self.bytes >= BATCH_BYTES {
+        // Forwarding copies the entries.
+        let memory = 2 * (self.bytes + size_of_val(&self.lines[..]));
+        if self.lines.len() >= BATCH_LINES
+            || self.bytes >= BATCH_BYTES
+            || self.bytes >= BATCH_BYTES_MIN && !self.charge.resize(memory)
+        {
             self.flush().await
         } else {
             0

@@ -10,13 +10,14 @@ mod component;
 use std::{
     collections::{HashMap, VecDeque},
     fmt, mem,
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use connectors::SpanAggregator;
 use protos::{Signal, split_bytes};
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use component::{AggregationArguments, Component};
@@ -25,8 +26,8 @@ use crate::span_backlog::SpanBacklog;
 use common::{clock, uuid::uuid};
 use engine::{
     batch::{
-        Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind,
-        RequestMetadata, StagedWrites, Tenant, offload,
+        Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, QueueLocation, Refusal,
+        RefusalKind, RequestMetadata, StagedWrites, Tenant, offload,
     },
     delivery::Intake,
     graph::{ComponentContext, ComponentError},
@@ -44,6 +45,9 @@ const UNACKED_BYTES_MAX: u64 = 256 << 20;
 
 /// In a small WAL, the limit is instead its capacity divided by this number.
 const UNACKED_WAL_DIVISOR: u64 = 8;
+
+/// How often the aggregates of tenants whose queue was removed are freed.
+const EVICTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Aggregates spans per tenant and flushes the resulting metrics.
 pub(super) struct SpanAggregation<A: SpanAggregator> {
@@ -127,7 +131,25 @@ impl<A: SpanAggregator> SpanAggregation<A> {
     /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = |key, queue, stop| AggregationWorker::run(self.shared.clone(), key, queue, stop);
-        self.shared.backlog.queues.run(stop, work).await
+        let mut workers = pin!(self.shared.backlog.queues.run(stop, work));
+        loop {
+            tokio::select! {
+                ended = &mut workers => return ended,
+                () = sleep(EVICTION_INTERVAL) => self.evict_removed_tenants(),
+            }
+        }
+    }
+
+    fn evict_removed_tenants(&self) {
+        let ctx = &self.shared.ctx;
+        self.shared.state.counts().retain(|tenant, _| {
+            let key = QueueKey {
+                signal: Signal::Traces.into(),
+                tenant: tenant.clone(),
+            };
+            let name = key.queue_name(ctx.id(), QueueLocation::First);
+            ctx.services().wal().find_queue(&name).is_some()
+        });
     }
 }
 
@@ -209,6 +231,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
     /// starts a new one.
     async fn begin(&mut self) -> Result<(), ComponentError> {
         let settings = self.shared.settings.clone();
+        let (ctx, tenant) = (self.shared.ctx.clone(), self.key.tenant.clone());
         let begin = move |counts: &mut TenantAggregate<A>| {
             if *counts.settings != *settings {
                 let new = A::new(settings.clone(), clock::nanoseconds());
@@ -217,6 +240,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                 counts.flushed = counts.counted;
                 counts.settings = settings;
             }
+            ctx.limit_state(counts.aggregate.charge(), &tenant);
         };
         self.work(usize::MAX, begin).await
     }

@@ -263,10 +263,14 @@ impl Component {
             InitialValue::Drop => FirstPointPolicy::Dropped,
         };
         let matchers = self.matchers.clone();
+        let (ctx, owner) = (self.ctx.clone(), batch.context.tenant.clone());
         let converted = convert(&self.ctx, &batch, move |body| {
+            ctx.limit_state(lock(&deltas).charge(), &owner);
             let is_selected = |metric: Metric<'_>| is_selected(&matchers, metric);
             let totals = totals(&body, is_selected).map_or(body.clone(), Bytes::from);
             let (converted, parts) = lock(&deltas).convert(&body, first, is_selected);
+            let tracked = lock(&deltas).without_untracked(&totals, &converted);
+            let totals = tracked.map_or(totals, Bytes::from);
             // The guard is created here so that the change is rolled back if the caller is
             // cancelled.
             (totals, converted, PendingChange::new(deltas, parts))

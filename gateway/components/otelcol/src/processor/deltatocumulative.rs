@@ -136,7 +136,9 @@ impl Component {
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
         self.tenants.forget_moved(&batch.context);
         let requires_order = self.requires_order;
+        let (ctx, owner) = (self.ctx.clone(), batch.context.tenant.clone());
         let converted = convert(&self.ctx, &batch, move |body| {
+            ctx.limit_state(lock(&totals).charge(), &owner);
             lock(&totals).require_order(requires_order);
             let (converted, brought) =
                 lock(&totals).convert(&body, series_max, clock::nanoseconds());

@@ -35,7 +35,9 @@ use engine::{
     delivery::{InputBacklog, Intake, body_of},
     graph::{self, ComponentContext, ComponentError},
 };
-use protos::{LatestPoints, Metric, MetricKind, Signal, count_items, edit::edit, split_bytes};
+use protos::{
+    LatestPoints, Metric, MetricKind, Signal, StateCharge, count_items, edit::edit, split_bytes,
+};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -236,6 +238,7 @@ struct IntervalWorker {
     latest: LatestPoints,
     /// The estimated memory of `latest`.
     bytes: u64,
+    charge: StateCharge,
     /// The records read so far, each with its number of superseded data points.
     records: Vec<(wal::Position, u64)>,
     /// The first record's context, reduced to the metadata that all records share.
@@ -254,6 +257,7 @@ impl IntervalWorker {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let services = shared.ctx.services().clone();
         let mut worker = Self {
+            charge: shared.ctx.state_charge(&key.tenant),
             shared,
             queue,
             latest: LatestPoints::default(),
@@ -271,7 +275,7 @@ impl IntervalWorker {
                     worker.process_entry(&key, &entry)?;
                     if worker.is_full() {
                         let (component, tenant) = (worker.shared.ctx.id(), &key.tenant);
-                        tracing::warn!(%component, %tenant, "forwarding metrics early because they take a quarter of --memory.budget");
+                        tracing::warn!(%component, %tenant, "forwarding metrics early because they take a quarter of --memory.budget, or exceed --memory.state-budget");
                         worker.forward(&stop).await;
                     }
                 }
@@ -290,8 +294,9 @@ impl IntervalWorker {
         Ok(())
     }
 
-    fn is_full(&self) -> bool {
+    fn is_full(&mut self) -> bool {
         self.bytes > self.shared.ctx.services().memory().limit() / 4
+            || !self.charge.resize(self.bytes as usize)
     }
 
     fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), ComponentError> {
@@ -349,6 +354,7 @@ impl IntervalWorker {
             }
         }
         (self.latest, self.bytes) = (LatestPoints::default(), 0);
+        self.charge.set(0);
         for (position, superseded) in self.records.drain(..) {
             let dropped = [(SUPERSEDED, superseded)];
             let outcome = match refused {

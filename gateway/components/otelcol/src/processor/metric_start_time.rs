@@ -166,8 +166,10 @@ impl Component {
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let starts = self.tenants.of(&batch.context.tenant);
         let (strategy, name) = (self.strategy, self.name.clone());
+        let (ctx, owner) = (self.ctx.clone(), batch.context.tenant.clone());
         // No rollback is needed if the request is refused: a retry gets the same start times.
         let converted = convert(&self.ctx, &batch, move |body| {
+            ctx.limit_state(lock(&starts).charge(), &owner);
             let begin = match strategy {
                 StartTimeStrategy::TrueResetPoint => StartTimePolicy::AtFirst,
                 StartTimeStrategy::SubtractInitialPoint => StartTimePolicy::BehindFirst,

@@ -33,6 +33,7 @@ use common::{
     watch::{ChangeDetector, PathWatcher},
 };
 use engine::{
+    batch::Tenant,
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
     telemetry::ScrapeQuery,
@@ -191,7 +192,10 @@ impl MetricsSource for StatsdServer {
         Ok(Self {
             id: ctx.id().clone(),
             mapping_text,
-            statsd: Arc::new(StatsdAggregator::new(tags, mappings, remembered)),
+            statsd: Arc::new(
+                StatsdAggregator::new(tags, mappings, remembered)
+                    .within(ctx.state_charge(&Tenant::default())),
+            ),
             arguments,
         })
     }

@@ -102,6 +102,11 @@ impl SeriesCache {
         self.text.len() + 2 * size_of_val(&self.entries[..])
     }
 
+    /// The memory in use between scrapes.
+    pub(super) fn resting_size(&self) -> usize {
+        self.packed.len() + self.memory_size()
+    }
+
     /// Compresses the buffer. No lookups are allowed until [`Self::wake`].
     pub(super) fn rest(&mut self) {
         if !(self.is_known && self.has_looked_up) {

@@ -6,6 +6,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use engine::relabel::{RelabelRules, RelabelScratch};
+use protos::StateCharge;
 use protos::prometheus::{
     LabelSet, MetricKind, NAME, STALE_HISTOGRAM, STALE_NAN, SeriesWriter, Written,
     exposition::{Entry, Exemplar, Sample, Series},
@@ -69,6 +70,8 @@ pub(crate) struct ScrapeCollector {
     written_bytes: usize,
     /// The memory that the last successful scrape used.
     good_memory_size: usize,
+    /// The cache and, during a scrape, the output.
+    pub(super) charge: StateCharge,
     /// Number of the current scrape, starting at 1.
     scrape: u32,
     /// Number of the last successful, non-empty scrape.
@@ -140,6 +143,7 @@ impl ScrapeCollector {
             writer: SeriesWriter::new(),
             written_bytes: 0,
             good_memory_size: 0,
+            charge: StateCharge::default(),
             scrape: 0,
             good: 0,
             time: 0,
@@ -591,6 +595,7 @@ impl ScrapeCollector {
     /// Takes the output as a remote write request. This is the last call of a scrape.
     pub(super) fn written(&mut self) -> (Vec<u8>, Written) {
         self.cache.rest();
+        self.charge.set(self.cache.resting_size());
         self.written_bytes = self.writer.len();
         self.writer.take()
     }

@@ -16,7 +16,7 @@ use protos::prometheus::exposition::{Options, Parser};
 use super::{
     collect::ScrapeCollector,
     limits::{ExceededLimit, ScrapeError},
-    memory::ScrapeMemory,
+    memory::{ScrapeMemory, charge_state},
     protocol::{ScrapeProtocol, format, is_gzip},
 };
 
@@ -187,6 +187,7 @@ impl ResponseReader {
     fn drain(&mut self, collector: &mut ScrapeCollector) -> Result<(), ScrapeError> {
         loop {
             self.memory.cover(collector.memory_size())?;
+            charge_state(collector)?;
             for _ in 0..ENTRIES_PER_CHECK {
                 let next = self.parser.next_expecting(collector.expected());
                 let Some(entry) = next.map_err(|error| error.to_string())? else {

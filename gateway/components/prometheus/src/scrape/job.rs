@@ -13,7 +13,7 @@ use common::{
     sharding::Handoffs,
 };
 use engine::{
-    batch::{Batch, BatchContext, Origin, Payload, PrometheusPayload},
+    batch::{Batch, BatchContext, Origin, Payload, PrometheusPayload, Tenant},
     cluster::PeerRequest,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
@@ -178,6 +178,8 @@ impl JobContext {
         time: i64,
     ) -> Result<(), ScrapeError> {
         let started = Instant::now();
+        self.ctx
+            .limit_state(&mut collector.charge, &Tenant::default());
         collector.begin(time);
         let asked = async {
             if self.is_over {

@@ -2,13 +2,16 @@
 
 use engine::batch::{MemoryBudget, MemoryReservation};
 
-use super::limits::{ExceededLimit, ScrapeError};
+use super::{
+    collect::ScrapeCollector,
+    limits::{ExceededLimit, ScrapeError},
+};
 
 /// Growth up to this size is not charged, so that a busy receiver cannot fail ordinary scrapes.
 pub(super) const FREE_GROWTH_BYTES: usize = 4 << 20;
 
-/// Memory up to this multiple of the response's size is not charged. A target with millions of
-/// ordinary series must work with the default budget; `body_size_limit` bounds it.
+/// Memory up to this multiple of the response's size is charged only to the state budget. A target
+/// with millions of ordinary series must work with the default budget for requests.
 const FREE_EXPANSION: usize = 32;
 
 /// Charges the memory that a scrape needs beyond the target's last successful one.
@@ -49,6 +52,27 @@ impl ScrapeMemory {
             ),
         ))
     }
+}
+
+/// Charges the whole scrape to the state budget. A small target that has not grown always succeeds,
+/// so that a runaway target does not fail the others.
+pub(super) fn charge_state(collector: &mut ScrapeCollector) -> Result<(), ScrapeError> {
+    let (size, last_size) = (collector.memory_size(), collector.good_memory_size());
+    let bytes = peak_bytes(size) as usize;
+    if collector.charge.resize(bytes) {
+        return Ok(());
+    }
+    if size <= FREE_GROWTH_BYTES.min(last_size + last_size / 8) {
+        collector.charge.set(bytes);
+        return Ok(());
+    }
+    Err(ScrapeError::over(
+        ExceededLimit::Body,
+        format!(
+            "the target's series need at least {bytes} bytes of memory, which are not available: \
+             raise --memory.state-budget"
+        ),
+    ))
 }
 
 /// Adds the copy that a buffer needs while it grows.

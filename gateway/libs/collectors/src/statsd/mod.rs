@@ -19,7 +19,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use protos::prometheus::exposition::Exposition;
+use protos::{StateCharge, prometheus::exposition::Exposition};
 use tokio::time::Instant;
 
 use crate::page::ExpositionWriter;
@@ -55,6 +55,13 @@ impl StatsdAggregator {
                 ..AggregatorState::default()
             }),
         }
+    }
+
+    /// Limits the memory of the series. Events for further series are counted as errors.
+    #[must_use]
+    pub fn within(self, charge: StateCharge) -> Self {
+        self.state().store.charge = charge;
+        self
     }
 
     /// Replaces the mappings. Existing series are kept unless their type changes.

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use protos::prometheus::MetricKind;
+use protos::{StateCharge, prometheus::MetricKind};
 use tokio::time::Instant;
 
 use super::{
@@ -18,6 +18,13 @@ use crate::page::{ExpositionWriter, number_label};
 /// Maximum number of series, so that a client that sends IDs as tags cannot exhaust memory.
 const SERIES_MAX: usize = 500_000;
 
+/// The memory of a series or of a label, without its strings.
+const SERIES_BYTES: usize = 1024;
+const LABEL_BYTES: usize = 128;
+
+/// The minimum time between two searches for expired series while the store is full.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The suffixes that histograms and summaries reserve in addition to their own name.
 const SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
 
@@ -28,6 +35,9 @@ type Labels = BTreeMap<String, String>;
 pub(super) struct MetricStore {
     families: HashMap<String, StoredFamily>,
     series: usize,
+    pub(super) charge: StateCharge,
+    /// When expired series were last removed.
+    last_sweep: Option<Instant>,
     /// Incremented whenever the mappings are replaced.
     generation: u64,
 }
@@ -45,6 +55,8 @@ struct StoredFamily {
 
 #[derive(Debug)]
 struct StoredSeries {
+    /// The memory that is charged for the series.
+    bytes: usize,
     value: SeriesValue,
     /// When the series expires, or `None` without a TTL.
     until: Option<Instant>,
@@ -111,11 +123,9 @@ impl MetricStore {
             .families
             .get(&name)
             .and_then(|family| family.series.get(&labels));
-        if is_known.is_none() && self.series >= SERIES_MAX {
-            self.forget(now);
-            if self.series >= SERIES_MAX {
-                return Err(StoreError::Full);
-            }
+        let bytes = series_bytes(&name, &labels, kind, &mapped.shape);
+        if is_known.is_none() && !self.admit(bytes, now) {
+            return Err(StoreError::Full);
         }
         let family = self.families.entry(name).or_insert_with(|| StoredFamily {
             generation: self.generation,
@@ -133,7 +143,11 @@ impl MetricStore {
         let series = family.series.entry(labels).or_insert_with(|| {
             self.series += 1;
             let (value, until) = (fresh(), None);
-            StoredSeries { value, until }
+            StoredSeries {
+                bytes,
+                value,
+                until,
+            }
         });
         if series.until.is_some_and(|until| until < now) || !series.value.fits(&mapped.shape) {
             series.value = fresh();
@@ -143,6 +157,19 @@ impl MetricStore {
             .value
             .add(event.kind, event.value * mapped.scale, event.times, now);
         Ok(is_new)
+    }
+
+    /// Whether a new series fits, and charges its memory if so.
+    fn admit(&mut self, bytes: usize, now: Instant) -> bool {
+        let fits = |store: &mut Self| store.series < SERIES_MAX && store.charge.grow(bytes);
+        if fits(self) {
+            return true;
+        }
+        if self.last_sweep.is_some_and(|at| now < at + SWEEP_INTERVAL) {
+            return false;
+        }
+        self.forget(now);
+        fits(self)
     }
 
     /// Whether the series would collide with the names of another family.
@@ -173,6 +200,12 @@ impl MetricStore {
             self.series -= before - family.series.len();
             !family.series.is_empty()
         });
+        let all = self
+            .families
+            .values()
+            .flat_map(|family| family.series.values());
+        self.charge.set(all.map(|series| series.bytes).sum());
+        self.last_sweep = Some(now);
     }
 
     pub(super) fn write(&mut self, now: Instant, page: &mut ExpositionWriter) {
@@ -189,6 +222,25 @@ impl MetricStore {
             }
         }
     }
+}
+
+/// Estimates the memory of a series, and of the lines that a scrape writes for it.
+fn series_bytes(
+    name: &str,
+    labels: &Labels,
+    kind: MetricKind,
+    shape: &ObserverAggregation,
+) -> usize {
+    let lines = match (kind, shape) {
+        (MetricKind::Counter | MetricKind::Gauge, _) => 1,
+        (_, ObserverAggregation::Histogram(bounds)) => bounds.len() + 3,
+        (_, ObserverAggregation::Summary { quantiles, .. }) => quantiles.len() + 2,
+    };
+    let text: usize = labels
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    SERIES_BYTES + labels.len() * LABEL_BYTES + (2 + lines) * (name.len() + text)
 }
 
 fn kind_of(kind: EventKind, shape: &ObserverAggregation) -> MetricKind {

@@ -37,6 +37,19 @@ pub(super) struct ServiceEdge {
 }
 
 impl ServiceEdge {
+    /// The estimated memory of a pending edge.
+    pub(super) fn memory_size(&self) -> usize {
+        let mut bytes = 2 * size_of::<(Key, Self)>() + self.peer.as_ref().map_or(0, String::len);
+        for side in self.client.iter().chain(&self.server) {
+            let labels = side
+                .labels
+                .iter()
+                .map(|(name, value)| name.len() + value.len());
+            bytes += side.service.len() + size_of_val(&side.labels[..]) + labels.sum::<usize>();
+        }
+        bytes
+    }
+
     /// The labels common to all metrics.
     pub(super) fn labels<'e>(&'e self, instance: Option<&'e str>) -> UniqueLabels<'e> {
         let mut labels = UniqueLabels::default();

@@ -15,7 +15,7 @@ use super::{SpanMetricsSettings, sampled::adjusted_count};
 use crate::{
     histogram::{self, Histogram},
     labels::{UniqueLabels, attribute},
-    series::{FlushInterval, SeriesBudget, SeriesTable},
+    series::{FlushInterval, SERIES_BYTES, SeriesBudget, SeriesTable, series_bytes},
 };
 
 /// The instrumentation scope that the Collector uses and dashboards query.
@@ -159,6 +159,13 @@ impl ResourceState {
             }],
             ..ResourceMetrics::default()
         }
+    }
+
+    /// The estimated memory, with an allowance for the tables and their overflow series.
+    pub(super) fn memory_size(&self) -> usize {
+        let series =
+            self.calls.memory_size() + self.durations.memory_size() + self.events.memory_size();
+        series_bytes(&self.attributes) + 3 * SERIES_BYTES + series
     }
 
     /// Number of series.

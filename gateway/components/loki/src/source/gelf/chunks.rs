@@ -1,9 +1,13 @@
 //! Reassembles chunked GELF messages. Each chunk has magic bytes, a message ID, a sequence number
 //! and a count.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
 use bytes::{Buf, Bytes};
+use protos::StateCharge;
 use tokio::time::Instant;
 
 /// The magic bytes of a chunk.
@@ -15,6 +19,13 @@ const CHUNKS_MAX: usize = 128;
 /// All chunks must arrive within this time of the first, as the GELF specification requires.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The memory of an incomplete message in both tables, and of a chunk beside its content.
+const MESSAGE_BYTES: usize = 256;
+const CHUNK_BYTES: usize = 64;
+
+/// Incomplete messages may reach this size even if the state budget is used up.
+const WAITING_BYTES_MIN: usize = 4 << 20;
+
 /// Maximum size of incomplete messages. Above it, the oldest are dropped.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
@@ -22,7 +33,10 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 #[derive(Default)]
 pub(super) struct ChunkAssembler {
     waiting: HashMap<u64, PartialMessage>,
+    /// The arrival times and IDs of the messages in `waiting`.
+    arrivals: BTreeSet<(Instant, u64)>,
     bytes: usize,
+    charge: StateCharge,
     /// Number of dropped messages.
     pub(super) lost: u64,
 }
@@ -32,7 +46,21 @@ struct PartialMessage {
     since: Instant,
 }
 
+impl PartialMessage {
+    fn memory_size(&self) -> usize {
+        let content: usize = self.chunks.iter().flatten().map(Bytes::len).sum();
+        MESSAGE_BYTES + CHUNK_BYTES * self.chunks.len() + content
+    }
+}
+
 impl ChunkAssembler {
+    pub(super) fn new(charge: StateCharge) -> Self {
+        Self {
+            charge,
+            ..Self::default()
+        }
+    }
+
     /// Adds a packet. Returns a message if the packet is unchunked or completes one.
     pub(super) fn add(&mut self, datagram: Bytes) -> Option<Bytes> {
         self.evict();
@@ -50,9 +78,14 @@ impl ChunkAssembler {
             self.lost += 1;
             return None;
         }
-        let waiting = self.waiting.entry(id).or_insert_with(|| PartialMessage {
-            chunks: vec![None; count],
-            since: Instant::now(),
+        let waiting = self.waiting.entry(id).or_insert_with(|| {
+            let message = PartialMessage {
+                chunks: vec![None; count],
+                since: Instant::now(),
+            };
+            self.arrivals.insert((message.since, id));
+            self.bytes += message.memory_size();
+            message
         });
         let place = waiting.chunks.get_mut(number)?;
         if place.is_none() {
@@ -62,31 +95,30 @@ impl ChunkAssembler {
         if waiting.chunks.iter().any(Option::is_none) {
             return None;
         }
-        let chunks = self.waiting.remove(&id)?.chunks;
-        let message: Vec<u8> = chunks.into_iter().flatten().flatten().collect();
-        self.bytes = self.bytes.saturating_sub(message.len());
-        Some(message.into())
+        let chunks = self.remove(id)?.chunks;
+        Some(chunks.into_iter().flatten().flatten().collect())
+    }
+
+    fn remove(&mut self, id: u64) -> Option<PartialMessage> {
+        let message = self.waiting.remove(&id)?;
+        self.arrivals.remove(&(message.since, id));
+        self.bytes -= message.memory_size();
+        Some(message)
     }
 
     fn evict(&mut self) {
-        let now = Instant::now();
-        loop {
-            let oldest = self.waiting.iter().min_by_key(|(_, waiting)| waiting.since);
-            let oldest = oldest.filter(|(_, waiting)| {
-                now - waiting.since > CHUNK_TIMEOUT || self.bytes > WAITING_BYTES_MAX
-            });
-            let Some(id) = oldest.map(|(id, _)| *id) else {
-                return;
-            };
-            let chunks = self.waiting.remove(&id).map(|waiting| waiting.chunks);
-            let bytes = chunks
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|chunk| chunk.len());
-            self.bytes = self.bytes.saturating_sub(bytes.sum());
+        while let Some(&(since, id)) = self.arrivals.first()
+            && (since.elapsed() > CHUNK_TIMEOUT || self.is_full())
+        {
+            self.remove(id);
             self.lost += 1;
         }
+        self.charge.set(self.bytes);
+    }
+
+    fn is_full(&mut self) -> bool {
+        self.bytes > WAITING_BYTES_MAX
+            || self.bytes > WAITING_BYTES_MIN && !self.charge.resize(self.bytes)
     }
 }
 
@@ -114,7 +146,10 @@ mod tests {
         ] {
             assert_eq!(chunks.add(odd), None);
         }
-        assert_eq!((chunks.lost, chunks.bytes), (3, 1));
+        assert_eq!(
+            (chunks.lost, chunks.bytes),
+            (3, MESSAGE_BYTES + 2 * CHUNK_BYTES + 1)
+        );
         tokio::time::advance(2 * CHUNK_TIMEOUT).await;
         assert_eq!(
             chunks.add(chunk(2, 1, 2, "y")),

@@ -32,13 +32,22 @@ const INTERVAL: Duration = Duration::from_secs(60);
 struct RequestCounter {
     name: Arc<String>,
     count: i64,
+    charge: protos::StateCharge,
 }
 
 impl SpanAggregator for RequestCounter {
     type Settings = String;
 
     fn new(name: Arc<String>, _now: u64) -> Self {
-        Self { name, count: 0 }
+        Self {
+            name,
+            count: 0,
+            charge: protos::StateCharge::default(),
+        }
+    }
+
+    fn charge(&mut self) -> &mut protos::StateCharge {
+        &mut self.charge
     }
 
     fn ingest(&mut self, _body: &[u8], _now: u64) {

@@ -1,0 +1,163 @@
+//! Components that keep state, with input that names more and more series.
+
+use test_support::{Gateway, free_address, wait_until};
+use tokio::net::UdpSocket;
+
+use crate::{
+    harness::{budget_mib, peak_mib, start_gateway},
+    inputs::*,
+    pipelines::*,
+    transport::Transport,
+};
+
+async fn has_refused_state(gateway: &Gateway) -> bool {
+    let (_, page) = gateway.get("/metrics").await.unwrap();
+    let (_, count) = page
+        .split_once("\ncorten_memory_state_refusals_total ")
+        .unwrap();
+    !count.starts_with('0')
+}
+
+/// Calls `send` with an address, once for each MiB of twice the budget. Every call must ask for at
+/// least 1 MiB of new state.
+async fn assert_state_bounded(pipeline: &str, send: impl AsyncFn(&Gateway, &str, u64)) {
+    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let pipeline = pipeline.replace("PORT", &address.port().to_string());
+    let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+    let mut round = 0;
+    // UDP can lose packets, and connectors read their input later.
+    while round < 2 * budget_mib() || !gateway.log().contains("raise --memory.state-budget") {
+        send(&gateway, &address.to_string(), round).await;
+        assert!(peak_mib(&gateway) <= 2 * budget_mib(), "{pipeline}");
+        assert!(round < 200 * budget_mib(), "{}", gateway.log());
+        round += 1;
+    }
+    assert!(wait_until(async || has_refused_state(&gateway).await).await);
+    let peak = peak_mib(&gateway);
+    println!(
+        "{}: {peak} MiB",
+        std::thread::current().name().unwrap_or_default()
+    );
+    assert!(peak <= 2 * budget_mib(), "{pipeline}");
+}
+
+/// Spreads the requests over tenants, which limits per tenant would not bound.
+async fn assert_requests_bounded(
+    pipeline: &str,
+    transport: Transport<'_>,
+    input: impl Fn(u64) -> Vec<u8>,
+) {
+    assert_state_bounded(pipeline, async |gateway, address, round| {
+        let tenant = (round % 8).to_string();
+        let sent = transport.send(gateway, address, &tenant, input(round).into());
+        sent.await.unwrap();
+    })
+    .await;
+}
+
+async fn assert_packets_bounded(pipeline: &str, packets: u64, input: impl Fn(u64) -> Vec<u8>) {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    assert_state_bounded(pipeline, async |_, address, round| {
+        for id in round * packets..(round + 1) * packets {
+            socket.send_to(&input(id), address).await.unwrap();
+        }
+        crate::transport::until_packets_are_read(address).await;
+    })
+    .await;
+}
+
+/// An exponential histogram whose buckets take 1 MiB when they are decoded.
+fn wide_histogram(temporality: u64, id: u64) -> Vec<u8> {
+    let mut point = field(8, field(2, vec![1; 1 << 17]));
+    protos::write::fixed64(&mut point, 3, 4_000_000_000_000_000_000);
+    protos::write::fixed64(&mut point, 4, 1 << 17);
+    let mut histogram = field(1, point);
+    protos::write::varint(&mut histogram, 2, temporality);
+    otlp(
+        "shop",
+        field(
+            2,
+            [field(1, format!("m{id}")), field(10, histogram)].concat(),
+        ),
+    )
+}
+
+fn long_name(id: u64) -> String {
+    id.to_string() + &"v".repeat(1 << 20)
+}
+
+#[tokio::test]
+async fn temporality_processors() {
+    for (name, temporality) in [
+        ("otelcol.processor.deltatocumulative", 1),
+        ("otelcol.processor.cumulativetodelta", 2),
+        ("otelcol.processor.metric_start_time", 2),
+    ] {
+        let pipeline = through("metrics", name, "", "metrics");
+        assert_requests_bounded(&pipeline, METRICS, |id| wide_histogram(temporality, id)).await;
+    }
+}
+
+#[tokio::test]
+async fn span_connectors() {
+    for (name, arguments) in [
+        (
+            "otelcol.connector.spanmetrics",
+            "histogram {\nexplicit { }\n}",
+        ),
+        ("otelcol.connector.servicegraph", "store { ttl = \"1h\" }"),
+        (
+            "otelcol.connector.host_info",
+            "host_identifiers = [\"service.name\"]",
+        ),
+    ] {
+        let input = |id: u64| {
+            let mut span = [field(1, [1; 16]), field(2, (id + 1).to_be_bytes())].concat();
+            protos::write::varint(&mut span, 6, 3);
+            otlp(&long_name(id), field(2, span))
+        };
+        assert_requests_bounded(
+            &through("traces", name, arguments, "metrics"),
+            TRACES,
+            input,
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn loki_metrics_stage() {
+    let stages = r#"stage.metrics {
+            metric.counter {
+                name      = "lines"
+                action    = "inc"
+                match_all = true
+            }
+        }
+        stage.label_drop { values = ["path"] }"#;
+    let pipeline =
+        loki_receiver("loki.process.test.receiver") + &forwarding("loki.process", stages, LOKI);
+    let input = |id| {
+        let path = long_name(id);
+        format!(r#"{{"streams":[{{"stream":{{"path":"{path}"}},"values":[["1","x"]]}}]}}"#).into()
+    };
+    assert_requests_bounded(&pipeline, LOKI_PUSH, input).await;
+}
+
+#[tokio::test]
+async fn incomplete_gelf_messages() {
+    let pipeline = forwarding("loki.source.gelf", LISTEN_ADDRESS, LOKI);
+    let first_of_128 = |id: u64| [&[0x1e, 0x0f][..], &id.to_be_bytes(), &[0, 128]].concat();
+    assert_packets_bounded(&pipeline, 256, first_of_128).await;
+}
+
+#[tokio::test]
+async fn statsd() {
+    let pipeline = "prometheus.exporter.statsd \"test\" {\nlisten_udp = \"127.0.0.1:PORT\"\nlisten_tcp = \"\"\n}\n";
+    let lines = |id: u64| {
+        (0..1000)
+            .flat_map(|line| format!("m{id}_{line}:1|c|#a:b\n").into_bytes())
+            .collect()
+    };
+    assert_packets_bounded(pipeline, 1, lines).await;
+}
