@@ -141,3 +141,67 @@ async fn record_header_names_the_tenant_under_the_tenancy_policy() {
     );
     assert_eq!(loki.lines(), 2);
 }
+
+#[tokio::test]
+async fn limited_tenant_delays_only_its_own_partition() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let mock = MockCluster::new(1).unwrap();
+    mock.create_topic("events", 2, 1).unwrap();
+    let brokers = mock.bootstrap_servers();
+    let producer: FutureProducer = ClientConfig::new()
+        .set("bootstrap.servers", &brokers)
+        .create()
+        .unwrap();
+    let write = async |partition: i32, tenant: &str, line: &str| {
+        let headers = OwnedHeaders::new().insert(Header {
+            key: "X-Scope-OrgID",
+            value: Some(tenant),
+        });
+        let record = FutureRecord::<(), str>::to("events")
+            .partition(partition)
+            .headers(headers)
+            .payload(line);
+        producer.send(record, Duration::ZERO).await.unwrap();
+    };
+    let limits = directory.path().join("limits.yaml");
+    std::fs::write(&limits, "overrides: {noisy: {ingestion_rate_mb: 0}}").unwrap();
+    let policy = format!(
+        r#"
+        local.file "limits" {{
+            filename       = {limits:?}
+            detector       = "poll"
+            poll_frequency = "100ms"
+        }}
+        tenancy {{
+            overrides {{
+                format  = "loki"
+                content = local.file.limits.content
+            }}
+        }}"#
+    );
+    write(0, "noisy", "one").await;
+    let config = config(&address, &brokers) + &policy;
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+    assert!(
+        gateway
+            .says("/metrics", r#"tenant="noisy",outcome="refused""#)
+            .await
+    );
+    write(0, "noisy", "two").await;
+    write(1, "quiet", "other").await;
+    loki.until_lines(1).await;
+    assert_eq!(
+        loki.stream("quiet", r#"{from="events;1", job="kafka"}"#)
+            .len(),
+        1
+    );
+    assert_eq!(loki.lines(), 1);
+
+    std::fs::write(&limits, "").unwrap();
+    loki.until_lines(3).await;
+    let mut entries = loki.stream("noisy", r#"{from="events;0", job="kafka"}"#);
+    entries.sort();
+    let lines: Vec<_> = entries.into_iter().map(|(_, line, _)| line).collect();
+    assert_eq!(lines, ["one", "two"]);
+}

@@ -51,9 +51,7 @@ pub enum KafkaArgumentError {
 /// Returns the tenant in a record's `header`. The producer cannot be told about an invalid name, so
 /// such a name is sanitized instead of refused.
 pub fn record_tenant(record: &ConsumedRecord, header: &str) -> Tenant {
-    let mut headers = record.headers.iter();
-    let found = headers.find(|(name, _)| !header.is_empty() && name.eq_ignore_ascii_case(header));
-    found.map_or_else(Tenant::default, |(_, value)| {
+    record.header(header).map_or_else(Tenant::default, |value| {
         Tenant::sanitize(&String::from_utf8_lossy(value))
     })
 }

@@ -405,22 +405,6 @@ impl RecordConverter {
         position.to([committed, next.cast_unsigned()])
     }
 
-    fn tenant_header(&self) -> &str {
-        match &self.tenant_header {
-            Some(name) => name,
-            None if self
-                .ctx
-                .services()
-                .tenants()
-                .policy(self.ctx.id())
-                .is_some() =>
-            {
-                "X-Scope-OrgID"
-            }
-            None => "",
-        }
-    }
-
     async fn forward(&self, tenant: Tenant, loki: LokiPayload, attached: AttachedState) {
         let (output, lines) = (self.outlet.for_tenant(tenant), loki.entries());
         let forwarded = output.forward(loki, attached).await;
@@ -524,6 +508,22 @@ impl RecordHandler for RecordConverter {
 
     fn failed(&self, error: &KafkaError) {
         self.ctx.report(Health::unhealthy(error.to_string()));
+    }
+
+    fn tenant_header(&self) -> &str {
+        match &self.tenant_header {
+            Some(name) => name,
+            None if self
+                .ctx
+                .services()
+                .tenants()
+                .policy(self.ctx.id())
+                .is_some() =>
+            {
+                "X-Scope-OrgID"
+            }
+            None => "",
+        }
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {

@@ -30,7 +30,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -536,6 +536,8 @@ struct RecordForwarder {
     stop: CancellationToken,
     /// Whether an invalid record has been logged.
     has_warned: AtomicBool,
+    /// The size of the translated records that are being forwarded, for all partitions.
+    forwarding_bytes: AtomicUsize,
 }
 
 impl RecordForwarder {
@@ -557,6 +559,7 @@ impl RecordForwarder {
             ctx: component.ctx.clone(),
             stop,
             has_warned: AtomicBool::new(false),
+            forwarding_bytes: AtomicUsize::new(0),
         })
     }
 
@@ -703,8 +706,19 @@ impl RecordForwarder {
 
     /// Forwards the groups concurrently, so that they can share an fsync.
     async fn forward_all(&self, groups: BTreeMap<Tenant, RecordGroup>) {
+        let bytes = groups.values().map(|group| group.body.len()).sum();
+        self.forwarding_bytes.fetch_add(bytes, Ordering::Relaxed);
         let groups = groups.into_iter();
         join_all(groups.map(|(tenant, group)| self.forward(tenant, group))).await;
+        self.forwarding_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Records can expand, so the partitions that run concurrently share a limit on translated bytes.
+    async fn until_below_limit(&self) {
+        let bytes_max = self.admission.memory.limit() / 8;
+        while self.forwarding_bytes.load(Ordering::Relaxed) as u64 > bytes_max {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 }
 
@@ -720,10 +734,15 @@ impl RecordHandler for RecordForwarder {
         self.ctx.report(Health::unhealthy(error.to_string()));
     }
 
+    fn tenant_header(&self) -> &str {
+        &self.tenant_header
+    }
+
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
         let (mut groups, mut bytes) = (BTreeMap::<Tenant, RecordGroup>::new(), 0);
         for (partition, read) in &read {
             for record in &read.records {
+                self.until_below_limit().await;
                 let tenant = record_tenant(record, &self.tenant_header);
                 let Some((request, items)) = self.request(&tenant, partition, record).await else {
                     continue;

@@ -1,7 +1,7 @@
 //! The blocking loop of a group member: subscribing, polling, rebalancing and committing.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         mpsc::{self, RecvTimeoutError},
@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     ConsumerOptions, DeliveryWindow, FetchedRecords, OffsetCommit,
+    pending::PendingBatch,
     rebalance::{GroupConsumer, Rebalance, RebalanceSlot},
     records::poll_batch,
 };
@@ -50,12 +51,21 @@ const LEAVE_WAIT: Duration = Duration::from_secs(3);
 /// How often a waiting member checks the window.
 const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
 
+/// How long the records of a tenant may delay other partitions. Their own partitions then pause.
+const BLOCK_DELAY: Duration = Duration::from_millis(500);
+
+/// The size of the records of paused partitions above which the whole member waits.
+const BLOCKED_BYTES_MAX: usize = 16 << 20;
+
 /// A call of the `RecordHandler`.
 pub(super) enum MemberEvent {
     Assigned(String, Vec<PartitionId>),
     Failed(KafkaError),
     Start(PartitionId, Option<i64>, mpsc::Sender<Option<i64>>),
-    Records(Vec<(PartitionId, FetchedRecords)>, mpsc::Sender<()>),
+    Records(
+        BTreeMap<PartitionId, FetchedRecords>,
+        mpsc::Sender<Vec<PendingBatch>>,
+    ),
     Revoked(Vec<PartitionId>),
     Committed(PartitionId, i64),
 }
@@ -88,6 +98,14 @@ pub(super) struct GroupMember {
     /// Revoked partitions whose last commit failed. If one is assigned again and no other member has
     /// committed to it, the processed records are not read again.
     uncommitted: BTreeMap<PartitionId, FailedCommit>,
+    /// The batches that the member waits for.
+    pending: Vec<PendingBatch>,
+    /// The batches whose partitions are paused, so that the member need not wait for them.
+    blocked: Vec<PendingBatch>,
+    /// The partitions whose last batch exceeded [`BLOCK_DELAY`]. Their next one is not waited for.
+    slow: BTreeSet<PartitionId>,
+    /// Commits that the handler receives once it has finished the partition's batch.
+    unreported: BTreeMap<PartitionId, i64>,
     commits_metadata: bool,
     has_joined: bool,
     has_failed: bool,
@@ -118,6 +136,10 @@ impl GroupMember {
             partition_counts: BTreeMap::new(),
             assigned: BTreeMap::new(),
             uncommitted: BTreeMap::new(),
+            pending: Vec::new(),
+            blocked: Vec::new(),
+            slow: BTreeSet::new(),
+            unreported: BTreeMap::new(),
             commits_metadata: true,
             has_joined: false,
             has_failed: false,
@@ -127,6 +149,8 @@ impl GroupMember {
     /// Consumes until the member is stopped or must be replaced.
     pub(super) fn run(mut self) -> Result<(), KafkaError> {
         let result = self.consume();
+        self.pending.append(&mut self.blocked);
+        let result = result.and(self.wait_for_handler(true).map(drop));
         let partitions: Vec<_> = self.assigned.keys().cloned().collect();
         wait_until(LEAVE_WAIT, || self.drain(&partitions));
         self.commit();
@@ -142,11 +166,12 @@ impl GroupMember {
         {
             self.apply_backpressure()?;
             let batch = self.poll();
-            if !batch.is_empty() && !self.process(batch) {
+            let is_rebalancing = self.consumer.context().role.is_pending();
+            if !self.submit(batch) || !self.wait_for_handler(is_rebalancing)? {
                 break;
             }
             // librdkafka keeps a partition paused across assignments.
-            if self.consumer.context().role.is_pending() {
+            if is_rebalancing {
                 self.set_paused(false)?;
             }
             match self.consumer.context().role.take() {
@@ -221,6 +246,10 @@ impl GroupMember {
         if is_paused {
             return Ok(self.consumer.pause(&list)?);
         }
+        self.resume(&list)
+    }
+
+    fn resume(&self, list: &TopicPartitionList) -> Result<(), KafkaError> {
         // Pausing discards prefetched records, so the position is set explicitly.
         let sought = self
             .consumer
@@ -228,7 +257,7 @@ impl GroupMember {
         for element in sought.elements() {
             element.error()?;
         }
-        Ok(self.consumer.resume(&list)?)
+        Ok(self.consumer.resume(list)?)
     }
 
     fn send(&self, event: MemberEvent) {
@@ -298,35 +327,100 @@ impl GroupMember {
         batch
     }
 
-    /// Waits for the handler to process a batch. Returns false if the handler was dropped first.
-    fn process(&mut self, batch: BTreeMap<PartitionId, FetchedRecords>) -> bool {
-        let ends: Vec<_> = batch
-            .iter()
-            .map(|(id, fetched)| (id.clone(), fetched.next))
-            .collect();
-        let (done, processed) = mpsc::channel();
-        self.send(MemberEvent::Records(batch.into_iter().collect(), done));
-        loop {
-            match processed.recv_timeout(Duration::from_secs(1)) {
-                Ok(()) => break,
-                // Backpressure must not hold back the offsets of earlier batches.
-                Err(RecvTimeoutError::Timeout) => self.commit(),
-                Err(RecvTimeoutError::Disconnected) => return false,
-            }
+    /// Passes a batch to the handler. Returns false if the handler was dropped.
+    fn submit(&mut self, batch: BTreeMap<PartitionId, FetchedRecords>) -> bool {
+        if batch.is_empty() {
+            return true;
         }
-        for (partition, next) in ends {
-            if let Some(progress) = self.assigned.get_mut(&partition) {
-                progress.next = Some(next);
-            }
-        }
-        true
+        let (reply, parts) = mpsc::channel();
+        self.send(MemberEvent::Records(batch, reply));
+        parts.recv().map(|parts| self.pending = parts).is_ok()
     }
 
-    /// Advances past markers, which would otherwise count as lag. All polled records must have been
-    /// processed.
+    fn is_processing(&self, partition: &PartitionId) -> bool {
+        let mut batches = self.pending.iter().chain(&self.blocked);
+        batches.any(|batch| batch.ends.contains_key(partition))
+    }
+
+    /// Waits until each batch is processed or, unless `needs_all`, its partitions are paused. Returns
+    /// false if the handler was dropped first.
+    fn wait_for_handler(&mut self, needs_all: bool) -> Result<bool, KafkaError> {
+        let mut last_commit = Instant::now();
+        loop {
+            while let Some(index) = self
+                .blocked
+                .iter()
+                .position(|batch| batch.processed.try_recv().is_ok())
+            {
+                let batch = self.blocked.swap_remove(index);
+                self.complete(&batch);
+                self.resume(&batch.end_offsets())?;
+            }
+            match self.pending.pop() {
+                Some(batch) if !needs_all && self.should_pause(&batch) => {
+                    let partitions = batch.end_offsets();
+                    self.blocked.push(batch);
+                    self.consumer.pause(&partitions)?;
+                }
+                Some(batch) => match batch.processed.recv_timeout(WINDOW_INTERVAL) {
+                    Ok(()) => self.complete(&batch),
+                    Err(RecvTimeoutError::Timeout) => self.pending.insert(0, batch),
+                    Err(RecvTimeoutError::Disconnected) => return Ok(false),
+                },
+                None if !needs_all || self.blocked.is_empty() => return Ok(true),
+                None if self.events.is_closed() => return Ok(false),
+                None => std::thread::sleep(WINDOW_INTERVAL),
+            }
+            // Batches that finished behind a slow one must not count as slow.
+            while let Some(index) = self
+                .pending
+                .iter()
+                .position(|batch| batch.processed.try_recv().is_ok())
+            {
+                let batch = self.pending.swap_remove(index);
+                self.complete(&batch);
+            }
+            // Backpressure must not hold back the offsets of earlier batches.
+            if last_commit.elapsed() >= Duration::from_secs(1) {
+                self.commit();
+                last_commit = Instant::now();
+            }
+        }
+    }
+
+    /// Pausing discards prefetched records, so it is done only if other tenants can benefit.
+    fn should_pause(&self, batch: &PendingBatch) -> bool {
+        let is_slow = batch.started.elapsed() >= BLOCK_DELAY
+            || batch.ends.keys().all(|id| self.slow.contains(id));
+        let blocked_bytes: usize = self.blocked.iter().map(|batch| batch.bytes).sum();
+        is_slow
+            && batch.has_tenant
+            && batch.ends.len() < self.assigned.len()
+            && blocked_bytes < BLOCKED_BYTES_MAX
+    }
+
+    fn complete(&mut self, batch: &PendingBatch) {
+        for (partition, next) in &batch.ends {
+            if let Some(progress) = self.assigned.get_mut(partition) {
+                progress.next = Some(*next);
+            }
+            if let Some(committed) = self.unreported.remove(partition) {
+                self.send(MemberEvent::Committed(partition.clone(), committed));
+            }
+            if batch.started.elapsed() >= BLOCK_DELAY {
+                self.slow.insert(partition.clone());
+            } else {
+                self.slow.remove(partition);
+            }
+        }
+    }
+
+    /// Advances past markers, which would otherwise count as lag.
     fn skip_transaction_markers(&mut self) -> Result<(), KafkaError> {
         for (partition, position) in offsets(&self.consumer.position()?) {
-            if let Some(progress) = self.assigned.get_mut(&partition) {
+            if !self.is_processing(&partition)
+                && let Some(progress) = self.assigned.get_mut(&partition)
+            {
                 progress.next = progress.next.max(Some(position));
             }
         }
@@ -378,7 +472,11 @@ impl GroupMember {
             if let Some(progress) = self.assigned.get_mut(&partition) {
                 progress.committed = Some(commit);
             }
-            self.send(MemberEvent::Committed(partition, next));
+            if self.is_processing(&partition) {
+                self.unreported.insert(partition, next);
+            } else {
+                self.send(MemberEvent::Committed(partition, next));
+            }
         }
     }
 
@@ -468,6 +566,7 @@ impl GroupMember {
         let mut failed = self.due_commits();
         self.send(MemberEvent::Revoked(revoked.clone()));
         for partition in revoked {
+            self.slow.remove(&partition);
             if let Some(progress) = self.assigned.remove(&partition)
                 && let Some(attempted) = failed.remove(&partition)
             {

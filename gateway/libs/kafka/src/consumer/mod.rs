@@ -3,19 +3,22 @@
 //! A thread polls librdkafka and passes one batch at a time to a [`RecordHandler`] on the runtime.
 //! Records count as consumed only once [`RecordHandler::handle_records`] has returned. A consumer
 //! that stops or is killed before then receives them again. A [`DeliveryWindow`] delays commits
-//! further.
+//! further. Partitions with different tenants are processed independently, and pause while they wait.
 
 mod member;
 mod offset_reader;
 mod options;
+mod pending;
 mod rebalance;
 mod records;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use member::{GroupMember, MemberEvent};
 pub use offset_reader::OffsetReader;
 pub use options::{AssignmentStrategy, ConsumerOptions, FetchLimits, Matches, TopicSubscription};
+use pending::{PendingBatch, split_by_tenants};
 use rebalance::RebalanceSlot;
 pub use records::{ConsumedRecord, FetchedRecords};
 use tokio::{sync::mpsc, time::sleep};
@@ -78,7 +81,13 @@ pub trait RecordHandler: Send + Sync {
         None
     }
 
-    /// Processes fetched records and returns once their offsets may be committed.
+    /// The record header that names a tenant, or an empty string. It must be empty if there is a window.
+    fn tenant_header(&self) -> &str {
+        ""
+    }
+
+    /// Processes fetched records and returns once their offsets may be committed. With a tenant header,
+    /// calls for different partitions can overlap.
     fn handle_records(
         &self,
         read: Vec<(PartitionId, FetchedRecords)>,
@@ -130,16 +139,30 @@ pub async fn run(
 }
 
 async fn dispatch(mut events: mpsc::UnboundedReceiver<MemberEvent>, handler: &impl RecordHandler) {
-    while let Some(event) = events.recv().await {
+    let mut running = FuturesUnordered::new();
+    loop {
+        let event = tokio::select! {
+            Some(()) = running.next() => continue,
+            event = events.recv() => event,
+        };
+        let Some(event) = event else { return };
         match event {
             MemberEvent::Assigned(member, partitions) => handler.assigned(&member, &partitions),
             MemberEvent::Failed(error) => handler.failed(&error),
             MemberEvent::Start(partition, committed, reply) => {
                 let _ = reply.send(handler.start(&partition, committed));
             }
-            MemberEvent::Records(records, done) => {
-                handler.handle_records(records).await;
-                let _ = done.send(());
+            MemberEvent::Records(batch, reply) => {
+                let mut pending = Vec::new();
+                for (has_tenant, records) in split_by_tenants(batch, handler.tenant_header()) {
+                    let (done, part) = PendingBatch::new(&records, has_tenant);
+                    pending.push(part);
+                    running.push(async move {
+                        handler.handle_records(records).await;
+                        let _ = done.send(());
+                    });
+                }
+                let _ = reply.send(pending);
             }
             MemberEvent::Revoked(partitions) => handler.revoked(partitions).await,
             MemberEvent::Committed(partition, next) => handler.committed(&partition, next),

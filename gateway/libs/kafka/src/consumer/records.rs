@@ -80,6 +80,14 @@ pub(super) fn poll_batch<C: ConsumerContext>(
 }
 
 impl ConsumedRecord {
+    /// The value of the first header with this name, in any case. An empty name matches no header.
+    pub fn header(&self, name: &str) -> Option<&Bytes> {
+        let mut headers = self.headers.iter();
+        let (_, value) =
+            headers.find(|(key, _)| !name.is_empty() && key.eq_ignore_ascii_case(name))?;
+        Some(value)
+    }
+
     fn copy_of(message: &BorrowedMessage<'_>) -> Self {
         let headers = message.headers().into_iter();
         Self {
@@ -94,7 +102,7 @@ impl ConsumedRecord {
     }
 
     /// The approximate size in memory.
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         let headers = self
             .headers
             .iter()
