@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use ottl::Compile;
 
 use crate::{
-    AttributeTemplates, ConfigError, EntryField, FILE_PATH, SettingError, Value,
+    AttributeTemplates, ConfigError, EntryField, FILE_PATH, SettingError, Value, beats,
     expression::Expression,
     operators::{
         parse,
@@ -189,7 +189,10 @@ fn operator(
     Ok(())
 }
 
-fn string_list(settings: &OperatorSettings<'_>, name: &str) -> Result<Vec<String>, SettingError> {
+pub(crate) fn string_list(
+    settings: &OperatorSettings<'_>,
+    name: &str,
+) -> Result<Vec<String>, SettingError> {
     Ok(settings
         .strings(name)?
         .into_iter()
@@ -206,6 +209,9 @@ fn kind(
     let change = match name {
         "add" => transform::add(settings, compile),
         "assign_keys" => transform::assign_keys(settings),
+        "beats_event" => return beats::event::build(settings, compile),
+        "beats_processors" => return beats::processors::build(settings, compile),
+        "beats_select" => beats::select::build(settings, compile),
         "container" => parse::container(settings),
         "copy" => transform::copy(settings, false),
         "csv_parser" => parse::csv(settings),

@@ -55,7 +55,7 @@ pub fn encode(entries: Vec<LogEntry>) -> Vec<u8> {
     request.encode_to_vec()
 }
 
-fn record(entry: LogEntry) -> LogRecord {
+pub(crate) fn record(entry: LogEntry) -> LogRecord {
     let text = if entry.severity_text.is_empty() {
         entry.severity.name().to_uppercase()
     } else {

@@ -11,6 +11,7 @@
 
 #![warn(missing_docs)]
 
+pub mod beats;
 mod build;
 mod duration;
 mod encode;
@@ -41,6 +42,9 @@ pub use serde_json::{Map, Value};
 
 /// The attribute that holds the path of the source file.
 pub const FILE_PATH: &str = "log.file.path";
+
+/// The attribute that holds the offset of an entry's first line in its file.
+pub const FILE_OFFSET: &str = "log.file.record_offset";
 
 /// Parses JSON as Go does, which accepts escapes of lone surrogates.
 fn parse_json(text: &str) -> serde_json::Result<Value> {

@@ -38,6 +38,8 @@ pub(crate) type Change = Box<dyn Fn(&mut LogEntry) -> Result<(), EntryError> + S
 
 pub(crate) enum OperatorKind {
     Change(Change),
+    /// Modifies an entry, and returns whether to keep it.
+    Retain(Box<dyn Fn(&mut LogEntry) -> bool + Send + Sync>),
     /// Drops a fraction of the matching entries.
     Filter(Expression, f64),
     /// Sends each entry along the first matching route.
@@ -161,6 +163,12 @@ impl OperatorPipeline {
             Err(error) => Err(error.into()),
             Ok(true) => match &operator.kind {
                 OperatorKind::Change(change) => change(&mut entry),
+                OperatorKind::Retain(retain) => {
+                    if !retain(&mut entry) {
+                        return state.drop("filtered");
+                    }
+                    Ok(())
+                }
                 OperatorKind::Filter(condition, share) => match condition.is_true(&entry) {
                     Ok(true) if *share >= 1.0 || rand::random::<f64>() < *share => {
                         return state.drop("filtered");

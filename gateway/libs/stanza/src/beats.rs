@@ -1,0 +1,102 @@
+//! The event model of Elastic's Beats, in which the body of an entry is the whole event.
+//!
+//! The `beats_*` operators follow Filebeat's rules for merging, missing fields and errors, which
+//! differ from those of the Collector's operators.
+
+mod condition;
+mod dissect;
+pub(crate) mod event;
+mod fields;
+pub(crate) mod processors;
+pub(crate) mod select;
+
+use protos::{lenient::repair_json, otlp::Message};
+
+use crate::{EntryError, LogEntry, Map, SettingError, Value, settings::OperatorSettings};
+
+type Event = Map<String, Value>;
+
+const TIMESTAMP: &str = "@timestamp";
+const METADATA: &str = "@metadata";
+
+/// Protobuf decoders accept 100 levels, and each level of a map takes three.
+const DEPTH_MAX: usize = 30;
+
+/// Translates a JSON event to an encoded OTLP log record. `now` is in Unix nanoseconds.
+///
+/// # Errors
+/// If the event is not a JSON object.
+pub fn encode_record(json: &[u8], now: u64) -> Result<Vec<u8>, EntryError> {
+    let event: Value = serde_json::from_str(&repair_json(json))
+        .map_err(|error| EntryError::invalid(format!("invalid JSON: {error}")))?;
+    let Value::Object(mut event) = event else {
+        return Err(EntryError::invalid("an event must be a JSON object"));
+    };
+    let mut entry = LogEntry::new(Value::Null, now.cast_signed(), (0, 0));
+    if let Some(mut metadata) = event.shift_remove(METADATA) {
+        limit_depth(&mut metadata, DEPTH_MAX);
+        entry.set_attribute(METADATA, metadata);
+    }
+    entry.body = event.into();
+    finish(&mut entry);
+    Ok(crate::encode::record(entry).encode_to_vec())
+}
+
+/// Prepares an entry for encoding after its event has changed.
+fn finish(entry: &mut LogEntry) {
+    entry.timestamp = entry.body.get(TIMESTAMP).and_then(parse_time);
+    limit_depth(&mut entry.body, DEPTH_MAX);
+}
+
+/// Replaces what is nested deeper than `levels` with its JSON text.
+fn limit_depth(value: &mut Value, levels: usize) {
+    match value {
+        Value::Array(_) | Value::Object(_) if levels == 0 => *value = value.to_string().into(),
+        Value::Array(list) => list
+            .iter_mut()
+            .for_each(|inner| limit_depth(inner, levels - 1)),
+        Value::Object(map) => map
+            .values_mut()
+            .for_each(|inner| limit_depth(inner, levels - 1)),
+        _ => {}
+    }
+}
+
+fn parse_time(value: &Value) -> Option<i64> {
+    let time: jiff::Timestamp = value.as_str()?.parse().ok()?;
+    time.as_nanosecond().try_into().ok()
+}
+
+fn timestamp(nanoseconds: i64) -> jiff::Timestamp {
+    // Every `i64` is within the supported range.
+    jiff::Timestamp::from_nanosecond(nanoseconds.into()).unwrap_or_default()
+}
+
+fn set_time(event: &mut Event, nanoseconds: i64) {
+    event.insert(
+        TIMESTAMP.to_owned(),
+        format!("{:.3}", timestamp(nanoseconds)).into(),
+    );
+}
+
+fn required_text(settings: &OperatorSettings<'_>, name: &str) -> Result<String, SettingError> {
+    OperatorSettings::required(name, settings.text(name)?).map(str::to_owned)
+}
+
+/// The elements of a list. Like Filebeat, this accepts a single value too.
+fn elements(value: Option<&Value>) -> &[Value] {
+    match value {
+        Some(Value::Array(list)) => list,
+        Some(single) => std::slice::from_ref(single),
+        None => &[],
+    }
+}
+
+fn deny_unknown(settings: &OperatorSettings<'_>) -> Result<(), SettingError> {
+    match settings.unknown().next() {
+        Some(name) => Err(SettingError::invalid(format!(
+            "unsupported setting '{name}'"
+        ))),
+        None => Ok(()),
+    }
+}
