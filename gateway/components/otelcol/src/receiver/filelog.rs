@@ -21,6 +21,7 @@
 //! }
 //! ```
 
+mod legacy;
 mod order;
 mod owner;
 mod records;
@@ -43,6 +44,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     relabel::search,
 };
+use legacy::{LegacyPositions, LegacyPositionsBlock};
 use order::OrderingCriteria;
 use owner::FileAttributes;
 use protos::Signal;
@@ -127,6 +129,10 @@ pub struct Arguments {
     /// How often to check for new files and new lines.
     #[attr(default = "200ms")]
     poll_interval: Duration,
+    /// Whether empty lines become entries, for example for a `recombine` operator. It cannot be used
+    /// with the `multiline` block. Specific to Corten.
+    #[attr(default = false)]
+    preserve_empty_lines: bool,
     /// Resource attributes to add to every record. `EXPR(...)` in a value is evaluated as an
     /// expression.
     #[attr(default)]
@@ -145,6 +151,9 @@ pub struct Arguments {
     /// records.
     #[block]
     header: Option<HeaderBlock>,
+    /// Imports the offsets of another agent. Specific to Corten.
+    #[block]
+    legacy_positions: Option<LegacyPositionsBlock>,
     /// Configures entries that span several lines.
     #[block]
     multiline: Option<MultilineBlock>,
@@ -228,6 +237,11 @@ impl Arguments {
                 self.header.is_some() && from_end,
                 "cannot be used with start_at = \"end\"",
             ),
+            (
+                "preserve_empty_lines",
+                self.preserve_empty_lines && self.multiline.is_some(),
+                "cannot be used with a multiline block",
+            ),
             ("include", self.include.is_empty(), "must not be empty"),
             (
                 "poll_interval",
@@ -266,6 +280,7 @@ struct FilelogSettings {
     about: FileAttributes,
     flush_after: Option<Duration>,
     deletes: bool,
+    keeps_empty_lines: bool,
 }
 
 impl FilelogSettings {
@@ -316,6 +331,7 @@ impl FilelogSettings {
             about: arguments.about,
             flush_after: Some(arguments.force_flush_period).filter(|period| !period.is_zero()),
             deletes: arguments.delete_after_read,
+            keeps_empty_lines: arguments.preserve_empty_lines,
         })
     }
 }
@@ -391,6 +407,8 @@ struct FilelogSource {
     from_end_before: Option<u64>,
     /// Offsets imported from a Collector.
     known: KnownFiles,
+    legacy: LegacyPositions,
+    first_run: u64,
     component: Arc<str>,
     failures: Arc<RateLimitedLog>,
 }
@@ -414,6 +432,14 @@ impl FilelogSource {
     async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let places = FilePositions::open(ctx.services().wal(), ctx.id()).await?;
         let first_run = places.first_run(clock::nanoseconds())?;
+        let (block, id) = (arguments.legacy_positions.clone(), ctx.id().clone());
+        let legacy = match block {
+            Some(block) => {
+                let loaded = tokio::task::spawn_blocking(move || block.load(&id)).await;
+                loaded.context("failed to import legacy_positions")??
+            }
+            None => LegacyPositions::default(),
+        };
         let outputs = arguments.output.outputs(ctx);
         let pauses = [
             arguments.poll_interval,
@@ -431,6 +457,8 @@ impl FilelogSource {
                     .and_then(|storage| storage.storage().ok()?),
                 ctx.id(),
             ),
+            legacy,
+            first_run,
             from_end_before: (arguments.start_at == StartAt::End).then_some(first_run),
             component: ctx.id().clone(),
             failures: Arc::default(),
@@ -465,6 +493,10 @@ impl TailSource for FilelogSource {
             && let Some(offset) = self.known.offset(path)
         {
             let before = u64::MAX;
+            return StartPosition::At(tail::TailStart::Offset { offset, before });
+        }
+        if let Some(offset) = self.legacy.offset(path) {
+            let before = self.first_run;
             return StartPosition::At(tail::TailStart::Offset { offset, before });
         }
         let from_end = self.from_end_before;

@@ -35,6 +35,9 @@ pub(super) struct FileAttributes {
     /// Whether to add the record's number within the file as `log.file.record_number`.
     #[attr(default = false)]
     pub(super) include_file_record_number: bool,
+    /// Whether to add the byte offset of the record's first line as `log.file.record_offset`.
+    #[attr(default = false)]
+    pub(super) include_file_record_offset: bool,
 }
 
 impl FileAttributes {

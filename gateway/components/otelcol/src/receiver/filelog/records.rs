@@ -44,6 +44,8 @@ pub(super) struct PendingRecords {
     /// The number of lines read. `ends` has the offsets after the lines that are not yet accepted.
     line: u64,
     ends: VecDeque<(u64, [u64; 5])>,
+    /// The offset at which each line in `ends` starts.
+    starts: VecDeque<u64>,
     /// The number of entries in the file so far.
     record: u64,
     bytes: usize,
@@ -68,6 +70,7 @@ impl PendingRecords {
             state: PipelineState::default(),
             line: 0,
             ends: VecDeque::new(),
+            starts: VecDeque::new(),
             record: 0,
             bytes: 0,
             news: Instant::now(),
@@ -112,6 +115,7 @@ impl PendingRecords {
         self.pieces(true);
         self.splitter = EntrySplitter::default();
         self.ends.clear();
+        self.starts.clear();
         self.bytes = 0;
     }
 
@@ -123,9 +127,22 @@ impl PendingRecords {
             self.is_header = self.settings.header.is_some();
         }
         self.line += 1;
+        let previous = self
+            .ends
+            .back()
+            .map(|(_, end)| *end)
+            .or_else(|| self.position.get());
+        let previous = previous.filter(|_| !line.is_first);
+        self.starts
+            .push_back(previous.map_or(0, |[_, _, offset, ..]| offset));
         self.ends.push_back((self.line, numbers(&line.end)));
         if self.is_header && self.take_header(&line.text) {
             return Vec::new();
+        }
+        if self.settings.keeps_empty_lines && line.text.is_empty() {
+            self.record += 1;
+            self.bytes += 1;
+            return vec![(String::new(), (self.line, self.line))];
         }
         if line.has_carriage_return {
             // Multiline patterns match the text as it is in the file.
@@ -189,6 +206,10 @@ impl PendingRecords {
             if self.settings.about.include_file_record_number {
                 entry.set_attribute("log.file.record_number", record);
             }
+            if self.settings.about.include_file_record_offset {
+                let index = self.ends.partition_point(|(line, _)| *line < lines.0);
+                entry.set_attribute(stanza::FILE_OFFSET, self.starts.get(index).copied());
+            }
             self.settings.pipeline.process(entry, &mut self.state);
         }
     }
@@ -199,6 +220,7 @@ impl PendingRecords {
         let next = self.splitter.first_line().unwrap_or(self.line + 1);
         let (entries, bound) = self.state.ready(next);
         let count = self.ends.partition_point(|(line, _)| *line < bound);
+        self.starts.drain(..count);
         let Some((_, end)) = self.ends.drain(..count).next_back() else {
             return;
         };

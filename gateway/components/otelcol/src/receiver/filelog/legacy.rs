@@ -1,0 +1,124 @@
+//! Imports the read offsets of another log agent.
+
+mod filebeat;
+
+use std::{
+    collections::HashMap,
+    fs::File,
+    io,
+    os::unix::fs::{FileExt, MetadataExt},
+    path::Path,
+    time::SystemTime,
+};
+
+use data_encoding::HEXLOWER;
+use engine::graph::{ComponentError, ErrorContext};
+use sha2::{Digest, Sha256};
+
+/// The default length of Filebeat's fingerprints.
+const FINGERPRINT_BYTES: usize = 1024;
+
+/// The offsets of another agent. They apply to files that existed when this component first ran,
+/// until it has its own offset for them. The agent's files are never modified.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(super) struct LegacyPositionsBlock {
+    /// The agent that wrote the offsets.
+    #[attr]
+    format: LegacyFormat,
+    /// Where the offsets are stored; the first path that exists is used. For Filebeat, this is
+    /// `registry` in its data directory.
+    #[attr]
+    paths: Vec<String>,
+    /// The `id` of the Filebeat `filestream` input to import. If empty, a file that several inputs
+    /// have read resumes at the lowest offset.
+    #[attr(default)]
+    input_id: String,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum LegacyFormat {
+    Filebeat,
+}
+
+/// A way to recognize the file that an offset belongs to.
+#[derive(Debug, PartialEq, Eq, Hash)]
+enum FileIdentity {
+    InodeOnDevice(u64, u64),
+    /// Still matches if the device number has changed after a reboot or in another container.
+    InodeAtPath(u64, String),
+    Path(String),
+    /// The hexadecimal SHA-256 of the first [`FINGERPRINT_BYTES`].
+    Fingerprint(String),
+}
+
+/// The imported offsets.
+#[derive(Debug, Default)]
+pub(super) struct LegacyPositions {
+    offsets: HashMap<FileIdentity, u64>,
+    /// When the agent last saved offsets. A file that was created later only reuses an inode or path.
+    saved: Option<SystemTime>,
+}
+
+impl LegacyPositionsBlock {
+    /// Reads the offsets, and blocks. Unreadable ones are an error, because ignoring them would send
+    /// all files again.
+    pub(super) fn load(&self, component: &str) -> Result<LegacyPositions, ComponentError> {
+        let may_exist = |path: &&String| Path::new(path).try_exists().unwrap_or(true);
+        let Some(path) = self.paths.iter().find(may_exist) else {
+            let paths = self.paths.join(", ");
+            tracing::warn!(component, paths, "found no legacy positions to import");
+            return Ok(LegacyPositions::default());
+        };
+        let mut positions = LegacyPositions::default();
+        let read = match self.format {
+            LegacyFormat::Filebeat => filebeat::read(path.as_ref(), &self.input_id, &mut positions),
+        };
+        read.context(format!("failed to import legacy_positions from {path}"))?;
+        Ok(positions)
+    }
+}
+
+impl LegacyPositions {
+    /// Reads one of the agent's files, and records when it was saved.
+    fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>> {
+        self.saved = self.saved.max(path.metadata()?.modified().ok());
+        std::fs::read(path)
+    }
+
+    /// Adds an offset. The lowest one of a file wins, so that no line is skipped.
+    fn insert(&mut self, identity: FileIdentity, offset: u64) {
+        let known = self.offsets.entry(identity).or_insert(offset);
+        *known = offset.min(*known);
+    }
+
+    /// Returns where to resume the file that is now at `path`.
+    pub(super) fn offset(&self, path: &str) -> Option<u64> {
+        if self.offsets.is_empty() {
+            return None;
+        }
+        let file = File::open(path).ok()?;
+        let metadata = file.metadata().ok()?;
+        let (mut identities, mut head) = (Vec::new(), [0; FINGERPRINT_BYTES]);
+        if file.read_exact_at(&mut head, 0).is_ok() {
+            identities.push(FileIdentity::Fingerprint(
+                HEXLOWER.encode(&Sha256::digest(head)),
+            ));
+        }
+        if metadata.created().ok() <= self.saved {
+            identities.extend([
+                FileIdentity::InodeOnDevice(metadata.ino(), metadata.dev()),
+                FileIdentity::InodeAtPath(metadata.ino(), path.to_owned()),
+                FileIdentity::Path(path.to_owned()),
+            ]);
+        }
+        let offset = *identities
+            .iter()
+            .find_map(|identity| self.offsets.get(identity))?;
+        // An offset that does not follow a line belongs to content that has been truncated. In
+        // UTF-16LE, a line ends in a zero byte.
+        let mut last = [0];
+        let read = file.read_exact_at(&mut last, offset.saturating_sub(1));
+        let follows_line = read.is_ok() && matches!(last, [b'\n' | 0]);
+        Some(if follows_line { offset } else { 0 })
+    }
+}

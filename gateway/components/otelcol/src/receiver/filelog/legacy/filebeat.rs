@@ -1,0 +1,120 @@
+//! Reads Filebeat's registry.
+//!
+//! Since 7.9, `registry/filebeat` holds a checkpoint `NUMBER.json` and the later operations in
+//! `log.json`. Before, all states were one array: in `data.json` since 7.0, and in the file
+//! `registry` until then.
+
+use std::{collections::HashMap, io, path::Path};
+
+use serde_json::{Deserializer, Value};
+
+use super::{FileIdentity, LegacyPositions};
+
+pub(super) fn read(path: &Path, input_id: &str, positions: &mut LegacyPositions) -> io::Result<()> {
+    let nested = path.join("filebeat");
+    let path = if nested.is_dir() {
+        nested.as_path()
+    } else {
+        path
+    };
+    let states = if path.is_file() {
+        read_array(path, positions)?
+    } else if path.join("log.json").try_exists()? {
+        replay(path, positions)?
+    } else {
+        read_array(&path.join("data.json"), positions)?
+    };
+    for (key, state) in &states {
+        match key.strip_prefix("filestream::") {
+            // Filebeat marks the state of a removed file this way.
+            _ if state["ttl"] == 0 => None,
+            Some(key) => add_filestream_state(key, state, input_id, positions),
+            None if input_id.is_empty() => add_log_state(state, positions),
+            None => None,
+        };
+    }
+    Ok(())
+}
+
+/// Returns states with their keys, which are empty before 7.9.
+fn read_array(path: &Path, positions: &mut LegacyPositions) -> io::Result<Vec<(String, Value)>> {
+    let states: Vec<Value> = serde_json::from_slice(&positions.read_file(path)?)?;
+    let keyed = |state: Value| (state["_key"].as_str().unwrap_or_default().to_owned(), state);
+    Ok(states.into_iter().map(keyed).collect())
+}
+
+/// Applies the operations to the latest checkpoint, up to the first that is incomplete.
+fn replay(directory: &Path, positions: &mut LegacyPositions) -> io::Result<Vec<(String, Value)>> {
+    let mut checkpoint: Option<u64> = None;
+    for entry in directory.read_dir()? {
+        let name = entry?.file_name();
+        let number = name
+            .to_str()
+            .and_then(|name| name.strip_suffix(".json")?.parse().ok());
+        checkpoint = checkpoint.max(number);
+    }
+    let mut states: HashMap<String, Value> = HashMap::new();
+    if let Some(number) = checkpoint {
+        states.extend(read_array(
+            &directory.join(format!("{number}.json")),
+            positions,
+        )?);
+    }
+    let log = positions.read_file(&directory.join("log.json"))?;
+    let mut values = Deserializer::from_slice(&log).into_iter::<Value>();
+    while let (Some(Ok(operation)), Some(Ok(data))) = (values.next(), values.next()) {
+        match (operation["op"].as_str(), data["k"].as_str()) {
+            _ if operation["id"].as_u64() <= checkpoint => continue,
+            (Some("set"), Some(key)) => states.insert(key.to_owned(), data["v"].clone()),
+            (Some("remove"), Some(key)) => states.remove(key),
+            _ => break,
+        };
+    }
+    Ok(states.into_iter().collect())
+}
+
+/// Adds the state of a `log` or `container` input. Returns `None` for other states.
+fn add_log_state(state: &Value, positions: &mut LegacyPositions) -> Option<()> {
+    let (path, offset) = (
+        state["source"].as_str()?.to_owned(),
+        state["offset"].as_u64()?,
+    );
+    if state["identifier_name"] == "path" {
+        positions.insert(FileIdentity::Path(path), offset);
+        return Some(());
+    }
+    let file = &state["FileStateOS"];
+    let (inode, device) = (file["inode"].as_u64()?, file["device"].as_u64()?);
+    positions.insert(FileIdentity::InodeOnDevice(inode, device), offset);
+    positions.insert(FileIdentity::InodeAtPath(inode, path), offset);
+    Some(())
+}
+
+/// Adds a state whose key is `INPUT_ID::METHOD::IDENTITY`. Returns `None` if it does not apply.
+fn add_filestream_state(
+    key: &str,
+    state: &Value,
+    input_id: &str,
+    positions: &mut LegacyPositions,
+) -> Option<()> {
+    let method = state["meta"]["identifier_name"].as_str()?;
+    let (id, identity) = key.split_once(&format!("::{method}::"))?;
+    if !input_id.is_empty() && id != input_id {
+        return None;
+    }
+    let path = state["meta"]["source"].as_str()?.to_owned();
+    let offset = state["cursor"]["offset"].as_u64().unwrap_or_default();
+    // A container's stream may follow the identity.
+    let mut parts = identity.split('-');
+    let identity = match method {
+        "fingerprint" => FileIdentity::Fingerprint(parts.next()?.to_owned()),
+        "path" => FileIdentity::Path(path),
+        _ => {
+            let inode = parts.next()?.parse().ok()?;
+            positions.insert(FileIdentity::InodeAtPath(inode, path), offset);
+            FileIdentity::InodeOnDevice(inode, parts.next()?.parse().ok()?)
+        }
+    };
+    positions.insert(identity, offset);
+    Some(())
+}
