@@ -8,7 +8,9 @@ use engine::graph::{
 
 use crate::{
     connector::failover,
-    exporter::{awss3, elasticsearch, file, influxdb, opensearch, splunkhec, syslog, zipkin},
+    exporter::{
+        awss3, elasticsearch, file, influxdb, logstash, opensearch, splunkhec, syslog, zipkin,
+    },
     queued::QueuedExporter,
     receiver,
 };
@@ -23,6 +25,7 @@ pub static TABLE: &[Definition] = &[
     component::<QueuedExporter<elasticsearch::Arguments>>("otelcol.exporter.elasticsearch"),
     component::<QueuedExporter<file::Arguments>>("otelcol.exporter.file"),
     component::<QueuedExporter<influxdb::Arguments>>("otelcol.exporter.influxdb"),
+    component::<QueuedExporter<logstash::Arguments>>("otelcol.exporter.logstash"),
     component::<QueuedExporter<opensearch::Arguments>>("otelcol.exporter.opensearch"),
     component::<QueuedExporter<splunkhec::Arguments>>("otelcol.exporter.splunkhec"),
     Definition::component::<QueuedExporter<syslog::Arguments>>(
