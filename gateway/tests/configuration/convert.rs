@@ -47,6 +47,7 @@ const OWN: &[&str] = &[
     "otelcol.connector.spanlogs",
     "otelcol.processor.discovery",
     "otelcol.processor.tenant",
+    "otelcol.receiver.beats",
     "prometheus.exporter.static",
 ];
 

@@ -100,6 +100,7 @@ pub static TABLE: &[Definition] = &[
         .with_profiles()
         .runs_in_tests(),
     component::<processor::transform::Component>("otelcol.processor.transform").runs_in_tests(),
+    component::<receiver::beats::Component>("otelcol.receiver.beats").patient(),
     Definition::component::<receiver::datadog::Component>(
         "otelcol.receiver.datadog",
         Stability::Experimental,

@@ -45,7 +45,6 @@ use super::{
     service::{AnyError, AnyService, TowerAdapter},
     subtasks::{RequestExecutor, Subtasks},
     tls::ServerTlsHandle,
-    verified_client::VerifiedClient,
 };
 use crate::boxed;
 
@@ -326,12 +325,8 @@ impl ServerConfig {
                 let handshake = TlsAcceptor::from(tls.config()).accept(stream);
                 match timeout(self.limits.header_timeout, handshake).await {
                     Ok(Ok(stream)) => {
-                        if tls.identifies_clients
-                            && let Some([leaf, ..]) = stream.get_ref().1.peer_certificates()
-                        {
-                            activity
-                                .certificate
-                                .get_or_init(|| VerifiedClient::new(leaf));
+                        if let Some(client) = tls.verified_client(stream.get_ref().1) {
+                            activity.certificate.get_or_init(|| client);
                         }
                         Box::new(stream)
                     }

@@ -25,6 +25,7 @@ use super::{
     client_certificates::ClientCertificates,
     pem::FileStamp,
     trust::{TrustedRoots, add, add_system},
+    verified_client::VerifiedClient,
     x509::CertificateParts,
 };
 pub use super::{
@@ -70,7 +71,7 @@ pub struct ServerTls {
     config: ReloadingConfig<ServerConfig>,
     /// Whether client certificates are verified against a configured CA. Anyone can get a
     /// certificate from the system's CAs, so those do not identify a client.
-    pub(super) identifies_clients: bool,
+    identifies_clients: bool,
 }
 
 impl ServerTls {
@@ -105,6 +106,15 @@ impl ServerTls {
             config: ReloadingConfig::fixed(config),
             identifies_clients: false,
         }
+    }
+
+    /// The names in the client's certificate, if it identifies the client.
+    pub fn verified_client(
+        &self,
+        connection: &rustls::ServerConnection,
+    ) -> Option<Arc<VerifiedClient>> {
+        let leaf = connection.peer_certificates()?.first()?;
+        self.identifies_clients.then(|| VerifiedClient::new(leaf))
     }
 
     /// The configuration for a new connection.

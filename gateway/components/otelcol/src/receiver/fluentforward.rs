@@ -86,7 +86,7 @@ pub struct Arguments {
 pub struct LogsOutput {
     /// The consumers to send logs to.
     #[attr(default)]
-    logs: Vec<ConsumerHandle>,
+    pub(super) logs: Vec<ConsumerHandle>,
 }
 
 impl Arguments {

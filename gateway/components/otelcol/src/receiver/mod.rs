@@ -1,6 +1,7 @@
 //! Components that receive telemetry from clients.
 
 mod admission;
+pub mod beats;
 pub mod datadog;
 pub mod filelog;
 pub mod fluentforward;

@@ -1,0 +1,351 @@
+//! Commits and acknowledges the windows of a connection, one at a time.
+
+use std::{sync::Arc, time::Duration};
+
+use common::{
+    clock,
+    identity::{ClientIdentifier, ClientIdentity},
+    tenant_admission,
+};
+use engine::{
+    batch::{
+        Batch, BatchContext, MemoryBudget, OtlpPayload, Payload, Refusal, RefusalKind, offload,
+    },
+    delivery::Intake,
+    graph::{ComponentContext, ComponentError},
+    net::{
+        activity::{ClientAddress, ConnectionActivity},
+        listener::AcceptedStream,
+        reservation::RequestReservation,
+        server::HEADER_TIMEOUT,
+        tls::ServerTls,
+    },
+    tenancy::TenantGuard,
+};
+use http::{Request, request::Parts};
+use protos::{Signal, json_tree_size, write};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
+    time::{Instant, sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Arguments,
+    frames::{FrameReader, acknowledgement, broken},
+};
+use crate::{OutputBlock, rate_limited_log::RateLimitedLog};
+
+/// A larger window is committed in several batches. Filebeat's default of 2,048 events usually fits.
+const BATCH_BYTES: usize = 2 << 20;
+
+/// An event's memory is reserved in steps of this size, so that announcing a length reserves little.
+const READ_BYTES: usize = 64 << 10;
+
+/// The memory of a decompressor, and of parsing an event that is too small to be charged.
+const DECODER_BYTES: u64 = 128 << 10;
+
+/// A growing buffer has up to twice its length, and is copied once.
+const BUFFER_COPIES: u64 = 3;
+
+/// How long a client may take to send a batch or to read a response. It is twice the Beats' timeout.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a stopping receiver waits for a window to be acknowledged, which avoids duplicates.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// The state that all connections share.
+pub(super) struct BeatsListener {
+    arguments: Arguments,
+    tls: Option<ServerTls>,
+    identifier: ClientIdentifier,
+    intake: Intake,
+    outputs: TenantGuard,
+    memory: MemoryBudget,
+    failures: RateLimitedLog,
+}
+
+/// The events that are committed together.
+struct EventBatch {
+    sender: ClientIdentity,
+    /// The encoded fields of a `ScopeLogs`.
+    records: Vec<u8>,
+    count: u64,
+    memory: RequestReservation,
+}
+
+impl BeatsListener {
+    pub(super) fn new(
+        arguments: &Arguments,
+        ctx: &ComponentContext,
+    ) -> Result<Self, ComponentError> {
+        let output = OutputBlock {
+            logs: arguments.output.logs.clone(),
+            ..OutputBlock::default()
+        };
+        Ok(Self {
+            arguments: arguments.clone(),
+            tls: arguments.load_tls()?,
+            identifier: ClientIdentifier::new(None, false, None)?,
+            intake: Intake::new(ctx),
+            outputs: tenant_admission::guard(ctx, output.outputs(ctx)),
+            memory: ctx.services().memory().clone(),
+            failures: RateLimitedLog::default(),
+        })
+    }
+
+    pub(super) async fn serve(
+        self: Arc<Self>,
+        stream: AcceptedStream,
+        activity: Arc<ConnectionActivity>,
+        stop: CancellationToken,
+    ) {
+        // The client is identified like an HTTP request without headers.
+        let (mut client, ()) = Request::new(()).into_parts();
+        if let [Some(address), _] = stream.ends() {
+            client.extensions.insert(ClientAddress(address.ip()));
+        }
+        let served = if let Some(tls) = &self.tls {
+            let handshake = timeout(
+                HEADER_TIMEOUT,
+                TlsAcceptor::from(tls.config()).accept(stream),
+            );
+            let stream = match stop.run_until_cancelled(handshake).await {
+                Some(Ok(Ok(stream))) => stream,
+                Some(Ok(Err(error))) => {
+                    tracing::debug!(%error, "TLS handshake failed");
+                    return;
+                }
+                _ => return,
+            };
+            if let Some(certificate) = tls.verified_client(stream.get_ref().1) {
+                client.extensions.insert(certificate);
+            }
+            self.receive(stream, &client, &activity, &stop).await
+        } else {
+            self.receive(stream, &client, &activity, &stop).await
+        };
+        if let Err(refusal) = served {
+            self.warn("closing a Beats connection", &refusal);
+        }
+    }
+
+    async fn receive(
+        &self,
+        stream: impl AsyncRead + AsyncWrite,
+        client: &Parts,
+        activity: &Arc<ConnectionActivity>,
+        stop: &CancellationToken,
+    ) -> Result<(), Refusal> {
+        let (reader, mut writer) = tokio::io::split(stream);
+        let mut frames = FrameReader::new(reader, self.arguments.max_decompressed_size.bytes());
+        let mut stopped = std::pin::pin!(async {
+            stop.cancelled().await;
+            sleep(STOP_GRACE).await;
+        });
+        while let Some(window) = stop.run_until_cancelled(frames.window()).await {
+            let window =
+                window.inspect_err(|refusal| self.count(&ClientIdentity::default(), refusal));
+            let Some(events) = window? else { break };
+            let _busy = activity.begin();
+            let mut committed = Box::pin(self.commit_window(&mut frames, client, events));
+            let sequence = loop {
+                tokio::select! {
+                    biased;
+                    sequence = &mut committed => break sequence?,
+                    () = &mut stopped => return Ok(()),
+                    () = sleep(self.arguments.keepalive_interval) => acknowledge(&mut writer, 0).await?,
+                }
+            };
+            acknowledge(&mut writer, sequence).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the last sequence number once all events are durable. Some clients continue their
+    /// numbers across windows.
+    async fn commit_window(
+        &self,
+        frames: &mut FrameReader<impl AsyncRead + Unpin>,
+        client: &Parts,
+        mut events: u32,
+    ) -> Result<u32, Refusal> {
+        let mut sequence = 0;
+        while events > 0 {
+            let sender = loop {
+                match self
+                    .identifier
+                    .identify(client, &self.intake, Signal::Logs)
+                    .await
+                {
+                    Ok(sender) => break sender,
+                    Err(refusal) => back_off(refusal).await?,
+                }
+            };
+            let memory = RequestReservation::for_tenant(self.memory.clone(), &sender.tenant);
+            let mut batch = EventBatch {
+                sender,
+                records: Vec::new(),
+                count: 0,
+                memory,
+            };
+            let read = within_timeout(async {
+                batch.memory.reserve(DECODER_BYTES)?;
+                while events > 0 && batch.records.len() < BATCH_BYTES {
+                    let (number, length) = frames.event().await?;
+                    self.read_event(frames, length, &mut batch).await?;
+                    (sequence, events) = (number, events - 1);
+                }
+                Ok(())
+            })
+            .await;
+            read.inspect_err(|refusal| self.count(&batch.sender, refusal))?;
+            if batch.count > 0 {
+                Box::pin(self.commit(batch)).await?;
+            }
+        }
+        Ok(sequence)
+    }
+
+    /// Adds an event to the batch, or skips it if no retry could succeed.
+    async fn read_event(
+        &self,
+        frames: &mut FrameReader<impl AsyncRead + Unpin>,
+        length: usize,
+        batch: &mut EventBatch,
+    ) -> Result<(), Refusal> {
+        let (held, memory_max) = (batch.memory.bytes(), self.memory.limit() / 2);
+        let buffer_bytes = BUFFER_COPIES * length as u64;
+        let fits =
+            length as u64 <= self.arguments.max_event_size.bytes() && buffer_bytes <= memory_max;
+        let mut json = Vec::new();
+        for offset in (0..length).step_by(READ_BYTES) {
+            let (start, step) = (
+                if fits { offset } else { 0 },
+                READ_BYTES.min(length - offset),
+            );
+            if fits {
+                batch.memory.reserve(BUFFER_COPIES * step as u64)?;
+            }
+            json.resize(start + step, 0);
+            frames.read_exact(&mut json[start..]).await?;
+        }
+        // The event is in memory as JSON values and as OTLP values.
+        let tree_bytes = 2 * json_tree_size(&json) as u64;
+        let record = if fits && buffer_bytes + tree_bytes <= memory_max {
+            batch.memory.reserve(tree_bytes)?;
+            let translate = move || stanza::beats::encode_record(&json, clock::nanoseconds());
+            let record = offload(length, translate).await;
+            let record =
+                record.map_err(|error| Refusal::unavailable("not_read", error.to_string()))?;
+            record.map_err(|error| Refusal::invalid("invalid", error.to_string()))
+        } else {
+            let message = format!(
+                "its {length} bytes exceed max_event_size, or need more than half of --memory.budget"
+            );
+            Err(Refusal::invalid("too_large", message))
+        };
+        batch.memory.shrink_to(held);
+        match record {
+            Ok(record) => {
+                batch.memory.reserve(BUFFER_COPIES * record.len() as u64)?;
+                write::bytes(&mut batch.records, 2, &record);
+                batch.count += 1;
+            }
+            Err(refusal) => {
+                self.count(&batch.sender, &refusal);
+                self.warn("skipping a Beats event", &refusal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits a batch until it is durable, and splits it if it is too large for the pipeline.
+    async fn commit(&self, batch: EventBatch) -> Result<(), Refusal> {
+        let EventBatch {
+            sender,
+            records,
+            count,
+            memory,
+        } = batch;
+        let body = wrap(1, wrap(2, records));
+        let reservation = memory.settle(DECODER_BYTES + body.len() as u64);
+        let mut parts = vec![OtlpPayload::plain(Signal::Logs, count, body.into())];
+        while let Some(part) = parts.pop() {
+            let context = BatchContext {
+                tenant: sender.tenant.clone(),
+                metadata: sender.metadata.clone(),
+                client: sender.client,
+                reservation: reservation.clone(),
+                ..BatchContext::default()
+            };
+            let batch = Batch {
+                context,
+                payload: Payload::Otlp(part.clone()),
+            };
+            let store = |batch| self.intake.submit(&self.outputs, batch);
+            let Err(refusal) = tenant_admission::admit(&self.intake, batch, &sender, store).await
+            else {
+                continue;
+            };
+            if refusal.kind != RefusalKind::TooLarge {
+                back_off(refusal).await?;
+                parts.push(part);
+            } else if let Some(halves) = part.halves() {
+                parts.extend(halves.into_iter().rev());
+            } else {
+                self.warn("skipping a Beats event", &refusal);
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&self, sender: &ClientIdentity, refusal: &Refusal) {
+        self.intake
+            .refused(Signal::Logs, &sender.tenant, refusal.reason, 1);
+    }
+
+    fn warn(&self, action: &str, refusal: &Refusal) {
+        if let Some(times) = self.failures.count(refusal.reason, Instant::now()) {
+            let component = &**self.intake.component();
+            tracing::warn!(component, times, "{action}: {refusal}");
+        }
+    }
+}
+
+/// Waits before a retry. Fails if memory is short, because waiting connections could hold all of it.
+async fn back_off(refusal: Refusal) -> Result<(), Refusal> {
+    match refusal.kind {
+        RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }
+            if refusal.reason != "memory" =>
+        {
+            sleep(retry_after).await;
+            Ok(())
+        }
+        _ => Err(refusal),
+    }
+}
+
+async fn acknowledge(writer: &mut (impl AsyncWrite + Unpin), sequence: u32) -> Result<(), Refusal> {
+    within_timeout(async {
+        writer
+            .write_all(&acknowledgement(sequence))
+            .await
+            .map_err(broken)?;
+        writer.flush().await.map_err(broken)
+    })
+    .await
+}
+
+async fn within_timeout(io: impl Future<Output = Result<(), Refusal>>) -> Result<(), Refusal> {
+    let result = timeout(CLIENT_TIMEOUT, io).await;
+    result.map_err(|_| Refusal::unavailable("slow", "the client stalled inside a window"))?
+}
+
+/// Encodes a message whose only field has this content.
+fn wrap(field: u32, content: Vec<u8>) -> Vec<u8> {
+    let mut message = Vec::new();
+    write::bytes(&mut message, field, &content);
+    message
+}

@@ -1,0 +1,138 @@
+//! Reads Lumberjack v2 frames. All numbers have 32 bits and are big-endian.
+//!
+//! ```text
+//! 2W COUNT                  starts a window of events
+//! 2J SEQUENCE LENGTH JSON   an event
+//! 2C LENGTH ZLIB            more frames, compressed
+//! 2A SEQUENCE               the server's acknowledgement; 0 is a keep-alive
+//! ```
+
+use std::io;
+
+use engine::batch::Refusal;
+use flate2::{Decompress, FlushDecompress, Status};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+
+/// The first byte of a TLS handshake.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// Reads frames from a connection, and decompresses them as they arrive.
+pub(super) struct FrameReader<R> {
+    stream: BufReader<R>,
+    /// Inside a compressed frame, its decoder and the number of its unread bytes.
+    compressed: Option<(Decompress, usize)>,
+    decompressed_max: u64,
+}
+
+impl<R: AsyncRead + Unpin> FrameReader<R> {
+    pub(super) fn new(stream: R, decompressed_max: u64) -> Self {
+        Self {
+            stream: BufReader::new(stream),
+            compressed: None,
+            decompressed_max,
+        }
+    }
+
+    /// Returns the number of events in the next window, or `None` if the client has disconnected.
+    pub(super) async fn window(&mut self) -> Result<Option<u32>, Refusal> {
+        let mut header = [0; 2];
+        match self.read_exact(&mut header).await {
+            Ok(()) if &header == b"2W" => self.number().await.map(Some),
+            Ok(()) => Err(unexpected(header, "a window")),
+            Err(refusal) if refusal.is_retryable() => Ok(None),
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// Returns the sequence number and the length of the next event, which must be read next.
+    pub(super) async fn event(&mut self) -> Result<(u32, usize), Refusal> {
+        loop {
+            let mut header = [0; 2];
+            self.read_exact(&mut header).await?;
+            match &header {
+                b"2J" => return Ok((self.number().await?, self.number().await? as usize)),
+                b"2C" if self.compressed.is_none() => {
+                    let length = self.number().await? as usize;
+                    self.compressed = Some((Decompress::new(true), length));
+                }
+                _ => return Err(unexpected(header, "an event")),
+            }
+        }
+    }
+
+    pub(super) async fn read_exact(&mut self, out: &mut [u8]) -> Result<(), Refusal> {
+        let mut filled = 0;
+        while filled < out.len() {
+            filled += self.read(&mut out[filled..]).await?;
+            // Highly compressed data seldom waits for the socket.
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    async fn number(&mut self) -> Result<u32, Refusal> {
+        let mut bytes = [0; 4];
+        self.read_exact(&mut bytes).await?;
+        Ok(u32::from_be_bytes(bytes))
+    }
+
+    /// Makes progress in the stream, and returns the number of bytes written, which may be zero.
+    async fn read(&mut self, out: &mut [u8]) -> Result<usize, Refusal> {
+        let Some((decoder, unread)) = &mut self.compressed else {
+            return self.stream.read_exact(out).await.map_err(broken);
+        };
+        if *unread > 0 && self.stream.fill_buf().await.map_err(broken)?.is_empty() {
+            return Err(broken(io::ErrorKind::UnexpectedEof.into()));
+        }
+        let input = self.stream.buffer();
+        let input = &input[..input.len().min(*unread)];
+        let (read, written) = (decoder.total_in(), decoder.total_out());
+        let status = decoder.decompress(input, out, FlushDecompress::None);
+        let read = (decoder.total_in() - read) as usize;
+        let written = (decoder.total_out() - written) as usize;
+        self.stream.consume(read);
+        *unread -= read;
+        if decoder.total_out() > self.decompressed_max {
+            let message = "a frame exceeds max_decompressed_size: lower the client's bulk_max_size";
+            return Err(Refusal::invalid("too_large", message));
+        }
+        match status {
+            Ok(Status::StreamEnd) if *unread == 0 => self.compressed = None,
+            Ok(Status::Ok | Status::BufError) if read + written > 0 => {}
+            _ => {
+                return Err(Refusal::invalid(
+                    "malformed",
+                    "a compressed frame is corrupt",
+                ));
+            }
+        }
+        Ok(written)
+    }
+}
+
+pub(super) fn acknowledgement(sequence: u32) -> [u8; 6] {
+    let mut frame = *b"2A\0\0\0\0";
+    frame[2..].copy_from_slice(&sequence.to_be_bytes());
+    frame
+}
+
+pub(super) fn broken(error: io::Error) -> Refusal {
+    Refusal::unavailable(
+        "broken",
+        format!("the connection failed inside a window: {error}"),
+    )
+}
+
+fn unexpected(header: [u8; 2], expected: &str) -> Refusal {
+    let cause = match header[0] {
+        TLS_HANDSHAKE => "the client uses TLS, but the receiver has no tls block",
+        b'1' => "Lumberjack v1 is not supported",
+        b'2' => "the client violates the protocol",
+        _ => "the client must use output.logstash",
+    };
+    let message = format!(
+        "expected {expected}, but received \"{}\": {cause}",
+        header.escape_ascii()
+    );
+    Refusal::invalid("malformed", message)
+}
