@@ -1,10 +1,12 @@
 //! Converts the service discovery sections of Prometheus and Promtail.
 
+mod clouds;
+
 use crate::{
     body::{BlockBody, GeneratedBlock, quote},
-    http_client::CLIENT,
+    http_client::{CLIENT, TLS},
     table::{
-        Converter, FieldMapping, also, block, blocks, boolean, by_hand, duration, elsewhere, map,
+        Converter, FieldMapping, also, block, blocks, boolean, duration, elsewhere, ignored, map,
         number, sorted_object, text, texts, unsupported,
     },
     yaml::YamlNode,
@@ -18,7 +20,19 @@ struct DiscoveryKind {
 }
 
 const KINDS: &[DiscoveryKind] = &[
+    kind("aws_sd_configs", "discovery.aws", AWS_ROLES),
+    kind("azure_sd_configs", "discovery.azure", clouds::AZURE),
     kind("consul_sd_configs", "discovery.consul", CONSUL),
+    kind(
+        "consulagent_sd_configs",
+        "discovery.consulagent",
+        CONSULAGENT,
+    ),
+    kind(
+        "digitalocean_sd_configs",
+        "discovery.digitalocean",
+        clouds::DIGITALOCEAN,
+    ),
     kind("dns_sd_configs", "discovery.dns", DNS),
     kind("docker_sd_configs", "discovery.docker", DOCKER),
     kind(
@@ -29,12 +43,36 @@ const KINDS: &[DiscoveryKind] = &[
     kind("ec2_sd_configs", "discovery.ec2", EC2),
     kind("eureka_sd_configs", "discovery.eureka", EUREKA),
     kind("file_sd_configs", "discovery.file", FILE),
+    kind("gce_sd_configs", "discovery.gce", clouds::GCE),
+    kind("hetzner_sd_configs", "discovery.hetzner", clouds::HETZNER),
     kind("http_sd_configs", "discovery.http", HTTP),
+    kind("ionos_sd_configs", "discovery.ionos", clouds::IONOS),
     kind("kubernetes_sd_configs", "discovery.kubernetes", KUBERNETES),
-    kind("lightsail_sd_configs", "discovery.lightsail", AWS),
+    kind("kuma_sd_configs", "discovery.kuma", KUMA),
+    kind("lightsail_sd_configs", "discovery.lightsail", LIGHTSAIL),
+    kind("linode_sd_configs", "discovery.linode", clouds::LINODE),
     kind("marathon_sd_configs", "discovery.marathon", MARATHON),
+    kind("nerve_sd_configs", "discovery.nerve", ZOOKEEPER),
     kind("nomad_sd_configs", "discovery.nomad", NOMAD),
+    kind(
+        "openstack_sd_configs",
+        "discovery.openstack",
+        clouds::OPENSTACK,
+    ),
+    kind(
+        "ovhcloud_sd_configs",
+        "discovery.ovhcloud",
+        clouds::OVHCLOUD,
+    ),
     kind("puppetdb_sd_configs", "discovery.puppetdb", PUPPETDB),
+    kind(
+        "scaleway_sd_configs",
+        "discovery.scaleway",
+        clouds::SCALEWAY,
+    ),
+    kind("serverset_sd_configs", "discovery.serverset", ZOOKEEPER),
+    kind("triton_sd_configs", "discovery.triton", clouds::TRITON),
+    kind("uyuni_sd_configs", "discovery.uyuni", UYUNI),
 ];
 
 const fn kind(
@@ -55,46 +93,20 @@ const ALTERNATIVES: &str =
 const MISSING: &str = "there is no equivalent component; provide these targets through `file_sd_configs` or \
      `http_sd_configs` and convert again";
 
+const KIND_KEYS: [FieldMapping; KINDS.len()] = {
+    let mut keys = [elsewhere(""); KINDS.len()];
+    let mut index = 0;
+    while index < KINDS.len() {
+        keys[index] = elsewhere(KINDS[index].key);
+        index += 1;
+    }
+    keys
+};
+
 /// The service discovery keys of a job.
 pub(crate) const KEYS: &[FieldMapping] = &[
     elsewhere("static_configs"),
-    elsewhere("consul_sd_configs"),
-    elsewhere("dns_sd_configs"),
-    elsewhere("docker_sd_configs"),
-    elsewhere("dockerswarm_sd_configs"),
-    elsewhere("ec2_sd_configs"),
-    elsewhere("eureka_sd_configs"),
-    elsewhere("file_sd_configs"),
-    elsewhere("http_sd_configs"),
-    elsewhere("kubernetes_sd_configs"),
-    elsewhere("lightsail_sd_configs"),
-    elsewhere("marathon_sd_configs"),
-    elsewhere("nomad_sd_configs"),
-    elsewhere("puppetdb_sd_configs"),
-    by_hand("aws_sd_configs", "discovery.aws", ALTERNATIVES),
-    by_hand("azure_sd_configs", "discovery.azure", ALTERNATIVES),
-    by_hand(
-        "consulagent_sd_configs",
-        "discovery.consulagent",
-        ALTERNATIVES,
-    ),
-    by_hand(
-        "digitalocean_sd_configs",
-        "discovery.digitalocean",
-        ALTERNATIVES,
-    ),
-    by_hand("gce_sd_configs", "discovery.gce", ALTERNATIVES),
-    by_hand("hetzner_sd_configs", "discovery.hetzner", ALTERNATIVES),
-    by_hand("ionos_sd_configs", "discovery.ionos", ALTERNATIVES),
-    by_hand("kuma_sd_configs", "discovery.kuma", ALTERNATIVES),
-    by_hand("linode_sd_configs", "discovery.linode", ALTERNATIVES),
-    by_hand("nerve_sd_configs", "discovery.nerve", ALTERNATIVES),
-    by_hand("openstack_sd_configs", "discovery.openstack", ALTERNATIVES),
-    by_hand("ovhcloud_sd_configs", "discovery.ovhcloud", ALTERNATIVES),
-    by_hand("scaleway_sd_configs", "discovery.scaleway", ALTERNATIVES),
-    by_hand("serverset_sd_configs", "discovery.serverset", ALTERNATIVES),
-    by_hand("triton_sd_configs", "discovery.triton", ALTERNATIVES),
-    by_hand("uyuni_sd_configs", "discovery.uyuni", ALTERNATIVES),
+    also(&KIND_KEYS),
     unsupported("ecs_sd_configs", MISSING),
     unsupported("elasticache_sd_configs", MISSING),
     unsupported("msk_sd_configs", MISSING),
@@ -135,6 +147,25 @@ const CONSUL: &[FieldMapping] = &[
     also(CLIENT),
 ];
 
+const CONSULAGENT: &[FieldMapping] = &[
+    text("server").default("localhost:8500"),
+    text("token"),
+    text("datacenter"),
+    text("tag_separator").default(","),
+    text("scheme").default("http"),
+    text("username"),
+    text("password"),
+    texts("services"),
+    texts("tags"),
+    ignored("allow_stale", "an agent responds from its local state"),
+    unsupported(
+        "node_meta",
+        "select targets with a relabel rule on `__meta_consulagent_metadata_NAME`",
+    ),
+    duration("refresh_interval").default("30s"),
+    block("tls_config", TLS),
+];
+
 const DNS: &[FieldMapping] = &[
     texts("names"),
     duration("refresh_interval").default("30s"),
@@ -172,17 +203,32 @@ const AWS: &[FieldMapping] = &[
     text("secret_key"),
     text("profile"),
     text("role_arn"),
-    unsupported(
-        "external_id",
-        "there is no equivalent argument; put `role_arn` and `external_id` in a profile in the \
-         shared AWS config file and set `profile`",
-    ),
     duration("refresh_interval").default("60s"),
     number("port").default("80"),
     also(CLIENT),
 ];
 
-const EC2: &[FieldMapping] = &[also(AWS), blocks("filters", FILTER).named("filter")];
+const AWS_ROLES: &[FieldMapping] = &[
+    text("role"),
+    text("external_id"),
+    texts("clusters"),
+    also(AWS),
+    blocks("filters", FILTER).named("filter"),
+];
+
+const EXTERNAL_ID: FieldMapping = unsupported(
+    "external_id",
+    "there is no equivalent argument; put `role_arn` and `external_id` in a profile in the \
+         shared AWS config file and set `profile`",
+);
+
+const LIGHTSAIL: &[FieldMapping] = &[also(AWS), EXTERNAL_ID];
+
+const EC2: &[FieldMapping] = &[
+    also(AWS),
+    EXTERNAL_ID,
+    blocks("filters", FILTER).named("filter"),
+];
 
 const EUREKA: &[FieldMapping] = &[
     text("server"),
@@ -206,6 +252,14 @@ const KUBERNETES: &[FieldMapping] = &[
     block("namespaces", &[boolean("own_namespace"), texts("names")]),
     blocks("selectors", &[text("role"), text("label"), text("field")]),
     block("attach_metadata", &[boolean("node"), boolean("namespace")]),
+];
+
+const KUMA: &[FieldMapping] = &[
+    text("server"),
+    text("client_id"),
+    duration("refresh_interval").default("30s").absent("15s"),
+    duration("fetch_timeout").default("2m"),
+    also(CLIENT),
 ];
 
 const MARATHON: &[FieldMapping] = &[
@@ -233,6 +287,22 @@ const PUPPETDB: &[FieldMapping] = &[
     number("port").default("80"),
     duration("refresh_interval").default("60s"),
     also(CLIENT),
+];
+
+const UYUNI: &[FieldMapping] = &[
+    text("server"),
+    text("username"),
+    text("password"),
+    text("entitlement").default("monitoring_entitled"),
+    text("separator").default(","),
+    duration("refresh_interval").default("60s"),
+    also(CLIENT),
+];
+
+const ZOOKEEPER: &[FieldMapping] = &[
+    texts("servers"),
+    texts("paths"),
+    duration("timeout").default("10s"),
 ];
 
 /// Returns a job's discovery components and the expressions for their targets, excluding static

@@ -61,9 +61,11 @@ const OAUTH2: &[FieldMapping] = &[
 ];
 
 /// The HTTP client keys that appear inline in many sections.
-pub(crate) const CLIENT: &[FieldMapping] = &[
-    also(CREDENTIALS),
-    block("oauth2", OAUTH2),
+pub(crate) const CLIENT: &[FieldMapping] =
+    &[also(CREDENTIALS), block("oauth2", OAUTH2), also(TRANSPORT)];
+
+/// The HTTP client keys other than credentials.
+pub(crate) const TRANSPORT: &[FieldMapping] = &[
     also(PROXY),
     block("tls_config", TLS),
     boolean("follow_redirects").default("true"),

@@ -31,8 +31,8 @@ scrape_configs:
         action: drop
 
   - job_name: machines
-    gce_sd_configs:
-      - project: shop
+    vultr_sd_configs:
+      - port: 9100
     dns_sd_configs:
       - names: [_metrics._tcp.example]
 
