@@ -21,11 +21,11 @@ use crate::Pins;
 pub const VIRTUAL_NODES: u32 = 4096;
 
 /// The binary logarithm of the size of the lookup table in front of the ring. With three members,
-/// five of six lookups read one entry instead of doing a binary search.
+/// 98% of the lookups read one entry instead of doing a binary search.
 const SLICES: u32 = 16;
 
-/// Marks a slice with more than one owner.
-const MIXED: u16 = u16::MAX;
+/// Stands for an owner that must be searched in the ring.
+const UNKNOWN: u8 = u8::MAX;
 
 /// The ring position of a target, trace, resource, series or stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,12 +37,28 @@ pub struct Ring {
     /// Sorted and deduplicated.
     members: Vec<String>,
     points: Arc<HashRing<VirtualNode, BuildHasherDefault<IdentityHasher>>>,
-    /// The owner of each slice.
-    slices: Arc<[u16]>,
+    /// The owners of each slice.
+    slices: Arc<[SliceOwners]>,
     pins: Pins,
     /// The keys pinned to current members and the members' indices, sorted by key.
     pinned: Arc<[(RingKey, usize)]>,
 }
+
+/// The owners of a slice that contains at most one virtual node.
+#[derive(Clone, Copy, Debug)]
+struct SliceOwners {
+    /// The [offset](RingKey::offset) of the virtual node.
+    boundary: u16,
+    before: u8,
+    after: u8,
+}
+
+/// A slice with several virtual nodes or a pinned key.
+const MIXED: SliceOwners = SliceOwners {
+    boundary: 0,
+    before: UNKNOWN,
+    after: UNKNOWN,
+};
 
 /// A virtual node.
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +87,11 @@ impl RingKey {
     /// The position on the ring.
     pub fn place(self) -> u64 {
         self.0
+    }
+
+    /// The leading bits of the position within its slice.
+    fn offset(self) -> u16 {
+        (self.0 >> (u64::BITS - SLICES - u16::BITS)) as u16
     }
 
     fn slice(self) -> usize {
@@ -164,13 +185,17 @@ impl Ring {
 
     /// The owner of a key as an index into [`Ring::members`].
     pub fn owner_index(&self, key: RingKey) -> Option<usize> {
-        match self.slices[key.slice()] {
-            MIXED => {
-                let pinned = self.pinned.binary_search_by_key(&key, |(key, _)| *key);
-                pinned.map_or_else(|_| self.home(key), |at| Some(self.pinned[at].1))
-            }
-            owner => Some(usize::from(owner)),
+        let (slice, offset) = (self.slices[key.slice()], key.offset());
+        let owner = if offset < slice.boundary {
+            slice.before
+        } else {
+            slice.after
+        };
+        if owner != UNKNOWN && offset != slice.boundary {
+            return Some(usize::from(owner));
         }
+        let pinned = self.pinned.binary_search_by_key(&key, |(key, _)| *key);
+        pinned.map_or_else(|_| self.home(key), |at| Some(self.pinned[at].1))
     }
 
     /// The owner of a key ignoring pins, as an index into [`Ring::members`].
@@ -180,22 +205,35 @@ impl Ring {
 }
 
 /// Builds the lookup table from sorted points.
-fn slices(points: &[VirtualNode]) -> Arc<[u16]> {
-    let slice_of = |point: &VirtualNode| point.place >> (u64::BITS - SLICES);
+fn slices(points: &[VirtualNode]) -> Arc<[SliceOwners]> {
+    let owner = |index: usize| {
+        // The ring wraps around.
+        let point = points.get(index).or(points.first());
+        point.map_or(UNKNOWN, |point| {
+            u8::try_from(point.member).unwrap_or(UNKNOWN)
+        })
+    };
     let mut next = 0;
-    let owner = |slice: u64| {
+    let owners = |slice: usize| {
+        let first = next;
         while points
             .get(next)
-            .is_some_and(|point| slice_of(point) < slice)
+            .is_some_and(|point| RingKey(point.place).slice() == slice)
         {
             next += 1;
         }
-        // The ring wraps around.
-        let point = points.get(next).or(points.first());
-        let alone = point.filter(|point| slice_of(point) != slice);
-        alone.map_or(MIXED, |point| u16::try_from(point.member).unwrap_or(MIXED))
+        let boundary = match &points[first..next] {
+            [] => 0,
+            [only] => RingKey(only.place).offset(),
+            _ => return MIXED,
+        };
+        SliceOwners {
+            boundary,
+            before: owner(first),
+            after: owner(next),
+        }
     };
-    (0..1 << SLICES).map(owner).collect()
+    (0..1 << SLICES).map(owners).collect()
 }
 
 impl PartialEq for Ring {
@@ -267,10 +305,15 @@ mod tests {
     fn lookup_table_agrees_with_the_ring() {
         for members in [1, 2, 3, 40] {
             let ring = Ring::new(names(members));
-            let noted = ring.slices.iter().filter(|owner| **owner != MIXED);
+            let noted = ring.slices.iter().filter(|slice| slice.after != UNKNOWN);
             assert!(noted.count() > 0);
             let edges = [0, 1, u64::MAX, 1 << (u64::BITS - SLICES)].map(RingKey::from_hash);
-            for key in keys(20_000).chain(edges) {
+            let name = ring.members()[0].as_bytes();
+            let around_points = (0..1000).flat_map(|number| {
+                let place = xxh3_64_with_seed(name, number);
+                [-(1 << 32), -1, 0, 1, 1 << 32].map(|step| RingKey(place.wrapping_add_signed(step)))
+            });
+            for key in keys(20_000).chain(edges).chain(around_points) {
                 assert_eq!(ring.owner_index(key), ring.home(key));
             }
         }
