@@ -23,6 +23,18 @@ pub fn read(window: &[u8], at: usize) -> Option<(u64, usize)> {
 
 #[inline(never)]
 fn read_long(window: &[u8], at: usize) -> Option<(u64, usize)> {
+    // Timestamps take six bytes, which are cheaper to decode as one word.
+    if let Some(word) = window.get(at..)?.first_chunk() {
+        let word = u64::from_le_bytes(*word);
+        let ends = !word & 0x8080_8080_8080_8080;
+        if ends != 0 {
+            let bits = word & (ends ^ (ends - 1));
+            let bits = (bits & 0x007f_007f_007f_007f) | ((bits & 0x7f00_7f00_7f00_7f00) >> 1);
+            let bits = (bits & 0x0000_3fff_0000_3fff) | ((bits & 0x3fff_0000_3fff_0000) >> 2);
+            let bits = (bits & 0x0000_0000_0fff_ffff) | ((bits & 0x0fff_ffff_0000_0000) >> 4);
+            return Some((bits, at + ends.trailing_zeros() as usize / 8 + 1));
+        }
+    }
     let mut value = 0;
     for (index, &byte) in window.get(at..)?.iter().take(LEN_MAX).enumerate() {
         if index == LEN_MAX - 1 && byte > 1 {
@@ -70,6 +82,8 @@ mod tests {
                 None,
                 "cut short: {value}"
             );
+            bytes.extend([0xff, 0x7f].repeat(4));
+            assert_eq!(read(&bytes, 0), Some((value, len(value))));
         }
     }
 

@@ -5,16 +5,20 @@
 
 mod buckets;
 mod exemplar;
+mod label_order;
 mod name;
 mod point;
 mod point_labels;
 
 use std::collections::{BTreeMap, HashSet};
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{LabelSet, Metadata, MetricKind, SeriesWriter, Written};
 use crate::attribute::write_value;
 use crate::{Attribute, AttributeValue, Metric, MetricKind as Kind, Resource, Scope, resources};
 use buckets::BucketBuffers;
+use label_order::{EncodedAttribute, LabelOrderCache};
 use name::{LabelNameCache, label_name, metric_name};
 use point_labels::PointLabels;
 
@@ -24,6 +28,9 @@ pub use name::unit_words;
 
 /// Attributes that map to the `job` and `instance` labels.
 const IDENTIFYING: [&str; 3] = ["service.name", "service.namespace", "service.instance.id"];
+
+/// The number of labels that are derived from a resource: `job` and `instance`.
+const RESOURCE_LABELS: usize = 2;
 
 /// The cumulative `AggregationTemporality`.
 const CUMULATIVE: i32 = 2;
@@ -135,8 +142,13 @@ pub struct Converter {
     labels: Vec<u8>,
     label_names: LabelNameCache,
     /// Labels shared by all points of the current resource and scope.
-    resource: Vec<(String, String)>,
-    scope: Vec<(String, String)>,
+    shared: Vec<(String, String)>,
+    label_orders: LabelOrderCache,
+    /// The latest timestamp of the current request for each hash of a [`PointLabels::prefix`].
+    newest: hashbrown::HashMap<u64, i64>,
+    may_be_out_of_order: bool,
+    /// How many times larger than its request the last output was.
+    growth: usize,
     exemplar: LabelSet,
     buckets: BucketBuffers,
     native: Vec<u8>,
@@ -150,6 +162,8 @@ struct ResourceContext<'a, 'b> {
     resource: Resource<'a>,
     /// Read once, because finding them may require skipping all scopes.
     attributes: Vec<Attribute<'a>>,
+    /// A buffer for the attributes of a point.
+    point_attributes: Vec<EncodedAttribute<'a>>,
 }
 
 impl Converter {
@@ -177,29 +191,57 @@ impl Converter {
         self.writer.take();
         self.writer.reserve(
             body.len()
+                .saturating_mul(self.growth + 1)
                 .min(self.output_limit.unwrap_or(OUTPUT_BYTES_MAX)),
         );
         self.dropped = Dropped::default();
+        self.may_be_out_of_order = false;
         for resource in resources(body) {
             let mut request = ResourceContext {
                 options,
                 state: &mut *state,
                 resource,
                 attributes: resource.attributes().collect(),
+                point_attributes: Vec::new(),
             };
             if let Err(error) = self.resource(&mut request, now) {
                 // Free the partial output instead of holding it until the next request.
                 self.writer = SeriesWriter::default();
+                self.forget_times();
                 return Err(error);
             }
         }
         self.label_names = LabelNameCache::default();
-        let (body, written) = self.writer.take();
+        self.forget_times();
+        let (mut output, written) = self.writer.take();
+        self.growth = output.len() / body.len().max(1);
+        output.shrink_to(2 * output.len());
         Ok(Converted {
-            body,
+            body: output,
             written,
             dropped: self.dropped,
         })
+    }
+
+    /// Whether the last output may have a sample that follows a newer one of its series.
+    pub fn may_be_out_of_order(&self) -> bool {
+        self.may_be_out_of_order
+    }
+
+    /// Records the timestamp of the current point.
+    fn record_time(&mut self, time: i64) {
+        if !self.may_be_out_of_order {
+            let previous = self
+                .newest
+                .insert(xxh3_64(self.point_labels.prefix()), time);
+            self.may_be_out_of_order = previous > Some(time);
+        }
+    }
+
+    fn forget_times(&mut self) {
+        const RETAINED_ENTRIES: usize = 1024;
+        self.newest.clear();
+        self.newest.shrink_to(RETAINED_ENTRIES);
     }
 
     fn resource(
@@ -241,15 +283,15 @@ impl Converter {
         } else {
             name
         };
-        self.resource.clear();
-        self.resource.push(("job".to_owned(), job));
-        self.resource.push(("instance".to_owned(), instance));
+        self.shared.clear();
+        self.shared.push(("job".to_owned(), job));
+        self.shared.push(("instance".to_owned(), instance));
     }
 
-    fn scope(
+    fn scope<'a>(
         &mut self,
-        request: &mut ResourceContext<'_, '_>,
-        scope: Scope<'_>,
+        request: &mut ResourceContext<'a, '_>,
+        scope: Scope<'a>,
         now: i64,
     ) -> Result<(), OutputLimitError> {
         let labels = [
@@ -265,10 +307,10 @@ impl Converter {
             self.add(scope.attributes());
             self.info("otel_scope_info", "", request, now)?;
         }
-        self.scope.clear();
+        self.shared.truncate(RESOURCE_LABELS);
         if request.options.scope_labels {
             let owned = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            self.scope.extend(owned);
+            self.shared.extend(owned);
         }
         scope
             .entries()
@@ -288,6 +330,7 @@ impl Converter {
         if !request.state.is_due(&self.labels) {
             return Ok(());
         }
+        self.record_time(now);
         self.writer.sample(&self.labels, 1.0, now, None);
         if request.options.metadata {
             self.writer.metadata(&Metadata {
@@ -300,17 +343,17 @@ impl Converter {
         Ok(())
     }
 
-    fn metric(
+    fn metric<'a>(
         &mut self,
-        request: &mut ResourceContext<'_, '_>,
-        metric: Metric<'_>,
+        request: &mut ResourceContext<'a, '_>,
+        metric: Metric<'a>,
     ) -> Result<(), OutputLimitError> {
         let name = metric_name(metric, request.options.suffixes);
-        let points = metric.count_points();
+        let points = || metric.count_points();
         let kind = match metric.kind() {
             Some(kind) if !name.is_empty() => kind,
             _ => {
-                self.dropped.unnamed += points;
+                self.dropped.unnamed += points();
                 return Ok(());
             }
         };
@@ -319,7 +362,7 @@ impl Converter {
             Kind::Sum | Kind::Histogram | Kind::ExponentialHistogram
         );
         if counts && metric.temporality() != CUMULATIVE {
-            self.dropped.delta += points;
+            self.dropped.delta += points();
             return Ok(());
         }
         // Reading a field of an encoded metric scans all of its points, so read it once.
@@ -327,7 +370,7 @@ impl Converter {
         for point in metric.points().filter(|point| point.kind() == kind) {
             self.point(request, is_monotonic, &name, point)?;
         }
-        if request.options.metadata && points > 0 {
+        if request.options.metadata && points() > 0 {
             self.writer.metadata(&Metadata {
                 family: &name,
                 kind: match kind {
@@ -344,7 +387,7 @@ impl Converter {
     }
 
     fn push_resource(&mut self) {
-        for (name, value) in &self.resource {
+        for (name, value) in &self.shared[..RESOURCE_LABELS] {
             self.set.push(name, value);
         }
     }

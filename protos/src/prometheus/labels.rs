@@ -100,6 +100,12 @@ pub(super) fn pair(label: &[u8]) -> Option<(&str, &str)> {
 
 /// Appends one label as field `number`.
 pub(super) fn write_label(out: &mut Vec<u8>, number: u32, name: &str, value: &str) {
+    write_label_bytes(out, number, name.as_bytes(), value.as_bytes());
+}
+
+/// Like [`write_label`], for bytes that are known to be UTF-8.
+#[inline]
+pub(super) fn write_label_bytes(out: &mut Vec<u8>, number: u32, name: &[u8], value: &[u8]) {
     let length = name.len() + value.len() + 4;
     if length < 0x80 && number < 16 {
         // The tag and all lengths take one byte each.
@@ -109,18 +115,18 @@ pub(super) fn write_label(out: &mut Vec<u8>, number: u32, name: &str, value: &st
             0x0a,
             name.len() as u8,
         ]);
-        out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(name);
         out.extend_from_slice(&[0x12, value.len() as u8]);
-        out.extend_from_slice(value.as_bytes());
+        out.extend_from_slice(value);
         return;
     }
-    let text = |text: &str| 1 + varint::len(text.len() as u64) + text.len();
+    let text = |text: &[u8]| 1 + varint::len(text.len() as u64) + text.len();
     varint::write(out, u64::from(number) << 3 | 2);
     varint::write(out, (text(name) + text(value)) as u64);
     for (key, part) in [(0x0a, name), (0x12, value)] {
         out.push(key);
         varint::write(out, part.len() as u64);
-        out.extend_from_slice(part.as_bytes());
+        out.extend_from_slice(part);
     }
 }
 

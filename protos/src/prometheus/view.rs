@@ -6,6 +6,7 @@ use super::labels::pair;
 use super::native::schema_of;
 use super::{Labels, Metadata, MetricKind, Written};
 use crate::field::{self, Field, Fields, Value};
+use crate::varint;
 
 /// A series in a request.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +55,9 @@ impl<'a> SeriesView<'a> {
     /// Its labels and its latest timestamp in Unix milliseconds, read in one pass.
     pub fn labels_and_latest(self) -> (Labels<'a>, Option<i64>) {
         let (labels, message) = self.message.split_at(labels_len(self.message));
-        (Labels::new(labels), Self { message }.times().max())
+        let series = Self { message };
+        let only = series.only_sample().map(|sample| sample.timestamp);
+        (Labels::new(labels), only.or_else(|| series.times().max()))
     }
 
     /// The series without its labels, which makes repeated reads of its samples cheaper.
@@ -65,6 +68,41 @@ impl<'a> SeriesView<'a> {
         }
     }
 
+    /// Its labels, and the series [without them](Self::without_labels).
+    #[inline]
+    pub fn split_labels(self) -> (Labels<'a>, Self) {
+        let (labels, message) = self.message.split_at(labels_len(self.message));
+        (Labels::new(labels), Self { message })
+    }
+
+    /// Its sample, if it consists of one float sample in the usual encoding. Most series do, and
+    /// this is much cheaper than iterating over their fields.
+    #[inline]
+    pub fn only_sample(self) -> Option<SampleView> {
+        let [0x12, length, sample @ ..] = self.after_labels() else {
+            return None;
+        };
+        // Go's encoder omits a value of 0.
+        let (value, times) = match sample {
+            [0x09, rest @ ..] => rest.split_first_chunk::<8>()?,
+            _ => (&[0; 8], sample),
+        };
+        if usize::from(*length) != sample.len() || times.first() != Some(&0x10) {
+            return None;
+        }
+        let (timestamp, end) = varint::read(times, 1)?;
+        let (start, end) = match times.get(end) {
+            Some(0x18) => varint::read(times, end + 1)?,
+            _ => (0, end),
+        };
+        (end == times.len()).then_some(SampleView {
+            value: f64::from_le_bytes(*value),
+            timestamp: timestamp as i64,
+            start: start as i64,
+        })
+    }
+
+    #[inline]
     fn after_labels(self) -> &'a [u8] {
         &self.message[labels_len(self.message)..]
     }

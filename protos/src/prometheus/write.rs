@@ -55,6 +55,11 @@ impl SeriesWriter {
         self.out.is_empty()
     }
 
+    /// The request so far.
+    pub fn bytes(&self) -> &[u8] {
+        &self.out
+    }
+
     /// Counts of what was written so far.
     pub fn written(&self) -> Written {
         self.written
@@ -247,14 +252,29 @@ fn sample_len(timestamp: i64, start: Option<i64>) -> usize {
 /// Appends a sample as field 2 of a series.
 #[inline]
 fn write_sample(out: &mut Vec<u8>, value: f64, timestamp: i64, start: Option<i64>) {
-    out.push(0x12);
-    // At most 31, so the length fits one byte.
-    out.push(sample_len(timestamp, start) as u8);
-    write_double(out, 1, value);
-    write_varint(out, 2, timestamp as u64);
+    // Built on the stack, because each push would check the capacity.
+    let mut field = [0; 33];
+    field[..3].copy_from_slice(&[0x12, 0, 0x09]);
+    field[3..11].copy_from_slice(&value.to_le_bytes());
+    let mut end = 11;
+    let mut write_time = |tag: u8, mut time: u64| {
+        field[end] = tag;
+        end += 1;
+        while time >= 0x80 {
+            field[end] = time as u8 | 0x80;
+            time >>= 7;
+            end += 1;
+        }
+        field[end] = time as u8;
+        end += 1;
+    };
+    write_time(0x10, timestamp as u64);
     if let Some(start) = start {
-        write_varint(out, 3, start as u64);
+        write_time(0x18, start as u64);
     }
+    // At most 31, so the length fits one byte.
+    field[1] = (end - 2) as u8;
+    out.extend_from_slice(&field[..end]);
 }
 
 #[cfg(test)]
@@ -289,5 +309,23 @@ mod tests {
             ..Parts::ALL
         };
         assert_eq!(copied(without), (1, 0));
+    }
+
+    #[test]
+    fn only_sample_matches_the_general_reader() {
+        for (timestamp, start) in [(0, None), (1 << 40, Some(1)), (-1, Some(i64::MIN))] {
+            let mut writer = SeriesWriter::new();
+            writer.sample(b"", 1.5, timestamp, start);
+            let parts = writer.begin(b"").sample(1.5, timestamp, start);
+            parts.exemplar(b"", 1.0, 1).finish();
+            let all: Vec<_> = crate::prometheus::series(writer.bytes()).collect();
+            let sample = all[0].only_sample().unwrap();
+            assert_eq!(
+                (sample.timestamp, sample.start),
+                (timestamp, start.unwrap_or(0))
+            );
+            assert_eq!(all[0].samples().next(), Some(sample));
+            assert_eq!(all[1].only_sample(), None);
+        }
     }
 }

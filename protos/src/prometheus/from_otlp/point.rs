@@ -23,12 +23,23 @@ struct PointTimes {
 impl PointTimes {
     fn of(point: DataPoint<'_>) -> Self {
         let milliseconds = |nanoseconds: u64| (nanoseconds / 1_000_000) as i64;
-        let time = milliseconds(point.time_unix_nano());
-        let start = milliseconds(point.start_time_unix_nano());
+        let flags_number = match point.kind() {
+            Kind::Gauge | Kind::Sum | Kind::Summary => 8,
+            Kind::Histogram | Kind::ExponentialHistogram => 10,
+        };
+        let (mut start, mut time, mut flags) = (0, 0, 0);
+        for field in point.fields() {
+            match (field.number, field.value) {
+                (2, Value::Fixed64(nanoseconds)) => start = milliseconds(nanoseconds),
+                (3, Value::Fixed64(nanoseconds)) => time = milliseconds(nanoseconds),
+                (number, Value::Varint(bits)) if number == flags_number => flags = bits as u32,
+                _ => {}
+            }
+        }
         Self {
             time,
             start: (0 < start && start < time).then_some(start),
-            is_stale: point.flags() & NO_VALUE != 0,
+            is_stale: flags & NO_VALUE != 0,
         }
     }
 
@@ -41,17 +52,22 @@ impl PointTimes {
 }
 
 impl Converter {
-    /// Writes the series of a point.
-    pub(super) fn point(
-        &mut self,
-        request: &mut ResourceContext<'_, '_>,
-        is_monotonic: bool,
-        name: &str,
-        point: DataPoint<'_>,
-    ) -> Result<(), OutputLimitError> {
+    /// Encodes the labels that all series of a point have.
+    fn label_point<'a>(&mut self, request: &mut ResourceContext<'a, '_>, point: DataPoint<'a>) {
+        let bound_name = match point.kind() {
+            Kind::Summary => "quantile",
+            _ => "le",
+        };
+        let (buffer, labels) = (&mut request.point_attributes, &mut self.point_labels);
+        if !request.options.resource_labels
+            && self
+                .label_orders
+                .encode(point, &self.shared, bound_name, buffer, labels)
+        {
+            return;
+        }
         self.set.clear();
-        self.push_resource();
-        for (name, value) in &self.scope {
+        for (name, value) in &self.shared {
             self.set.push(name, value);
         }
         let of_resource = request.attributes.iter().cloned();
@@ -60,12 +76,20 @@ impl Converter {
         } else {
             self.add(point.attributes())
         }
-        let bound_name = match point.kind() {
-            Kind::Summary => "quantile",
-            _ => "le",
-        };
         self.point_labels.reset(&self.set, bound_name);
+    }
+
+    /// Writes the series of a point.
+    pub(super) fn point<'a>(
+        &mut self,
+        request: &mut ResourceContext<'a, '_>,
+        is_monotonic: bool,
+        name: &str,
+        point: DataPoint<'a>,
+    ) -> Result<(), OutputLimitError> {
+        self.label_point(request, point);
         let times = PointTimes::of(point);
+        self.record_time(times.time);
         match point.kind() {
             Kind::Gauge => self.number(request, name, value(point), times.without_start(), &[]),
             Kind::Sum if !is_monotonic => {
@@ -185,9 +209,9 @@ impl Converter {
         let count = field::fixed64(bytes, 4) as f64;
         if Fields::new(bytes).any(|found| found.number == 5) {
             let sum = f64::from_bits(field::fixed64(bytes, 5));
-            self.number(request, &format!("{name}_sum"), sum, times, &[])?;
+            self.number(request, &[name, "_sum"].concat(), sum, times, &[])?;
         }
-        self.number(request, &format!("{name}_count"), count, times, &[])?;
+        self.number(request, &[name, "_count"].concat(), count, times, &[])?;
         let mut exemplars = self.exemplars(point, 8, times);
         exemplars.sort_by(|a, b| a.value.total_cmp(&b.value));
         let mut exemplars = &exemplars[..];
@@ -197,7 +221,7 @@ impl Converter {
             .filter(|(bound, _)| bound.is_finite())
             .collect();
         buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let name = format!("{name}_bucket");
+        let name = [name, "_bucket"].concat();
         let mut below = 0u64;
         for (index, (bound, count)) in buckets.into_iter().enumerate() {
             below = below.wrapping_add(count);

@@ -1,10 +1,11 @@
 //! Encodes the labels of a data point once for all of its series, which differ only in the metric
 //! name and in `le` or `quantile`.
 
+use std::cmp::Ordering;
 use std::fmt::Write;
 use std::ops::Range;
 
-use crate::prometheus::labels::write_label;
+use crate::prometheus::labels::{write_label, write_label_bytes};
 use crate::prometheus::{LabelSet, NAME};
 
 /// The number of cached bucket bounds. The SDKs' default histograms have 15.
@@ -17,6 +18,8 @@ pub(super) struct PointLabels {
     encoded: Vec<u8>,
     /// Where the metric name belongs.
     name_offset: usize,
+    /// The end of the labels that sort before `le`.
+    prefix_end: usize,
     /// `le` or `quantile`.
     bound_name: &'static str,
     /// Where that label belongs. The range is not empty if an attribute has the same name.
@@ -27,29 +30,68 @@ pub(super) struct PointLabels {
     formatted: [(Option<u64>, String); CACHED_BOUNDS],
 }
 
+/// How a label sorts against those that differ between the series of a point.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LabelPosition {
+    is_before_name: bool,
+    is_before_le: bool,
+    to_bound: Ordering,
+}
+
+impl LabelPosition {
+    pub(super) fn of(name: &str, bound_name: &str) -> Self {
+        Self {
+            is_before_name: name < NAME,
+            is_before_le: name < "le",
+            to_bound: name.cmp(bound_name),
+        }
+    }
+}
+
 impl PointLabels {
     /// Starts a data point. `set` must be sorted and have no duplicates.
     pub(super) fn reset(&mut self, set: &LabelSet, bound_name: &'static str) {
+        self.clear(bound_name);
+        for (name, value) in set.iter().filter(|(name, _)| *name != NAME) {
+            self.push(name, LabelPosition::of(name, bound_name), value.as_bytes());
+        }
+    }
+
+    /// Starts a data point without labels.
+    pub(super) fn clear(&mut self, bound_name: &'static str) {
         self.encoded.clear();
         self.bound.clear();
         self.name_offset = 0;
+        self.prefix_end = 0;
         self.bound_name = bound_name;
         self.bound_range = 0..0;
-        for (name, value) in set.iter() {
-            if value.is_empty() || name == NAME {
-                continue;
-            }
-            write_label(&mut self.encoded, 1, name, value);
-            let end = self.encoded.len();
-            if name < NAME {
-                self.name_offset = end;
-            }
-            if name < bound_name {
-                self.bound_range = end..end;
-            } else if name == bound_name {
-                self.bound_range.end = end;
-            }
+    }
+
+    /// Adds a label that sorts after the previous ones.
+    #[inline]
+    pub(super) fn push(&mut self, name: &str, position: LabelPosition, value: &[u8]) {
+        if value.is_empty() {
+            return;
         }
+        write_label_bytes(&mut self.encoded, 1, name.as_bytes(), value);
+        let end = self.encoded.len();
+        if position.is_before_name {
+            self.name_offset = end;
+        }
+        if position.is_before_le {
+            self.prefix_end = end;
+        }
+        match position.to_bound {
+            Ordering::Less => self.bound_range = end..end,
+            Ordering::Equal => self.bound_range.end = end,
+            Ordering::Greater => {}
+        }
+    }
+
+    /// The labels that sort before `le`, including `instance` and `job`. Points of any type can
+    /// share a series only if these are equal.
+    pub(super) fn prefix(&self) -> &[u8] {
+        &self.encoded[..self.prefix_end]
     }
 
     /// Sets `le` or `quantile` to the point's bound with this index.

@@ -462,7 +462,55 @@ fn output_size_is_limited() {
     );
 }
 
+#[test]
+fn points_that_may_be_out_of_order_are_reported() {
+    let gauge = |name: &str, key: &str, milliseconds: u64| {
+        let attribute = attribute(key, "1");
+        format!(
+            r#"{{"name": "{name}", "gauge": {{"dataPoints": [
+            {{"timeUnixNano": "{milliseconds}000000", "asInt": "1", "attributes": [{attribute}]}}]}}}}"#
+        )
+    };
+    let mut converter = Converter::new();
+    for (metrics, expected) in [
+        ([gauge("x", "a", 9), gauge("x", "a", 8)], true),
+        ([gauge("x", "a", 1), gauge("x", "a", 2)], false),
+        ([gauge("x", "a", 9), gauge("x", "b", 8)], false),
+        (
+            [
+                gauge("latency_seconds_bucket", "le", 9),
+                HISTOGRAM.to_owned(),
+            ],
+            true,
+        ),
+    ] {
+        let body = request(&shop(), &metrics.join(","));
+        converter.convert(&body, BARE, NOW, &mut ()).unwrap();
+        assert_eq!(converter.may_be_out_of_order(), expected, "{metrics:?}");
+    }
+}
+
 proptest! {
+    /// `resource_labels` bypasses the cache, and adds no labels for an empty resource.
+    #[test]
+    fn cached_label_orders_do_not_change_the_output(
+        points in prop::collection::vec(
+            prop::collection::vec(("|__name__|le|job|a[._]b|[A_z1é]", "[xé]?|x{126,129}"), 0..3),
+            1..24,
+        ),
+    ) {
+        let metrics: Vec<String> = points.iter().map(|pairs| {
+            let pairs: Vec<_> = pairs.iter().map(|(key, value)| attribute(key, value)).collect();
+            HISTOGRAM.replace(r#""count""#, &format!(r#""attributes": [{}], "count""#, pairs.join(",")))
+        }).collect();
+        let body = request("", &metrics.join(","));
+        let [cached, sorted] = [false, true].map(|resource_labels| {
+            let options = Options { resource_labels, ..Options::default() };
+            Converter::new().convert(&body, options, NOW, &mut ()).unwrap()
+        });
+        prop_assert_eq!(cached, sorted);
+    }
+
     /// The output is valid remote write, and every point is written or counted as dropped.
     #[test]
     fn output_is_always_valid(request in crate::arbitrary::metrics()) {

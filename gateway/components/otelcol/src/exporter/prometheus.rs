@@ -208,7 +208,6 @@ impl Component {
             StagedWrites::nothing()
         } else {
             memory.attach(&mut batch.context, body.len())?;
-            let body = time_order::sorted_by_time(body);
             batch.payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
             self.outputs.consume(batch).await?
         };
@@ -262,9 +261,15 @@ impl Component {
             converter.set_output_limit(limit);
             let now = clock::milliseconds();
             let converted = converter.convert(&bytes, self.options, now, &mut transaction);
+            let may_be_out_of_order = converter.may_be_out_of_order();
             lock(&self.converters).push(converter);
             match converted {
-                Ok(converted) => return Ok((converted, transaction)),
+                Ok(mut converted) => {
+                    if may_be_out_of_order {
+                        converted.body = time_order::sorted_by_time(converted.body);
+                    }
+                    return Ok((converted, transaction));
+                }
                 Err(_) if limit < limit_max => limit *= 2,
                 Err(too_large) => {
                     return Err(Refusal {

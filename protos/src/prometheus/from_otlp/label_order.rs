@@ -1,0 +1,153 @@
+//! Translates and sorts label names once per list of attribute keys, instead of once per data
+//! point. The points of a metric usually differ only in their attribute values.
+
+use super::name::label_name;
+use super::point_labels::{LabelPosition, PointLabels};
+use crate::attribute::write_value;
+use crate::field::{self, Fields, Value};
+use crate::prometheus::NAME;
+use crate::{AttributeValue, DataPoint};
+
+/// Limits on the cache, which outlives requests.
+const ORDERS_MAX: usize = 16;
+const KEYS_MAX: usize = 64;
+const KEY_BYTES_MAX: usize = 128;
+
+/// The key and the encoded `AnyValue` of an attribute.
+pub(super) type EncodedAttribute<'a> = (&'a [u8], &'a [u8]);
+
+/// The label orders of recent data points, most recently used first.
+#[derive(Debug, Default)]
+pub(super) struct LabelOrderCache {
+    orders: Vec<LabelOrder>,
+    text: String,
+}
+
+#[derive(Debug)]
+struct LabelOrder {
+    keys: Vec<Vec<u8>>,
+    shared_labels: usize,
+    bound_name: &'static str,
+    /// Sorted by name. `None` if names collide.
+    labels: Option<Vec<OrderedLabel>>,
+}
+
+#[derive(Debug)]
+struct OrderedLabel {
+    name: String,
+    position: LabelPosition,
+    /// The index of its value, counting first the shared labels and then the attributes.
+    source: usize,
+}
+
+impl LabelOrderCache {
+    /// Encodes the labels of a point. `shared` has those of its resource and scope, whose names may
+    /// depend only on their number. `attributes` is a buffer.
+    ///
+    /// Returns false if label names collide or the keys exceed the limits.
+    pub(super) fn encode<'a>(
+        &mut self,
+        point: DataPoint<'a>,
+        shared: &[(String, String)],
+        bound_name: &'static str,
+        attributes: &mut Vec<EncodedAttribute<'a>>,
+        out: &mut PointLabels,
+    ) -> bool {
+        attributes.clear();
+        for message in field::all(point.bytes(), point.kind().attributes()) {
+            let attribute = read_attribute(message);
+            if attributes.len() == KEYS_MAX || attribute.0.len() > KEY_BYTES_MAX {
+                return false;
+            }
+            attributes.push(attribute);
+        }
+        let found = self.orders.iter().position(|order| {
+            let mut keys = order.keys.iter().zip(attributes.iter());
+            (order.keys.len(), order.shared_labels) == (attributes.len(), shared.len())
+                && order.bound_name == bound_name
+                && keys.all(|(key, attribute)| key.as_slice() == attribute.0)
+        });
+        match found {
+            Some(0) => {}
+            Some(index) => self.orders[..=index].rotate_right(1),
+            None => {
+                self.orders.truncate(ORDERS_MAX - 1);
+                let order = LabelOrder::new(shared, attributes, bound_name);
+                self.orders.insert(0, order);
+            }
+        }
+        let Some(labels) = &self.orders[0].labels else {
+            return false;
+        };
+        out.clear(bound_name);
+        for label in labels {
+            let value = match shared.get(label.source) {
+                Some((_, value)) => value.as_bytes(),
+                None => value_text(attributes[label.source - shared.len()].1, &mut self.text),
+            };
+            out.push(&label.name, label.position, value);
+        }
+        true
+    }
+}
+
+impl LabelOrder {
+    fn new(
+        shared: &[(String, String)],
+        attributes: &[EncodedAttribute<'_>],
+        bound_name: &'static str,
+    ) -> Self {
+        let keys: Vec<_> = attributes.iter().map(|(key, _)| key.to_vec()).collect();
+        let own = keys
+            .iter()
+            .map(|key| label_name(field::utf8(key)).into_owned());
+        let names = shared.iter().map(|(name, _)| name.clone()).chain(own);
+        let mut labels: Vec<_> = names
+            .enumerate()
+            .filter(|(_, name)| !name.is_empty() && name != NAME)
+            .map(|(source, name)| OrderedLabel {
+                position: LabelPosition::of(&name, bound_name),
+                name,
+                source,
+            })
+            .collect();
+        labels.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        let is_unique = labels.is_sorted_by(|a, b| a.name < b.name);
+        Self {
+            keys,
+            shared_labels: shared.len(),
+            bound_name,
+            labels: is_unique.then_some(labels),
+        }
+    }
+}
+
+fn read_attribute(message: &[u8]) -> EncodedAttribute<'_> {
+    let mut attribute: EncodedAttribute<'_> = (&[], &[]);
+    for field in Fields::new(message) {
+        match (field.number, field.value) {
+            (1, Value::Bytes(key)) => attribute.0 = key,
+            (2, Value::Bytes(value)) => attribute.1 = value,
+            _ => {}
+        }
+    }
+    attribute
+}
+
+/// The label value for an encoded `AnyValue`.
+fn value_text<'a>(value: &'a [u8], buffer: &'a mut String) -> &'a [u8] {
+    if let [0x0a, length, text @ ..] = value
+        && usize::from(*length) == text.len()
+        && value.is_ascii()
+    {
+        return text;
+    }
+    match AttributeValue::new(value) {
+        AttributeValue::Text(text) => text.as_bytes(),
+        value => {
+            buffer.clear();
+            write_value(buffer, &value);
+            buffer.as_bytes()
+        }
+    }
+}
