@@ -42,7 +42,7 @@ use engine::{
 };
 use futures::future::try_join_all;
 use metrics::{EndpointMetrics, InputMetrics, raise};
-use outgoing::{EncodingOptions, PreparedRequests, SeriesEncoder};
+use outgoing::{EncodingOptions, PreparedRequests, SeriesEncoder, index_active};
 use protos::prometheus::Version;
 use tokio_util::sync::CancellationToken;
 
@@ -233,16 +233,22 @@ impl Component {
         &self,
         received: &PrometheusPayload,
     ) -> Result<(Option<i64>, Vec<PreparedRequests>), Refusal> {
-        let (input, received, bytes) =
-            (self.input.clone(), received.clone(), received.body().len());
+        let (active, received, bytes) =
+            (self.input.active(), received.clone(), received.body().len());
         let outgoing: Vec<_> = self
             .routes
             .iter()
             .map(|route| route.outgoing.clone())
             .collect();
         let work = move || {
-            let made = outgoing.iter().map(|outgoing| outgoing.make(&received));
-            (input.observe(received.body()), made.collect())
+            if outgoing.is_empty() {
+                return (index_active(&received, &active).latest, Vec::new());
+            }
+            let made = outgoing
+                .iter()
+                .map(|outgoing| outgoing.make(&received, &active));
+            let made: Vec<_> = made.collect();
+            (made[0].latest, made)
         };
         offload(bytes, work).await.map_err(not_ready)
     }

@@ -12,7 +12,7 @@ use common::blocks::{
     push_endpoint::{no_response, retry_attempt},
 };
 use engine::{
-    batch::{Codec, CodecError, OtlpFrame, Tenant, offload},
+    batch::{Codec, CodecError, OtlpFrame, SeriesIndex, Tenant, offload},
     boxed,
     delivery::{
         DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
@@ -214,6 +214,13 @@ impl RemoteWriteBackend {
     ) -> Result<EncodedRequest, String> {
         let (frame, rules) = (request.frame.clone(), self.rules.missing(&request.metadata));
         let since = self.age_max.map(earliest);
+        if version == Version::V1
+            && rules.is_none()
+            && let Some(index) = SeriesIndex::cached(&frame)
+            && let Some(made) = unchanged(&frame, &index, since)
+        {
+            return Ok(made);
+        }
         let bytes = usize::try_from(frame.plain_length).unwrap_or(usize::MAX);
         let made = offload(bytes, move || make(version, &frame, since, rules.as_ref())).await;
         let made = made.map_err(|error| error.to_string())?;
@@ -382,6 +389,21 @@ impl Destination for RemoteWriteBackend {
     }
 }
 
+/// Returns a queued body as a 1.0 request, if its index shows that nothing must be removed.
+fn unchanged(frame: &OtlpFrame, index: &SeriesIndex, since: Option<i64>) -> Option<EncodedRequest> {
+    let is_ready =
+        index.written.starts == 0 && !index.has_custom_buckets && index.earliest >= since;
+    is_ready.then(|| EncodedRequest {
+        version: Version::V1,
+        body: frame.bytes.clone(),
+        written: index.written,
+        latest: index.latest,
+        too_old: 0,
+        custom_buckets: 0,
+        relabelled: 0,
+    })
+}
+
 /// Encodes a queued body. It is reused unchanged if possible.
 fn make(
     version: Version,
@@ -489,6 +511,7 @@ mod tests {
             bytes: Codec::Snappy.compress(&plain),
             plain_length: plain.len() as u64,
         };
+        assert!(unchanged(&frame, &SeriesIndex::new(&plain), None).is_none());
         for (version, histograms, left_out) in [(Version::V1, 1, 1), (Version::V2, 2, 0)] {
             let made = make(version, &frame, None, None).unwrap();
             let found = (made.written.histograms, made.custom_buckets, made.too_old);

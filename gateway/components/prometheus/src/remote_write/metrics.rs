@@ -11,8 +11,7 @@ use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
 };
-use protos::prometheus::{Written, series};
-use xxhash_rust::xxh64::xxh64;
+use protos::prometheus::Written;
 
 use super::{active::ActiveSeries, outgoing::DroppedSamples};
 
@@ -283,7 +282,7 @@ const RETRIED: [&str; 4] = [
 ];
 
 /// The metrics of a component's input.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct InputMetrics {
     samples: Counter,
     histograms: Counter,
@@ -338,16 +337,9 @@ impl InputMetrics {
         }
     }
 
-    /// Marks the series of a request as active, and returns its newest timestamp in Unix
-    /// milliseconds.
-    pub(super) fn observe(&self, body: &[u8]) -> Option<i64> {
-        let mut latest = None;
-        for series in series(body) {
-            let (labels, time) = series.labels_and_latest();
-            self.active.record(xxh64(labels.encoded(), 0));
-            latest = latest.max(time);
-        }
-        latest
+    /// The series that had samples recently.
+    pub(super) fn active(&self) -> Arc<ActiveSeries> {
+        self.active.clone()
     }
 
     /// Updates the gauge of active series.

@@ -11,17 +11,20 @@ use std::{
 
 use common::{blocks::rule, clock};
 use engine::{
-    batch::{Codec, PrometheusPayload},
+    batch::{Codec, PrometheusPayload, SeriesIndex},
     graph::ComponentError,
     relabel::{RelabelRules, RelabelScratch},
 };
 use protos::prometheus::{
-    HistogramView, LabelSet, Labels, Metadata, Parts, SeriesView, SeriesWriter, Version,
-    families_of, metadata, series,
+    HistogramView, LabelSet, Labels, Metadata, Parts, SampleView, SeriesView, SeriesWriter,
+    Version, families_of, metadata, series,
 };
 use tokio::time::Instant;
 
-use super::arguments::{Arguments, EndpointBlock, MetadataConfig};
+use super::{
+    active::ActiveSeries,
+    arguments::{Arguments, EndpointBlock, MetadataConfig},
+};
 
 /// The most metric families whose last metadata time is tracked. Above it the times are cleared, to
 /// bound memory.
@@ -63,6 +66,8 @@ pub(super) struct PreparedRequests {
     /// The requests to send, in order.
     pub(super) pieces: Vec<PrometheusPayload>,
     pub(super) left_out: DroppedSamples,
+    /// The newest timestamp that was received, in Unix milliseconds.
+    pub(super) latest: Option<i64>,
 }
 
 /// The samples and histograms that are not sent, by reason.
@@ -74,6 +79,25 @@ pub(super) struct DroppedSamples {
     pub(super) too_old: u64,
     /// They are native histograms, and `send_native_histograms` is off.
     pub(super) histograms: u64,
+}
+
+impl DroppedSamples {
+    /// Counts the items of a series that are not among `parts`, and returns how many remain.
+    fn count(&mut self, series: SeriesView<'_>, parts: Parts) -> u64 {
+        let mut items = series.items();
+        if parts.earliest > i64::MIN {
+            let young = series.items_since(parts.earliest);
+            self.too_old += items - young;
+            items = young;
+        }
+        if !parts.histograms {
+            let times = series.histograms().map(HistogramView::timestamp);
+            let histograms = times.filter(|time| *time >= parts.earliest).count() as u64;
+            self.histograms += histograms;
+            items -= histograms;
+        }
+        items
+    }
 }
 
 impl EncodingOptions {
@@ -115,17 +139,22 @@ impl SeriesEncoder {
         self.options == *options
     }
 
-    /// Prepares a request.
-    pub(super) fn make(&self, received: &PrometheusPayload) -> PreparedRequests {
+    /// Prepares a request, and marks its series as active.
+    pub(super) fn make(
+        &self,
+        received: &PrometheusPayload,
+        active: &ActiveSeries,
+    ) -> PreparedRequests {
         let described = self.describe(received);
         if described.is_none() && self.passes(received) {
-            let pieces = vec![pack(received.clone())];
+            let index = index_active(received, active);
             return PreparedRequests {
-                pieces,
+                latest: index.latest,
+                pieces: vec![pack(received.clone(), index)],
                 ..PreparedRequests::default()
             };
         }
-        self.rewrite(received, described.unwrap_or_default())
+        self.rewrite(received, described.unwrap_or_default(), active)
     }
 
     /// Whether the series can be sent unchanged.
@@ -144,6 +173,7 @@ impl SeriesEncoder {
         &self,
         received: &PrometheusPayload,
         described: Vec<Metadata<'_>>,
+        active: &ActiveSeries,
     ) -> PreparedRequests {
         let options = &self.options;
         let parts = Parts {
@@ -160,30 +190,35 @@ impl SeriesEncoder {
         let capacity = self.request_capacity(received);
         let mut unread = received.body().len();
         for whole in series(received.body()) {
-            let series = whole.without_labels();
-            let labels = &whole.bytes()[..whole.bytes().len() - series.bytes().len()];
-            let Some(labels) = self.relabel(Labels::new(labels), &mut memory) else {
+            let (original, series) = whole.split_labels();
+            let (mut hash, sample) = (SeriesIndex::hash_of(original), series.only_sample());
+            active.record(hash);
+            let time = sample.map(|sample| sample.timestamp);
+            made.latest = made
+                .latest
+                .max(time.or_else(|| series.labels_and_latest().1));
+            let Some(labels) = self.relabel(original, &mut memory) else {
                 made.left_out.by_rules += series.items();
                 continue;
             };
-            let mut items = series.items();
-            if parts.earliest > i64::MIN {
-                let young = series.items_since(parts.earliest);
-                made.left_out.too_old += items - young;
-                items = young;
+            if !std::ptr::eq(labels, original.encoded()) {
+                hash = SeriesIndex::hash_of(Labels::new(labels));
             }
-            if !parts.histograms {
-                let times = series.histograms().map(HistogramView::timestamp);
-                let histograms = times.filter(|time| *time >= parts.earliest).count() as u64;
-                made.left_out.histograms += histograms;
-                items -= histograms;
-            }
+            let sample = sample.filter(|sample| sample.timestamp >= parts.earliest);
+            let items = match sample {
+                Some(_) => 1,
+                None => made.left_out.count(series, parts),
+            };
             pieces.make_room(items);
             if pieces.writer.is_empty() {
                 pieces.writer.reserve(capacity.min(unread));
             }
             unread -= whole.bytes().len();
-            pieces.add(labels, series, parts);
+            match sample {
+                Some(sample) => pieces.add_sample(labels, hash, sample, parts),
+                None => pieces.add_series(labels, hash, series, parts),
+            }
+            pieces.add_metadata(labels);
         }
         made.pieces = pieces.finish();
         made
@@ -270,6 +305,8 @@ impl SeriesEncoder {
 struct RequestSplitter<'w, 'a> {
     options: &'w EncodingOptions,
     writer: SeriesWriter,
+    /// The index of the current request.
+    index: SeriesIndex,
     done: Vec<PrometheusPayload>,
     /// The metadata by family, which remote write 2.0 sends with each series.
     families: HashMap<&'a str, Metadata<'a>>,
@@ -282,6 +319,7 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
         let mut pieces = Self {
             options,
             writer: SeriesWriter::new(),
+            index: SeriesIndex::default(),
             done: Vec::new(),
             families: HashMap::new(),
             said: HashSet::new(),
@@ -310,8 +348,24 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
         }
     }
 
-    fn add(&mut self, labels: &[u8], series: SeriesView<'_>, parts: Parts) {
-        self.writer.copy(labels, series, parts);
+    fn add_sample(&mut self, labels: &[u8], hash: u64, sample: SampleView, parts: Parts) {
+        let start = (parts.starts && sample.start != 0).then_some(sample.start);
+        self.writer
+            .sample(labels, sample.value, sample.timestamp, start);
+        self.index
+            .add_sample(hash, sample.timestamp, start.is_some());
+    }
+
+    fn add_series(&mut self, labels: &[u8], hash: u64, source: SeriesView<'_>, parts: Parts) {
+        let offset = self.writer.len();
+        self.writer.copy(labels, source, parts);
+        if let Some(copy) = series(&self.writer.bytes()[offset..]).next() {
+            self.index.add_series(hash, copy.without_labels());
+        }
+    }
+
+    /// Adds the metadata of a series, unless the current request has it.
+    fn add_metadata(&mut self, labels: &[u8]) {
         if self.families.is_empty() {
             return;
         }
@@ -327,9 +381,11 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
     fn close(&mut self) {
         self.said.clear();
         let (body, written) = self.writer.take();
+        let mut index = std::mem::take(&mut self.index);
+        index.written.metadata = written.metadata;
         if !body.is_empty() {
             self.done
-                .push(pack(PrometheusPayload::new(body.into(), written)));
+                .push(pack(PrometheusPayload::new(body.into(), written), index));
         }
     }
 
@@ -339,15 +395,24 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
     }
 }
 
-/// Adds the Snappy-compressed form to a request.
-fn pack(series: PrometheusPayload) -> PrometheusPayload {
-    match series.frame().codec {
-        Codec::Snappy => series,
-        _ => {
-            let packed = Codec::Snappy.compress(series.body());
-            series.packed(Codec::Snappy, packed)
-        }
+/// Indexes a request, and marks its series as active.
+pub(super) fn index_active(received: &PrometheusPayload, active: &ActiveSeries) -> SeriesIndex {
+    let index = SeriesIndex::new(received.body());
+    for hash in &index.hashes {
+        active.record(*hash);
     }
+    index
+}
+
+/// Adds the Snappy-compressed form to a request, and caches its index for delivery.
+fn pack(mut series: PrometheusPayload, index: SeriesIndex) -> PrometheusPayload {
+    debug_assert_eq!(index, SeriesIndex::new(series.body()));
+    if series.frame().codec != Codec::Snappy {
+        let packed = Codec::Snappy.compress(series.body());
+        series = series.packed(Codec::Snappy, packed);
+    }
+    index.cache_for(&series.frame());
+    series
 }
 
 /// The oldest timestamp within this age, in Unix milliseconds.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::order::OrderKeys;
 use crate::{
-    batch::{Codec, CodecError, MergeSettings, OtlpFrame, offload},
+    batch::{Codec, CodecError, MergeSettings, OtlpFrame, SeriesIndex, offload},
     delivery::{
         bisect::{
             error_parser::RejectionRules,
@@ -36,6 +36,9 @@ pub(crate) struct MergedRequest {
     bytes_max: u64,
     /// The newest timestamp of each series. It is filled only when records are merged.
     newest: HashMap<u64, i64>,
+    /// The newest timestamp of all records, while `newest` is empty because none of them overlap in
+    /// time.
+    latest: Option<i64>,
     /// Whether a record has a sample that is older than one of its series in an earlier record.
     has_late_samples: bool,
 }
@@ -58,6 +61,7 @@ impl MergedRequest {
             plain_bytes,
             bytes_max,
             newest: HashMap::new(),
+            latest: None,
             has_late_samples: false,
         })
     }
@@ -128,7 +132,7 @@ impl MergedRequest {
     /// Whether no sample of the next record is older than one of its series in the request.
     fn keeps_time_order(&mut self, next: &StoredRecord) -> bool {
         let format = self.payload_format;
-        if !format.has_series() {
+        if !format.has_series() || self.follows_all_samples(next) {
             return true;
         }
         let samples = |record: &StoredRecord| {
@@ -144,8 +148,10 @@ impl MergedRequest {
                 *newest = time.max(*newest);
             }
         };
-        if let [first] = self.records.as_slice() {
-            record(&mut self.newest, samples(first));
+        if self.newest.is_empty() {
+            for earlier in &self.records {
+                record(&mut self.newest, samples(earlier));
+            }
         }
         let samples = samples(next);
         let is_late = |sample: &Sample| {
@@ -158,6 +164,22 @@ impl MergedRequest {
         }
         record(&mut self.newest, samples);
         true
+    }
+
+    /// Whether the indexes show that no sample of the next record is older than any in the request.
+    fn follows_all_samples(&mut self, next: &StoredRecord) -> bool {
+        if self.payload_format != PayloadFormat::Prometheus || !self.newest.is_empty() {
+            return false;
+        }
+        if let [first] = self.records.as_slice() {
+            self.latest = SeriesIndex::of(&first.frame).and_then(|index| index.latest);
+        }
+        let Some(next) = SeriesIndex::of(&next.frame) else {
+            return false;
+        };
+        let follows = next.earliest.is_none() || next.earliest >= self.latest;
+        self.latest = self.latest.max(next.latest);
+        follows
     }
 
     /// Moves the samples that merging put out of order into a sub-request of their own. Prometheus
@@ -377,11 +399,18 @@ impl MergedRequest {
             return None;
         }
         let bytes = codec.join(self.records.iter().map(|record| &record.frame.bytes))?;
-        Some(OtlpFrame {
+        let frame = OtlpFrame {
             codec,
             bytes,
             plain_length: self.plain_bytes,
-        })
+        };
+        if self.payload_format == PayloadFormat::Prometheus
+            && let Some(index) =
+                SeriesIndex::joined(self.records.iter().map(|record| &record.frame))
+        {
+            index.cache_for(&frame);
+        }
+        Some(frame)
     }
 
     /// Where to split a range of items so that no part exceeds `bytes_max`, as far as possible.

@@ -9,7 +9,10 @@ use bytes::Bytes;
 use protos::Signal;
 
 use super::log_times::LogTimeRanges;
-use crate::{batch::OtlpFrame, delivery::payload_format::PayloadFormat};
+use crate::{
+    batch::{OtlpFrame, SeriesIndex},
+    delivery::payload_format::PayloadFormat,
+};
 
 /// The requests in flight, each with its first position and its keys.
 #[derive(Debug, Default)]
@@ -115,10 +118,15 @@ impl OrderKeys {
     /// The sorted keys.
     fn numbers(&self) -> &[u64] {
         self.0.numbers.get_or_init(|| {
-            let mut numbers: Vec<u64> = self
-                .bodies()
-                .flat_map(|body| self.0.payload_format.order(&body))
-                .collect();
+            let mut numbers = Vec::new();
+            match self.0.payload_format {
+                PayloadFormat::Prometheus => {
+                    for index in self.0.frames.iter().filter_map(SeriesIndex::of) {
+                        numbers.extend_from_slice(&index.hashes);
+                    }
+                }
+                format => numbers.extend(self.bodies().flat_map(|body| format.order(&body))),
+            }
             numbers.sort_unstable();
             numbers
         })
