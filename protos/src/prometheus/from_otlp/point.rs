@@ -214,23 +214,34 @@ impl Converter {
         self.number(request, &[name, "_count"].concat(), count, times, &[])?;
         let mut exemplars = self.exemplars(point, 8, times);
         exemplars.sort_by(|a, b| a.value.total_cmp(&b.value));
-        let mut exemplars = &exemplars[..];
+        let mut exemplars = &mut exemplars[..];
         let mut buckets: Vec<(f64, u64)> = fixed64s(bytes, 7)
             .map(f64::from_bits)
             .zip(fixed64s(bytes, 6))
             .filter(|(bound, _)| bound.is_finite())
             .collect();
         buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
+        // Equal bounds would give one series two values for the same timestamp.
+        buckets.dedup_by(|later, earlier| {
+            let is_equal = later.0 == earlier.0;
+            if is_equal {
+                earlier.1 = earlier.1.wrapping_add(later.1);
+            }
+            is_equal
+        });
         let name = [name, "_bucket"].concat();
         let mut below = 0u64;
         for (index, (bound, count)) in buckets.into_iter().enumerate() {
             below = below.wrapping_add(count);
             let split = exemplars.partition_point(|exemplar| exemplar.value <= bound);
-            let (inside, rest) = exemplars.split_at(split);
+            let (inside, rest) = exemplars.split_at_mut(split);
             exemplars = rest;
+            // Backends reject an exemplar that follows a newer one of its series.
+            inside.sort_by_key(|exemplar| exemplar.time);
             self.point_labels.set_bound(index, bound);
             self.number(request, &name, below as f64, times, inside)?;
         }
+        exemplars.sort_by_key(|exemplar| exemplar.time);
         self.point_labels.set_infinite_bound();
         self.number(request, &name, count, times, exemplars)
     }

@@ -251,6 +251,21 @@ fn histograms_become_classic_series() {
 }
 
 #[test]
+fn bucket_series_have_one_sample_and_exemplars_in_time_order() {
+    let metric = r#"{"name": "h", "histogram": {"aggregationTemporality": 2, "dataPoints": [
+        {"timeUnixNano": "5000000", "count": "6", "bucketCounts": ["1", "2", "3"], "explicitBounds": [5, 5],
+         "exemplars": [{"timeUnixNano": "1000000", "asInt": "2"}, {"timeUnixNano": "2000000", "asInt": "1"},
+                       {"timeUnixNano": "3000000", "asInt": "9"}, {"timeUnixNano": "4000000", "asInt": "8"}]}]}}"#;
+    golden(
+        metric,
+        BARE,
+        r#"{__name__="h_count", instance="1", job="eu/shop"} 6@5
+           {__name__="h_bucket", instance="1", job="eu/shop", le="5"} 3@5 #[] 2@1 #[] 1@2
+           {__name__="h_bucket", instance="1", job="eu/shop", le="+Inf"} 6@5 #[] 9@3 #[] 8@4"#,
+    );
+}
+
+#[test]
 fn histograms_become_custom_buckets() {
     let native = Options {
         custom_buckets: true,
