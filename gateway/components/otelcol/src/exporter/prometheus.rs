@@ -31,7 +31,7 @@ use common::{
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, PrometheusPayload, Refusal,
-        RefusalKind, Signal, StagedWrites, WorkingMemory,
+        RefusalKind, Signal, StagedWrites, Tenant, WorkingMemory,
     },
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
@@ -198,7 +198,7 @@ impl Component {
             return Ok(staged);
         }
         let mut memory = self.ctx.working_memory(&batch);
-        let (converted, transaction) = self.convert(batch.payload.otlp()?, &mut memory)?;
+        let (converted, transaction) = self.convert(batch.payload.otlp()?, &tenant, &mut memory)?;
         let Converted {
             body,
             written,
@@ -244,6 +244,7 @@ impl Component {
     fn convert(
         &self,
         otlp: &OtlpPayload,
+        tenant: &Tenant,
         memory: &mut WorkingMemory,
     ) -> Result<(Converted, CacheTransaction<'_>), Refusal> {
         let bytes = otlp
@@ -256,7 +257,7 @@ impl Component {
             limit = limit.clamp(1, limit_max.max(1));
             charge.cover(limit, memory);
             memory.check()?;
-            let mut transaction = self.cache.begin();
+            let mut transaction = self.cache.begin(tenant);
             let mut converter = lock(&self.converters).pop().unwrap_or_default();
             converter.set_output_limit(limit);
             let now = clock::milliseconds();

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use engine::batch::Tenant;
 use protos::prometheus::from_otlp::SeriesState;
 use tokio::time::Instant;
 use xxhash_rust::xxh64::xxh64;
@@ -22,7 +23,7 @@ const INFO_INTERVAL: Duration = Duration::from_secs(30);
 /// samples are sent with every request.
 const SERIES_MAX: usize = 2_000_000;
 
-/// Series state by label hash.
+/// Series state by a hash of the tenant and the labels.
 #[derive(Debug)]
 pub(super) struct SeriesCache {
     /// The start time and last-seen time of each cumulative series. `None` if zero samples are
@@ -40,7 +41,9 @@ pub(super) struct SeriesCache {
 pub(super) struct CacheTransaction<'c> {
     cache: &'c SeriesCache,
     now: Instant,
-    begun: Vec<(u64, i64)>,
+    /// The hash of the tenant. Tenants do not share series, even with equal labels.
+    seed: u64,
+    begun: HashMap<u64, i64>,
     described: Vec<u64>,
 }
 
@@ -54,11 +57,12 @@ impl SeriesCache {
     }
 
     /// Starts a transaction.
-    pub(super) fn begin(&self) -> CacheTransaction<'_> {
+    pub(super) fn begin(&self, tenant: &Tenant) -> CacheTransaction<'_> {
         CacheTransaction {
             cache: self,
             now: Instant::now(),
-            begun: Vec::new(),
+            seed: xxh64(tenant.as_str().as_bytes(), 0),
+            begun: HashMap::new(),
             described: Vec::new(),
         }
     }
@@ -78,14 +82,14 @@ impl SeriesState for CacheTransaction<'_> {
         let Some(starts) = &self.cache.starts else {
             return false;
         };
-        let hash = xxh64(labels, 0);
-        self.begun.push((hash, start));
-        let known = lock(starts).get(&hash).copied();
-        known.map_or(start >= self.cache.began, |(before, _)| start > before)
+        let hash = xxh64(labels, self.seed);
+        let known = self.begun.insert(hash, start);
+        let known = known.or_else(|| lock(starts).get(&hash).map(|(before, _)| *before));
+        known.map_or(start >= self.cache.began, |before| start > before)
     }
 
     fn is_due(&mut self, labels: &[u8]) -> bool {
-        let hash = xxh64(labels, 0);
+        let hash = xxh64(labels, self.seed);
         let mut described = lock(&self.cache.described);
         match described.get(&hash) {
             Some(last) if self.now.saturating_duration_since(*last) < INFO_INTERVAL => false,
@@ -107,7 +111,7 @@ impl CacheTransaction<'_> {
             return;
         };
         let mut known = lock(starts);
-        for (hash, start) in self.begun.drain(..) {
+        for (hash, start) in self.begun.drain() {
             if known.len() < SERIES_MAX || known.contains_key(&hash) {
                 known.insert(hash, (start, self.now));
             }
@@ -142,7 +146,7 @@ mod tests {
     async fn expires_inactive_series() {
         let cache = SeriesCache::new(true, 10);
         let begins = |series: &[u8], start| {
-            let mut transaction = cache.begin();
+            let mut transaction = cache.begin(&Tenant::default());
             let begins = transaction.begins(series, start);
             transaction.commit();
             begins
@@ -156,24 +160,44 @@ mod tests {
         cache.forget();
         let starts = cache.starts.as_ref().unwrap();
         assert_eq!(lock(starts).len(), 1);
-        assert!(!SeriesCache::new(false, 0).begin().begins(b"a", 1));
+        assert!(
+            !SeriesCache::new(false, 0)
+                .begin(&Tenant::default())
+                .begins(b"a", 1)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn info_series_are_rate_limited() {
         let cache = SeriesCache::new(false, 0);
-        let (mut first, mut second) = (cache.begin(), cache.begin());
+        let (mut first, mut second) = (
+            cache.begin(&Tenant::default()),
+            cache.begin(&Tenant::default()),
+        );
         assert!(first.is_due(b"a") && second.is_due(b"b"));
         assert!(!second.is_due(b"a"));
         // The request was rejected, so the next one writes the info series.
         drop(first);
         second.commit();
-        let mut third = cache.begin();
+        let mut third = cache.begin(&Tenant::default());
         assert!(third.is_due(b"a") && !third.is_due(b"b"));
         third.commit();
         tokio::time::advance(INFO_INTERVAL).await;
-        assert!(cache.begin().is_due(b"a"));
+        assert!(cache.begin(&Tenant::default()).is_due(b"a"));
         cache.forget();
         assert!(lock(&cache.described).is_empty());
+    }
+
+    #[test]
+    fn each_tenant_gets_one_info_sample_and_one_zero() {
+        let cache = SeriesCache::new(true, 0);
+        for tenant in ["a", "b"] {
+            let mut transaction = cache.begin(&Tenant::new(tenant).unwrap());
+            for is_first in [true, false] {
+                assert_eq!(transaction.is_due(b"info"), is_first);
+                assert_eq!(transaction.begins(b"counter", 1), is_first);
+            }
+            transaction.commit();
+        }
     }
 }
