@@ -1,6 +1,6 @@
 //! Backend discovery.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, net::Ipv6Addr, time::Duration};
 
 use common::{ArgumentError, kubernetes::ClusterService};
 use engine::{discovery::join_host_port, graph::ComponentError};
@@ -227,9 +227,28 @@ impl AwsCloudMap {
 
 /// Returns a backend's `host:port`, adding the default port.
 pub(super) fn endpoint(backend: &str) -> String {
-    if backend.contains(':') {
+    let host = backend.trim_matches(['[', ']']);
+    if host.contains(':') && host.parse::<Ipv6Addr>().is_err() {
         backend.to_owned()
     } else {
-        join_host_port(backend, PORT)
+        join_host_port(host, PORT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backends_without_a_port_get_the_default() {
+        for (backend, expected) in [
+            ("a", "a:4317"),
+            ("a:1", "a:1"),
+            ("::1", "[::1]:4317"),
+            ("[::1]", "[::1]:4317"),
+            ("[::1]:1", "[::1]:1"),
+        ] {
+            assert_eq!(endpoint(backend), expected);
+        }
     }
 }

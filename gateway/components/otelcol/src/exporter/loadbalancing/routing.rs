@@ -66,10 +66,11 @@ impl RoutingKey {
                     Signal::Logs => LogRecord::new(entry).trace_id(),
                     _ => Span::new(entry).trace_id(),
                 };
-                match trace {
-                    // Spread records that have no trace ID.
-                    [] => hashed(xxh3_64(entry)),
-                    trace => owner(trace),
+                // Spread records that have no trace ID, which some SDKs send as zeros.
+                if trace.iter().all(|byte| *byte == 0) {
+                    hashed(xxh3_64(entry))
+                } else {
+                    owner(trace)
                 }
             }),
             Self::Metric => protos::split(signal, body, SplitGranularity::Entry, |metric| {
@@ -213,5 +214,23 @@ mod tests {
             assert!(parts.len() <= most, "{key:?}");
             assert_eq!(parts.iter().map(|part| part.items).sum::<u64>(), 40);
         }
+    }
+
+    #[test]
+    fn logs_with_a_zero_trace_id_are_spread() {
+        let zero = "0".repeat(32);
+        let record = |time| format!(r#"{{"timeUnixNano": "{time}", "traceId": "{zero}"}}"#);
+        let records = (1..50).map(record).collect::<Vec<_>>().join(",");
+        let json =
+            format!(r#"{{"resourceLogs": [{{"scopeLogs": [{{"logRecords": [{records}]}}]}}]}}"#);
+        let budget = protos::Budget::default();
+        let body = protos::json::to_protobuf(Signal::Logs, json.as_bytes(), &budget).unwrap();
+        let ring = BackendRing::new(["a", "b"]);
+        assert_eq!(
+            RoutingKey::TraceId
+                .split(Signal::Logs, &body.into(), &ring)
+                .len(),
+            2
+        );
     }
 }
