@@ -1,5 +1,11 @@
 //! Fetches Microsoft Entra ID access tokens for Azure services.
 
+mod access_tokens;
+mod resource_manager;
+
+pub use access_tokens::AccessTokens;
+pub use resource_manager::{AzureEnvironment, ResourceId, ResourceManager, UnknownCloudError};
+
 use std::{
     io,
     time::{Duration, SystemTime},
@@ -52,7 +58,8 @@ pub enum AzureIdentity {
         client: String,
         secret: Secret,
     },
-    /// A workload identity, with the token file that Kubernetes projects into the pod.
+    /// A workload identity, with the token file that Kubernetes projects into the pod. An empty
+    /// tenant or client is read from the environment.
     Pod {
         tenant: String,
         client: String,
@@ -103,6 +110,12 @@ pub enum AzureError {
     /// The environment variable contains characters that a header cannot carry.
     #[error("IDENTITY_HEADER is not a valid HTTP header value")]
     IdentityHeader,
+    /// The token contains characters that a header cannot carry.
+    #[error("the token from Azure is not a valid HTTP header value")]
+    InvalidToken,
+    /// The workload identity webhook did not set a variable.
+    #[error("workload identity requires the environment variable {0}")]
+    MissingVariable(&'static str),
     /// The token endpoint is unreachable, or the connection failed.
     #[error(transparent)]
     NoResponse(#[from] NoResponseError),
@@ -175,7 +188,13 @@ impl AzureTokenSource {
                 let usual = || (self.variable)("AZURE_FEDERATED_TOKEN_FILE");
                 let given = Some(file.clone()).filter(|file| !file.is_empty());
                 let file = given.or_else(usual).unwrap_or_else(|| POD_TOKEN.to_owned());
-                Ok(self.of_client(tenant, client, &of_file(&file)?))
+                let or_variable = |value: &str, name: &'static str| match value {
+                    "" => (self.variable)(name).ok_or(AzureError::MissingVariable(name)),
+                    value => Ok(value.to_owned()),
+                };
+                let tenant = or_variable(tenant, "AZURE_TENANT_ID")?;
+                let client = or_variable(client, "AZURE_CLIENT_ID")?;
+                Ok(self.of_client(&tenant, &client, &of_file(&file)?))
             }
         }
     }

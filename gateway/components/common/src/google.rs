@@ -1,6 +1,7 @@
 //! Finds Google Application Default Credentials and exchanges them for tokens.
 
 mod error;
+pub mod pubsub;
 
 pub use error::GoogleError;
 

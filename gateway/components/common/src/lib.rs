@@ -6,6 +6,7 @@ pub mod blocks;
 pub mod bucket;
 pub mod charset;
 pub mod clock;
+pub mod cloud_api;
 pub mod component_metrics;
 pub mod docker;
 pub mod duration;
