@@ -21,53 +21,36 @@
 //! and keeps reconnecting. A new group starts at the oldest records. Kafka 2.1 and later,
 //! Redpanda and Azure Event Hubs are supported.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+pub(super) mod records;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
     ArgumentError, ArgumentWarning,
     blocks::http_client::TlsConfig,
     component_metrics::counter,
     kafka::{
-        azure_tokens, check_brokers, keep_reading, record_tenant, strategy_warning, tls_provider,
-        tls_warnings, wanted, with_password,
+        azure_tokens, check_brokers, keep_reading, strategy_warning, tls_provider, tls_warnings,
+        wanted, with_password,
     },
 };
 use engine::{
-    batch::{Labels, LokiEntry, LokiPayload, Tenant},
-    graph::{self, ComponentContext, ComponentError, Health, TenantRole},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     relabel::RelabelRules,
 };
-use futures::future::join_all;
 use kafka::{
-    ClusterSettings, KafkaError, PartitionEnd, PartitionId,
-    consumer::{
-        self, AssignmentStrategy, ConsumedRecord, ConsumerOptions, FetchLimits, FetchedRecords,
-        RecordHandler,
-    },
+    ClusterSettings, PartitionEnd,
+    consumer::{self, AssignmentStrategy, ConsumerOptions, FetchLimits},
     sasl::SaslMechanism,
 };
-use prometheus_client::metrics::counter::Counter;
+use records::{ConverterSettings, RecordConverter, RecordLine};
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::{
-    super::LogsReceiver,
-    UniqueTimestamps,
-    labeler::EntryLabeler,
-    positions::{PositionStore, TargetPosition},
-    source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
-};
+use super::{super::LogsReceiver, labeler::EntryLabeler, source_output::SourceOutput};
 
 /// Maximum fetch size.
 const FETCH_BYTES: i32 = 4 << 20;
-
-/// Stored in a position if the group has no committed offset.
-const NONE: u64 = u64::MAX;
 
 /// Arguments of `loki.source.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -225,55 +208,21 @@ impl Arguments {
             return Err(ArgumentError::new("topics", "must not be empty"));
         }
         wanted(&self.topics).map_err(|why| ArgumentError::new("topics", why))?;
-        self.strategy()
-            .map(drop)
-            .map_err(|why| ArgumentError::new("assignor", why))
+        strategy(&self.assignor).map(drop)
     }
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut warnings = self.authentication.tls().map_or_else(Vec::new, |tls| {
             tls_warnings("authentication", &tls.server_name, &tls.min_version, "")
         });
-        if let Ok(strategy) = self.strategy() {
+        if let Ok(strategy) = strategy(&self.assignor) {
             warnings.extend(strategy_warning("assignor", &[strategy]));
         }
         warnings
     }
 
-    fn strategy(&self) -> Result<AssignmentStrategy, String> {
-        let strategy = match self.assignor.as_str() {
-            "" => Some(AssignmentStrategy::Range),
-            name => AssignmentStrategy::named(name),
-        };
-        strategy.ok_or_else(|| {
-            let name = &self.assignor;
-            format!("is {name:?}, expected \"range\", \"roundrobin\" or \"cooperative-sticky\"")
-        })
-    }
-
     fn options(&self) -> Result<ConsumerOptions, ComponentError> {
-        let group = match self.group_id.as_str() {
-            "" => "promtail",
-            group => group,
-        };
-        Ok(ConsumerOptions {
-            group: group.to_owned(),
-            instance: None,
-            wanted: wanted(&self.topics)?,
-            strategies: vec![self.strategy()?],
-            session_timeout: Duration::from_secs(10),
-            heartbeat_interval: Duration::from_secs(3),
-            rebalance_timeout: Duration::from_secs(60),
-            commit_interval: Duration::from_secs(1),
-            initial: PartitionEnd::Earliest,
-            fetch: FetchLimits {
-                bytes_min: 1,
-                wait_max: Duration::from_millis(500),
-                bytes_max: FETCH_BYTES,
-                partition_bytes_max: 1 << 20,
-                rack: String::new(),
-            },
-        })
+        consumer_options(&self.group_id, &self.topics, &self.assignor)
     }
 
     fn access(&self) -> Result<ClusterSettings, ComponentError> {
@@ -292,6 +241,50 @@ impl Arguments {
             ..ClusterSettings::new(&self.brokers, "corten")
         })
     }
+}
+
+/// Parses the `assignor` argument.
+pub(super) fn strategy(assignor: &str) -> Result<AssignmentStrategy, ArgumentError> {
+    let strategy = match assignor {
+        "" => Some(AssignmentStrategy::Range),
+        name => AssignmentStrategy::named(name),
+    };
+    strategy.ok_or_else(|| {
+        let why = format!(
+            "is {assignor:?}, expected \"range\", \"roundrobin\" or \"cooperative-sticky\""
+        );
+        ArgumentError::new("assignor", why)
+    })
+}
+
+/// Returns the options of a group member that starts at the oldest records.
+pub(super) fn consumer_options(
+    group_id: &str,
+    topics: &[String],
+    assignor: &str,
+) -> Result<ConsumerOptions, ComponentError> {
+    let group = match group_id {
+        "" => "promtail",
+        group => group,
+    };
+    Ok(ConsumerOptions {
+        group: group.to_owned(),
+        instance: None,
+        wanted: wanted(topics)?,
+        strategies: vec![strategy(assignor)?],
+        session_timeout: Duration::from_secs(10),
+        heartbeat_interval: Duration::from_secs(3),
+        rebalance_timeout: Duration::from_secs(60),
+        commit_interval: Duration::from_secs(1),
+        initial: PartitionEnd::Earliest,
+        fetch: FetchLimits {
+            bytes_min: 1,
+            wait_max: Duration::from_millis(500),
+            bytes_max: FETCH_BYTES,
+            partition_bytes_max: 1 << 20,
+            rack: String::new(),
+        },
+    })
 }
 
 /// This component has no exports.
@@ -338,245 +331,26 @@ impl Component {
     async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let cluster = self.arguments.access()?;
         let options = self.arguments.options()?;
-        let lines = RecordConverter::new(self, &options.group).await?;
-        let ended = consumer::run(&cluster, &options, &lines, stop).await;
-        Ok(ended.map_err(|error| error.to_string())?)
-    }
-}
-
-/// Converts records to entries.
-struct RecordConverter {
-    ctx: ComponentContext,
-    group: String,
-    outlet: SourceOutput,
-    keeps_time: bool,
-    tenant_header: Option<String>,
-    positions: PositionStore<2>,
-    state: Mutex<ConverterState>,
-    entries: Counter,
-}
-
-struct ConverterState {
-    labeler: EntryLabeler,
-    times: UniqueTimestamps,
-    /// This consumer's member ID.
-    member: String,
-    positions: BTreeMap<PartitionId, TargetPosition<2>>,
-}
-
-impl RecordConverter {
-    async fn new(component: &Component, group: &str) -> Result<Self, ComponentError> {
-        let Component { arguments, ctx } = component;
-        let (labels, rules) = (&arguments.labels, arguments.relabel_rules.clone());
-        let names = ["committed", "taken"];
-        let positions = PositionStore::open(ctx.services().wal(), ctx.id(), names).await?;
-        Ok(Self {
-            ctx: ctx.clone(),
-            group: group.to_owned(),
+        let Self { arguments, ctx } = self;
+        let rules = arguments.relabel_rules.clone();
+        let settings = ConverterSettings {
             outlet: SourceOutput::new(ctx, &arguments.forward_to),
+            labeler: EntryLabeler::with_job(ctx, &arguments.labels, rules),
             keeps_time: arguments.use_incoming_timestamp,
             tenant_header: arguments.tenant_header.clone(),
-            positions,
-            state: Mutex::new(ConverterState {
-                labeler: EntryLabeler::with_job(ctx, labels, rules),
-                times: UniqueTimestamps::default(),
-                member: String::new(),
-                positions: BTreeMap::new(),
+            split: Box::new(|value, lines| {
+                lines.push(RecordLine::plain(value));
+                0
             }),
             entries: counter(
                 ctx,
                 "loki_source_kafka_entries",
                 "Kafka records ingested as log entries",
             ),
-        })
-    }
-
-    fn state(&self) -> std::sync::MutexGuard<'_, ConverterState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the WAL metadata updates that move a partition's position to `next`.
-    fn notes(&self, partition: &PartitionId, next: i64) -> Vec<(wal::PersistentCounter, u64)> {
-        let state = self.state();
-        let Some(position) = state.positions.get(partition) else {
-            return Vec::new();
         };
-        let committed = position.get().map_or(NONE, |[committed, _]| committed);
-        position.to([committed, next.cast_unsigned()])
-    }
-
-    async fn forward(&self, tenant: Tenant, loki: LokiPayload, attached: AttachedState) {
-        let (output, lines) = (self.outlet.for_tenant(tenant), loki.entries());
-        let forwarded = output.forward(loki, attached).await;
-        forwarded.unwrap_or_else(PipelineRefused::skip);
-        self.entries.inc_by(lines);
-    }
-
-    fn gather(
-        &self,
-        read: Vec<(PartitionId, FetchedRecords)>,
-    ) -> (Vec<(Tenant, LokiPayload)>, Drops) {
-        let header = self.tenant_header();
-        let mut state = self.state();
-        let state = &mut *state;
-        state.times.catch_up();
-        let (mut lines, mut drops) = (BTreeMap::<Tenant, Vec<_>>::new(), Drops::new());
-        for (partition, read) in read {
-            for record in read.records {
-                let Some(labels) = labels(state, &self.group, &partition, &record) else {
-                    *drops.entry("relabel").or_default() += 1;
-                    continue;
-                };
-                if labels.is_empty() {
-                    *drops.entry("empty_labels").or_default() += 1;
-                    continue;
-                }
-                let tenant = record_tenant(&record, header);
-                let entry = LokiEntry {
-                    timestamp_nanoseconds: if self.keeps_time {
-                        record.timestamp.saturating_mul(1_000_000)
-                    } else {
-                        state.times.next()
-                    },
-                    line: String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),
-                    metadata: Vec::new(),
-                };
-                lines.entry(tenant).or_default().push((labels, entry));
-            }
-        }
-        let payloads = lines
-            .into_iter()
-            .map(|(tenant, lines)| (tenant, LokiPayload::gather(lines)));
-        (payloads.collect(), drops)
-    }
-}
-
-/// Returns an entry's labels, or `None` if relabeling drops it.
-fn labels(
-    state: &mut ConverterState,
-    group: &str,
-    partition: &PartitionId,
-    record: &ConsumedRecord,
-) -> Option<Arc<Labels>> {
-    let has_rules = state.labeler.has_rules();
-    let set = state.labeler.begin();
-    if has_rules {
-        let key = record.key.as_deref().unwrap_or_default();
-        let key = match String::from_utf8_lossy(key) {
-            key if key.is_empty() => "none".into(),
-            key => key,
-        };
-        set.push("__meta_kafka_topic", &partition.topic);
-        set.push("__meta_kafka_partition", &partition.number.to_string());
-        set.push("__meta_kafka_member_id", &state.member);
-        set.push("__meta_kafka_group_id", group);
-        set.push("__meta_kafka_message_key", &key);
-        set.push("__meta_kafka_message_offset", &record.offset.to_string());
-    }
-    state.labeler.finish()
-}
-
-impl RecordHandler for RecordConverter {
-    fn assigned(&self, member: &str, partitions: &[PartitionId]) {
-        self.state().member = member.to_owned();
-        let partitions = partitions.len();
-        tracing::info!(partitions, member, "joined the consumer group");
-        self.ctx.report(Health::healthy(format!(
-            "consuming {partitions} partitions as {member}"
-        )));
-    }
-
-    fn start(&self, partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
-        let PartitionId { topic, number } = partition;
-        let key = xxh3_64(format!("{}\0{topic}\0{number}", self.group).as_bytes());
-        match self.positions.of(key.max(1)) {
-            Ok(position) => {
-                let start = resume(committed, position.get());
-                self.state().positions.insert(partition.clone(), position);
-                start
-            }
-            // Without a local position, a crash can cause duplicates.
-            Err(error) => {
-                tracing::warn!(
-                    "failed to load the local position; relying on Kafka's committed offsets: \
-                     {error}"
-                );
-                committed
-            }
-        }
-    }
-
-    fn failed(&self, error: &KafkaError) {
-        self.ctx.report(Health::unhealthy(error.to_string()));
-    }
-
-    fn tenant_header(&self) -> &str {
-        match &self.tenant_header {
-            Some(name) => name,
-            None if self
-                .ctx
-                .services()
-                .tenants()
-                .policy(self.ctx.id())
-                .is_some() =>
-            {
-                "X-Scope-OrgID"
-            }
-            None => "",
-        }
-    }
-
-    async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
-        let notes = read.iter();
-        let notes = notes.flat_map(|(partition, read)| self.notes(partition, read.next));
-        let notes: Vec<(wal::PersistentCounter, u64)> = notes.collect();
-        let (mut payloads, drops) = self.gather(read);
-        let Some((tenant, loki)) = payloads.pop() else {
-            self.outlet.dropped(drops);
-            for (tally, change) in notes {
-                tally.add(change);
-            }
-            return;
-        };
-        // The position moves with the last tenant, once the lines of all others are durable.
-        let mut others = Vec::new();
-        for (tenant, loki) in payloads {
-            others.push(self.forward(tenant, loki, AttachedState::default()));
-        }
-        join_all(others).await;
-        let attached = AttachedState {
-            notes,
-            drops,
-            ..AttachedState::default()
-        };
-        self.forward(tenant, loki, attached).await;
-    }
-
-    fn committed(&self, partition: &PartitionId, next: i64) {
-        let state = self.state();
-        if let Some(position) = state.positions.get(partition)
-            && let Some([_, taken]) = position.get()
-        {
-            position.set([next.cast_unsigned(), taken]);
-        }
-    }
-}
-
-/// Chooses the offset to resume at. After a crash, the WAL may be ahead of the group's committed
-/// offset. If that offset is not one that this node committed, another member has advanced it or an
-/// operator has reset it, and it takes precedence.
-fn resume(committed: Option<i64>, position: Option<[u64; 2]>) -> Option<i64> {
-    let Some([noted, taken]) = position else {
-        return committed;
-    };
-    let is_ours = match committed.map(i64::cast_unsigned) {
-        None => noted == NONE,
-        Some(committed) => (noted == NONE || noted <= committed) && committed <= taken,
-    };
-    if is_ours {
-        Some(taken.cast_signed())
-    } else {
-        committed
+        let lines = RecordConverter::new(ctx, &options.group, settings).await?;
+        let ended = consumer::run(&cluster, &options, &lines, stop).await;
+        Ok(ended.map_err(|error| error.to_string())?)
     }
 }
 
@@ -627,30 +401,6 @@ mod tests {
         }
         let error = decode::<Arguments>("brokers = [\"a\"]\nforward_to = []\ntopics = [\"a\"]");
         assert!(error.unwrap_err().contains("host:port"));
-    }
-
-    #[test]
-    fn resumes_after_last_ingested_offset() {
-        for (committed, position, expected) in [
-            // First start.
-            (None, None, None),
-            (Some(5), None, Some(5)),
-            // Killed before the first or the latest commit to the group.
-            (None, Some([NONE, 7]), Some(7)),
-            (Some(5), Some([5, 7]), Some(7)),
-            (Some(6), Some([5, 7]), Some(7)),
-            // Another member advanced the offset, or an operator reset it.
-            (Some(9), Some([5, 7]), Some(9)),
-            (Some(2), Some([7, 7]), Some(2)),
-            // The group was removed.
-            (None, Some([7, 7]), None),
-        ] {
-            assert_eq!(
-                resume(committed, position),
-                expected,
-                "{committed:?} {position:?}"
-            );
-        }
     }
 
     #[test]
