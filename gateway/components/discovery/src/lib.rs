@@ -1,6 +1,7 @@
 //! The `discovery.*` and `local.*` components.
 
 pub mod aws;
+pub mod azure;
 pub mod consul;
 pub mod dns;
 pub mod docker;
@@ -9,6 +10,7 @@ pub mod ec2;
 pub mod eureka;
 pub mod file;
 mod finder;
+pub mod gce;
 pub mod http;
 mod json;
 pub mod kubelet;

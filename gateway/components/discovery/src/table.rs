@@ -3,12 +3,13 @@
 use engine::graph::{Definition, component};
 
 use crate::{
-    consul, dns, docker, dockerswarm, ec2, eureka, file, http, kubelet, kubernetes, lightsail,
-    local, marathon, nomad, process, puppetdb, relabel,
+    azure, consul, dns, docker, dockerswarm, ec2, eureka, file, gce, http, kubelet, kubernetes,
+    lightsail, local, marathon, nomad, process, puppetdb, relabel,
 };
 
 /// One definition per component.
 pub static TABLE: &[Definition] = &[
+    component::<azure::Component>("discovery.azure"),
     component::<consul::Component>("discovery.consul"),
     component::<dns::Component>("discovery.dns"),
     component::<docker::Component>("discovery.docker"),
@@ -16,6 +17,7 @@ pub static TABLE: &[Definition] = &[
     component::<ec2::Component>("discovery.ec2"),
     component::<eureka::Component>("discovery.eureka"),
     component::<file::Component>("discovery.file"),
+    component::<gce::Component>("discovery.gce"),
     component::<http::Component>("discovery.http"),
     component::<kubelet::Component>("discovery.kubelet"),
     component::<kubernetes::Component>("discovery.kubernetes"),
