@@ -16,6 +16,8 @@ pub static TABLE: &[Definition] = &[
         .runs_in_tests(),
     component::<source::api::Component>("loki.source.api"),
     component::<source::awsfirehose::Component>("loki.source.awsfirehose"),
+    #[cfg(feature = "kafka")]
+    component::<source::azure_event_hubs::Component>("loki.source.azure_event_hubs"),
     component::<source::cloudflare::Component>("loki.source.cloudflare"),
     component::<source::docker::Component>("loki.source.docker"),
     component::<source::file::Component>("loki.source.file"),

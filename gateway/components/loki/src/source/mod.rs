@@ -2,6 +2,8 @@
 
 pub mod api;
 pub mod awsfirehose;
+#[cfg(feature = "kafka")]
+pub mod azure_event_hubs;
 pub mod cloudflare;
 pub mod docker;
 pub mod file;
