@@ -5,6 +5,7 @@ pub mod beats;
 pub mod datadog;
 pub mod filelog;
 pub mod fluentforward;
+pub mod googlecloudpubsub;
 mod grpc;
 mod http;
 mod http_component;
