@@ -28,9 +28,15 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "`query_fingerprint` values differ from Alloy's",
     ),
     (
+        "discovery.azure",
+        "`sdk_auth` supports no certificates or Azure CLI login, and a machine without a \
+         private address is skipped instead of failing the refresh",
+    ),
+    (
         "discovery.consul",
         "Consul is polled instead of watched, and `server` cannot be a Unix socket",
     ),
+    ("discovery.gce", GOOGLE_SOURCES),
     (
         "discovery.kubernetes",
         "lists without a label, node or name selector are paginated, and bypass the watch cache",
@@ -42,6 +48,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "loki.process",
         "`stage.limit` delays whole batches, and `stage.truncate` never splits a character",
+    ),
+    (
+        "loki.source.azure_event_hubs",
+        "relabeling rules see all labels together and can drop an entry by its category, and \
+         `disallow_custom_messages` keeps the valid records of a message",
     ),
     (
         "loki.source.file",
@@ -137,6 +148,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
          that it cannot parse; see docs/collect/logs.md",
     ),
     ("otelcol.receiver.fluentforward", INVALID_ITEMS),
+    (
+        "otelcol.receiver.googlecloudpubsub",
+        "messages are pulled through the REST API, one request at a time, instead of a gRPC stream",
+    ),
     ("otelcol.receiver.influxdb", INVALID_ITEMS),
     (
         "otelcol.receiver.kafka",
@@ -157,6 +172,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "prometheus.exporter.apache",
         "`apache_up` is also 0 if the status page returns an error",
+    ),
+    (
+        "prometheus.exporter.azure",
+        "`instance` is the component ID, and private clouds, certificates and the Azure CLI \
+         login are not supported",
     ),
     (
         "prometheus.exporter.blackbox",
@@ -182,6 +202,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "prometheus.exporter.elasticsearch",
         "all node roles are exported, and data tier roles set `es_data_node`",
+    ),
+    (
+        "prometheus.exporter.gcp",
+        "`instance` is the component ID, and counters include all delta points between scrapes \
+         instead of only the latest",
     ),
     (
         "prometheus.exporter.github",

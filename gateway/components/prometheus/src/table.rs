@@ -14,12 +14,14 @@ pub static TABLE: &[Definition] = &[
     Definition::component::<enrich::Component>("prometheus.enrich", Stability::PublicPreview)
         .runs_in_tests(),
     exporter::<exporter::apache::ApacheSource>("prometheus.exporter.apache"),
+    exporter::<exporter::azure::AzureSource>("prometheus.exporter.azure"),
     exporter::<exporter::blackbox::BlackboxSource>("prometheus.exporter.blackbox"),
     exporter::<exporter::cadvisor::CadvisorSource>("prometheus.exporter.cadvisor"),
     exporter::<exporter::cloudwatch::CloudWatchSource>("prometheus.exporter.cloudwatch"),
     exporter::<exporter::consul::ConsulSource>("prometheus.exporter.consul"),
     exporter::<exporter::dnsmasq::DnsmasqSource>("prometheus.exporter.dnsmasq"),
     exporter::<exporter::elasticsearch::ElasticsearchSource>("prometheus.exporter.elasticsearch"),
+    exporter::<exporter::gcp::GcpSource>("prometheus.exporter.gcp"),
     exporter::<exporter::github::GitHubSource>("prometheus.exporter.github"),
     #[cfg(feature = "kafka")]
     exporter::<exporter::kafka::KafkaSource>("prometheus.exporter.kafka"),

@@ -2,6 +2,7 @@
 //! to external scrapers through the admin server.
 
 pub mod apache;
+pub mod azure;
 pub mod blackbox;
 pub mod cadvisor;
 pub mod cloudwatch;
@@ -9,6 +10,7 @@ pub mod consul;
 mod dial;
 pub mod dnsmasq;
 pub mod elasticsearch;
+pub mod gcp;
 pub mod github;
 #[cfg(feature = "kafka")]
 pub mod kafka;
