@@ -342,8 +342,7 @@ pub(super) struct CompositeBlock {
     /// A sub-policy.
     #[block(name = "composite_sub_policy", min = 1)]
     policies: Vec<CompositePolicy>,
-    /// The rate allocation of a sub-policy. As in the Collector, a sub-policy without one samples
-    /// nothing.
+    /// The rate allocation of a sub-policy. A sub-policy without one gets an equal share.
     #[block(name = "rate_allocation")]
     allocations: Vec<RateAllocation>,
 }
@@ -485,10 +484,10 @@ impl CompositeBlock {
         let rate = self.max_total_spans_per_second;
         let mut allocations = self.allocations.iter().rev();
         let found = allocations.find(|allocation| allocation.policy == policy);
-        found.map_or(0, |allocation| match allocation.percent {
+        match found.map_or(0, |allocation| allocation.percent) {
             0 => rate / self.policies.len() as u64,
             percent => (f64::from(percent) / 100.0 * rate as f64) as u64,
-        })
+        }
     }
 
     fn build(

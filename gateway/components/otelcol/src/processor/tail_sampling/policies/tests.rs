@@ -401,6 +401,20 @@ async fn composite_allocates_rate_in_policy_order() {
     assert_eq!((sampled(&other), sampled(&error)), (5, 6));
 }
 
+#[tokio::test(start_paused = true)]
+async fn composite_sub_policy_without_an_allocation_gets_an_equal_share() {
+    let composite = format!(
+        "policy {{\n name = \"c\"\n type = \"composite\"\n composite {{\n max_total_spans_per_second = 10\n \
+         policy_order = [\"e\", \"rest\"]\n \
+         composite_sub_policy {{\n name = \"e\"\n {ERROR}\n}}\n \
+         composite_sub_policy {{\n name = \"rest\"\n type = \"always_sample\"\n}}\n}}\n}}"
+    );
+    let (mut policies, trace) = summary(&arguments(&composite), &[], spans(false, false));
+    let verdicts = (0..100).map(|_| policies.decide(&ID, &trace, Instant::now()));
+    let sampled = verdicts.filter(|verdict| *verdict == SamplingVerdict::Sampled(0));
+    assert_eq!(sampled.count(), 5);
+}
+
 #[test]
 fn ottl_condition_matches_span_or_event() {
     let event = |name: &str| Event {
