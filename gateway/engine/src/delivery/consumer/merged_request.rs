@@ -481,3 +481,52 @@ pub(crate) async fn compress(plain: Bytes, codec: Codec) -> OtlpFrame {
         plain_length,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use protos::prometheus::SeriesWriter;
+
+    use super::*;
+    use crate::batch::{BatchContext, RequestMetadata};
+
+    fn sample((name, time): (u8, i64)) -> StoredRecord {
+        let mut writer = SeriesWriter::new();
+        writer.sample(&[0x0a, 3, 0x0a, 1, name], 1.0, time, None);
+        let frame = OtlpFrame {
+            codec: Codec::Snappy,
+            bytes: Codec::Snappy.compress(writer.bytes()),
+            plain_length: writer.len() as u64,
+        };
+        let (metadata, context) = (RequestMetadata::default(), BatchContext::default());
+        record::decode(&record::encode(&frame, 1, &metadata, &context)).unwrap()
+    }
+
+    #[test]
+    fn late_sample_is_found_whichever_record_has_the_newer_one() {
+        for (samples, is_in_order) in [
+            ([(b'a', 1), (b'b', 2), (b'a', 3), (b'b', 3)], true),
+            ([(b'a', 1), (b'b', 5), (b'a', 2), (b'a', 3)], true),
+            ([(b'a', 1), (b'b', 5), (b'a', 6), (b'b', 4)], false),
+            ([(b'a', 5), (b'b', 1), (b'b', 9), (b'b', 8)], false),
+        ] {
+            let [first, rest @ ..] = samples.map(sample);
+            let mut request = MergedRequest {
+                payload_format: PayloadFormat::Prometheus,
+                entries: Vec::new(),
+                records: vec![first],
+                items: 1,
+                plain_bytes: 0,
+                bytes_max: u64::MAX,
+                newest: HashMap::new(),
+                latest: None,
+                has_late_samples: false,
+            };
+            let found = rest.map(|next| {
+                let keeps_order = request.keeps_time_order(&next);
+                request.records.push(next);
+                keeps_order
+            });
+            assert_eq!(found, [true, true, is_in_order], "{samples:?}");
+        }
+    }
+}
