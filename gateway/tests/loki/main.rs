@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod alloy;
+mod beats;
 mod docker;
 mod filelog;
 mod files;

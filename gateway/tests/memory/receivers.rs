@@ -60,6 +60,24 @@ async fn otlp_http() {
 }
 
 #[tokio::test]
+async fn beats() {
+    let pipeline = to_otlp("otelcol.receiver.beats", ENDPOINT, "logs");
+    let input = |count: usize| {
+        let event = json(r#"{"a":[...]}"#, "{}", count);
+        [sized(b"2W\0\0\0\x012J\0\0\0\x01", event.len()), event].concat()
+    };
+    assert_bounded(&pipeline, Tcp, TINY, input).await;
+    let input = |count: usize| {
+        let event = format!(r#"{{"message":"{}"}}"#, "x".repeat(count));
+        let frame = [sized(b"2J\0\0\0\x01", event.len()), event.into()].concat();
+        let zlib = corten::batch::Codec::Deflate.compress(&frame);
+        // The large events belong to windows that are never completed.
+        [sized(b"2W", count), sized(b"2C", zlib.len()), zlib.to_vec()].concat()
+    };
+    assert_bounded(&pipeline, ManyTcp(32), 1_500_000, input).await;
+}
+
+#[tokio::test]
 async fn datadog_logs() {
     let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "logs");
     let input = |count: usize| json("[...]", r#"{"message":"x"}"#, count);

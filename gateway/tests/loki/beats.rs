@@ -1,0 +1,140 @@
+//! `otelcol.receiver.beats` and `otelcol.exporter.logstash` in the `corten` binary.
+
+use corten::batch::Codec;
+use serde_json::{Value, json};
+use test_support::{ReceiverGateway, free_port, loki::Loki};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
+
+use super::filelog::way;
+
+fn frame(kind: &[u8], number: usize, content: &[u8]) -> Vec<u8> {
+    [kind, &(number as u32).to_be_bytes(), content].concat()
+}
+
+fn event(sequence: usize, json: &str) -> Vec<u8> {
+    frame(&frame(b"2J", sequence, b""), json.len(), json.as_bytes())
+}
+
+fn compressed(frames: &[u8]) -> Vec<u8> {
+    let zlib = Codec::Deflate.compress(frames);
+    frame(b"2C", zlib.len(), &zlib)
+}
+
+/// Reads the number in a frame of this kind, or `None` if the connection was closed.
+async fn read_frame(stream: &mut TcpStream, kind: &[u8]) -> Option<u32> {
+    assert_eq!(stream.read_u16().await.ok()?.to_be_bytes(), kind);
+    stream.read_u32().await.ok()
+}
+
+async fn acknowledged(stream: &mut TcpStream) -> Option<u32> {
+    loop {
+        match read_frame(stream, b"2A").await {
+            Some(0) => {}
+            other => return other,
+        }
+    }
+}
+
+async fn send(address: &str, bytes: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(bytes).await.unwrap();
+    stream
+}
+
+fn receiver(consumer: &str) -> String {
+    format!(
+        r#"otelcol.receiver.beats "in" {{
+            endpoint = "127.0.0.1:PORT"
+            keepalive_interval = "10ms"
+            max_event_size = "1KiB"
+            max_decompressed_size = "200KiB"
+            output {{ logs = [otelcol.{consumer}.input] }}
+        }}
+        "#
+    )
+}
+
+#[tokio::test]
+async fn acknowledged_events_survive_a_kill_and_invalid_ones_are_skipped() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let config = receiver("processor.attributes.hints") + &way(&address, "none");
+    let holding = config.replace("batch_wait = \"20ms\"", "batch_wait = \"1h\"");
+    let gateway = ReceiverGateway::start(directory.path(), &holding, free_port()).await;
+    for invalid in [
+        b"GET / HTTP/1.1\r\n".to_vec(),
+        frame(b"1W", 1, b""),
+        frame(b"2W", 1, &frame(b"2C", 4, b"junk")),
+        frame(b"2W", 1, &compressed(&compressed(&event(1, "{}")))),
+        frame(b"2W", 1, &compressed(&event(1, &" ".repeat(300_000)))),
+    ] {
+        assert_eq!(
+            acknowledged(&mut send(&gateway.api, &invalid).await).await,
+            None
+        );
+    }
+    let timed = json!({ "@timestamp": "2026-01-02T03:04:05.5Z", "host": { "name": "a" } });
+    let deep = format!("{}1{}", "{\"a\":".repeat(100), "}".repeat(100));
+    let large = json!({ "message": "x".repeat(100_000) }).to_string();
+    let frames = [
+        event(1, &large),
+        event(2, "{"),
+        event(3, &timed.to_string()),
+    ];
+    let pipelined = [
+        frame(b"2W", 3, &compressed(&frames.concat())),
+        frame(b"2W", 1, &event(4, &deep)),
+    ];
+    let mut stream = send(&gateway.api, &pipelined.concat()).await;
+    assert_eq!(acknowledged(&mut stream).await, Some(3));
+    assert_eq!(acknowledged(&mut stream).await, Some(4));
+    gateway.kill().await;
+
+    let _gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+    loki.until_lines(2).await;
+    let (tenant, labels) = loki.names().remove(0);
+    let lines = loki.stream(&tenant, &labels);
+    let line = lines
+        .iter()
+        .find(|line| line.0 == 1_767_323_045_500_000_000);
+    assert_eq!(line.unwrap().1.parse::<Value>().unwrap()["body"], timed);
+}
+
+#[tokio::test]
+async fn only_keep_alives_are_sent_until_the_pipeline_accepts() {
+    let directory = tempfile::tempdir().unwrap();
+    let logstash = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let exporter = format!(
+        "otelcol.exporter.logstash \"out\" {{
+            endpoints = [\"{0}\", \"{0}\"]
+            sending_queue {{ enabled = false }}
+        }}",
+        logstash.local_addr().unwrap()
+    );
+    let config = receiver("exporter.logstash.out") + &exporter;
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+    let sent = event(
+        1,
+        r#"{"@timestamp":"2026-01-02T03:04:05.500Z","a":[1.5],"@metadata":{"beat":"b"}}"#,
+    );
+    let mut client = send(&gateway.api, &frame(b"2W", 1, &sent)).await;
+    // The first server closes the connection after a keep-alive, and the second acknowledges.
+    for sequence in [0, 1] {
+        let (mut server, _) = logstash.accept().await.unwrap();
+        assert_eq!(read_frame(&mut server, b"2W").await, Some(1));
+        let mut zlib = vec![0_u8; read_frame(&mut server, b"2C").await.unwrap() as usize];
+        server.read_exact(&mut zlib).await.unwrap();
+        assert_eq!(Codec::Deflate.decompress(&zlib.into(), 1024).unwrap(), sent);
+        for _ in 0..3 {
+            assert_eq!(read_frame(&mut client, b"2A").await, Some(0));
+        }
+        server
+            .write_all(&frame(b"2A", sequence, b""))
+            .await
+            .unwrap();
+    }
+    assert_eq!(acknowledged(&mut client).await, Some(1));
+}
