@@ -111,7 +111,7 @@ pub enum Command {
     /// Format configuration files
     #[command(alias = "format")]
     Fmt(FmtOptions),
-    /// Convert a Collector, Prometheus, Promtail, Grafana Agent, Vector or Fluent Bit configuration
+    /// Convert a Collector, Prometheus, Promtail, Grafana Agent, Filebeat, Vector or Fluent Bit configuration
     Convert(ConvertOptions),
     /// Compare the data that two agents delivered by querying their backends
     Compare(CompareOptions),
@@ -326,6 +326,8 @@ impl From<StabilityLevel> for Stability {
 pub enum ConfigFormat {
     /// Alloy configuration syntax
     Alloy,
+    /// Filebeat
+    Filebeat,
     /// Fluent Bit, in classic or YAML format
     Fluentbit,
     /// OpenTelemetry Collector
@@ -345,6 +347,7 @@ impl ConfigFormat {
     pub(crate) fn converted(self) -> Option<::convert::Format> {
         Some(match self {
             Self::Alloy => return None,
+            Self::Filebeat => ::convert::Format::Filebeat,
             Self::Fluentbit => ::convert::Format::Fluentbit,
             Self::Otelcol => ::convert::Format::Otelcol,
             Self::Prometheus => ::convert::Format::Prometheus,

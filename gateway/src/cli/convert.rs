@@ -53,6 +53,8 @@ pub struct ConvertOptions {
 /// Supported source formats.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum SourceFormat {
+    /// Filebeat
+    Filebeat,
     /// Fluent Bit, in classic or YAML format
     Fluentbit,
     /// OpenTelemetry Collector
@@ -70,6 +72,7 @@ pub enum SourceFormat {
 impl From<SourceFormat> for ::convert::Format {
     fn from(format: SourceFormat) -> Self {
         match format {
+            SourceFormat::Filebeat => Self::Filebeat,
             SourceFormat::Fluentbit => Self::Fluentbit,
             SourceFormat::Otelcol => Self::Otelcol,
             SourceFormat::Prometheus => Self::Prometheus,

@@ -12,6 +12,7 @@ use syntax::{Severity, SourceFile};
 
 /// The converter's own test inputs.
 const FILES: &[(Format, &str)] = &[
+    (Format::Filebeat, "filebeat.yml"),
     (Format::Fluentbit, "fluentbit.conf"),
     (Format::Fluentbit, "fluentbit.yaml"),
     (Format::Otelcol, "otelcol.yaml"),

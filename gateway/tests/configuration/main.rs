@@ -5,6 +5,7 @@
 mod collector;
 mod convert;
 mod convert_behaviour;
+mod filebeat;
 mod metricstransform;
 mod prometheus_pull;
 mod testing;

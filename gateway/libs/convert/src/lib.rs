@@ -19,6 +19,7 @@ mod agent;
 mod body;
 mod discovery;
 mod events;
+mod filebeat;
 mod fluentbit;
 mod http_client;
 mod otelcol;
@@ -49,6 +50,8 @@ pub type Exists = fn(&str) -> bool;
 /// The supported source formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
+    /// Filebeat.
+    Filebeat,
     /// Fluent Bit, in classic or YAML format.
     Fluentbit,
     /// The OpenTelemetry Collector.
@@ -135,6 +138,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
         }
     }
     let root = match format {
+        Format::Filebeat => filebeat::read(&text),
         Format::Fluentbit => fluentbit::read(&text),
         Format::Vector if toml::is(&text) => toml::read(&text),
         Format::Vector => yaml::read_with_variables(&text),
@@ -150,6 +154,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
         Err(error) => return fail(Some(error.line), error.message),
     };
     let (converter, body) = match format {
+        Format::Filebeat => filebeat::convert(&root, exists),
         Format::Fluentbit => fluentbit::convert(&root, exists),
         Format::Otelcol => otelcol::convert(&root, exists),
         Format::Prometheus => prometheus::convert(&root, exists),

@@ -1,0 +1,455 @@
+//! Converts the output.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::{
+    operators::{check, to_json},
+    settings::{check_references, duration, flag, list_at},
+};
+use crate::{
+    body::{BlockBody, GeneratedBlock, label, list, quote},
+    table::{
+        Converter, FieldMapping, also, boolean, elsewhere, group, ignored, inexact, map, moved,
+        number, text, texts, unsupported, within, word,
+    },
+    yaml::YamlNode,
+};
+
+const DELIVERY: &str = "the exporter sets its own batch size, concurrency and retries";
+
+const SHARED: &[FieldMapping] = &[
+    elsewhere("enabled"),
+    elsewhere("ssl"),
+    elsewhere("timeout"),
+    ignored("worker", DELIVERY),
+    ignored("workers", DELIVERY),
+    ignored("bulk_max_size", DELIVERY),
+    ignored("max_retries", DELIVERY),
+    ignored("backoff", DELIVERY),
+    ignored("queue", DELIVERY),
+    ignored("compression_level", "the default level is used"),
+    ignored("escape_html", "it does not change the decoded event"),
+];
+
+/// The enabled output.
+#[derive(Default)]
+pub(super) struct FilebeatOutput<'a> {
+    /// The exporter's type, such as `kafka`, and the output's settings.
+    exporter: Option<(&'a str, &'a YamlNode)>,
+    body: BlockBody,
+    /// The additional arguments of each exporter by label. Each ingest pipeline needs its own.
+    instances: BTreeMap<String, BlockBody>,
+}
+
+impl<'a> FilebeatOutput<'a> {
+    pub(super) fn new(converter: &mut Converter, root: &'a YamlNode) -> Self {
+        let outputs = root.get("output").into_iter().flat_map(YamlNode::entries);
+        let enabled: Vec<_> = outputs
+            .filter(|entry| {
+                !entry.value.is_null() && flag(converter, &entry.value, "enabled", true)
+            })
+            .collect();
+        let [entry] = enabled[..] else {
+            converter
+                .report
+                .error(root.line, "exactly one output must be enabled");
+            return Self::default();
+        };
+        let (kind, settings) = (entry.key.as_str(), &entry.value);
+        let (kind, body) = match kind {
+            "elasticsearch" => (kind, elasticsearch(converter, settings)),
+            "logstash" => (kind, logstash(converter, settings)),
+            "kafka" => (kind, kafka(converter, settings)),
+            "console" => {
+                converter.report.inexact(
+                    entry.line,
+                    "`console` becomes `otelcol.exporter.debug`, which prints another format",
+                );
+                let mut body = BlockBody::default();
+                body.set("verbosity", quote("detailed"));
+                ("debug", body)
+            }
+            _ => {
+                let message = format!(
+                    "the `{kind}` output is not converted: only `elasticsearch`, `logstash`, `kafka` and `console` are"
+                );
+                converter.report.error(entry.line, message);
+                return Self::default();
+            }
+        };
+        check_references(converter, settings);
+        converter.has(
+            &format!("otelcol.exporter.{kind}"),
+            entry,
+            "use another output",
+        );
+        if kind != "debug" && list_at(settings, "hosts").is_empty() {
+            converter
+                .report
+                .error(entry.line, "this output needs `hosts`");
+        }
+        Self {
+            exporter: Some((kind, settings)),
+            body,
+            instances: BTreeMap::new(),
+        }
+    }
+
+    /// The value of `@metadata.beat`.
+    pub(super) fn beat_name(&self) -> &'a str {
+        let logstash = self.exporter.filter(|(kind, _)| *kind == "logstash");
+        logstash
+            .and_then(|(_, settings)| settings.get("index")?.text())
+            .unwrap_or("filebeat")
+    }
+
+    /// Adds the operators that prepare an input's events for the output, and returns their consumer.
+    pub(super) fn connect(
+        &mut self,
+        converter: &mut Converter,
+        input: &YamlNode,
+        operators: &mut Vec<Value>,
+    ) -> Option<String> {
+        let (kind, settings) = self.exporter?;
+        let (mut name, mut arguments) = (label(""), BlockBody::default());
+        let own_index = input
+            .get("index")
+            .map(|index| vec![json!({ "value": index.text() })]);
+        if kind == "elasticsearch" {
+            let mut indices = rules(converter, settings, "indices", "index");
+            if settings.get("index").is_none() {
+                indices.push(json!({ "value": "filebeat-%{[@metadata.version]}" }));
+            }
+            let indices = own_index.unwrap_or(indices);
+            operators.extend(select(
+                converter,
+                settings,
+                r#"attributes["elasticsearch.index"]"#,
+                &indices,
+                true,
+            ));
+            operators.push(json!({ "type": "remove", "field": r#"body["@metadata"]"#, "on_error": "send_quiet" }));
+            if let Some(pipeline) = input.get("pipeline").or(settings.get("pipeline")) {
+                let text = pipeline.text().unwrap_or_default();
+                if text.contains("%{") {
+                    converter.report.error(pipeline.line, "a format string in `pipeline` is not converted: set `pipeline` on each input");
+                }
+                name = label(&format!("pipeline_{text}"));
+                arguments.set("pipeline", converter.text(pipeline));
+            }
+        } else if let Some(index) = own_index {
+            operators.extend(select(
+                converter,
+                input,
+                r#"body["@metadata"]["raw_index"]"#,
+                &index,
+                false,
+            ));
+        }
+        if kind == "kafka" {
+            let topics = rules(converter, settings, "topics", "topic");
+            if topics.is_empty() {
+                converter
+                    .report
+                    .error(settings.line, "this output needs a `topic`");
+            }
+            operators.extend(select(
+                converter,
+                settings,
+                "resource.topic",
+                &topics,
+                false,
+            ));
+        }
+        let consumer = format!("otelcol.exporter.{kind}.{name}.input");
+        self.instances.insert(name, arguments);
+        Some(consumer)
+    }
+
+    pub(super) fn components(self) -> BlockBody {
+        let mut components = BlockBody::default();
+        if let Some((kind, _)) = self.exporter {
+            for (name, mut body) in self.instances {
+                body.append(self.body.clone());
+                components.push(GeneratedBlock::new(
+                    &format!("otelcol.exporter.{kind}"),
+                    &name,
+                    body,
+                ));
+            }
+        }
+        components
+    }
+}
+
+/// Converts the list of rules in `plural`, followed by the default in `singular`.
+fn rules(
+    converter: &mut Converter,
+    settings: &YamlNode,
+    plural: &str,
+    singular: &'static str,
+) -> Vec<Value> {
+    let mut rules = Vec::new();
+    for rule in list_at(settings, plural) {
+        let mappings = unsupported("mappings", "write a rule with `when` for each value");
+        converter.convert(
+            &[
+                elsewhere(singular),
+                elsewhere("when"),
+                elsewhere("default"),
+                mappings,
+            ],
+            rule,
+        );
+        for value in [singular, "default"].iter().filter_map(|key| rule.get(key)) {
+            rules.push(json!({ "value": value.text(), "when": rule.get("when").map(to_json) }));
+        }
+    }
+    rules.extend(
+        settings
+            .get(singular)
+            .map(|value| json!({ "value": value.text() })),
+    );
+    rules
+}
+
+fn select(
+    converter: &mut Converter,
+    source: &YamlNode,
+    field: &str,
+    rules: &[Value],
+    lowercases: bool,
+) -> Option<Value> {
+    let operator = json!({ "type": "beats_select", "field": field, "lowercase": lowercases, "on_error": "drop", "rules": rules });
+    check(converter, source.line, "the index or topic", &operator).then_some(operator)
+}
+
+fn elasticsearch(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
+    const CLIENT: &[FieldMapping] = &[map("headers"), text("proxy_url")];
+    const FIELDS: &[FieldMapping] = &[
+        also(SHARED),
+        text("username").named("user"),
+        text("password"),
+        elsewhere("api_key"),
+        elsewhere("hosts"),
+        elsewhere("protocol"),
+        elsewhere("path"),
+        elsewhere("index"),
+        elsewhere("indices"),
+        elsewhere("pipeline"),
+        elsewhere("headers"),
+        elsewhere("proxy_url"),
+        unsupported("pipelines", "set `pipeline` on each input"),
+        ignored("preset", DELIVERY),
+        ignored("loadbalance", "requests go to all hosts in turn"),
+        ignored(
+            "allow_older_versions",
+            "the cluster's version is not checked",
+        ),
+        moved(
+            "non_indexable_policy",
+            "rejected documents become dead letters",
+        ),
+    ];
+    let mut body = converter.convert(FIELDS, settings);
+    if let Some(key) = settings.get("api_key") {
+        body.set(
+            "api_key",
+            format!("encoding.to_base64({})", converter.text(key)),
+        );
+    }
+    let urls: Vec<_> = list_at(settings, "hosts")
+        .iter()
+        .map(|host| url(converter, settings, host))
+        .collect();
+    let mut client = converter.part(CLIENT, settings);
+    if let Some((first, others)) = urls.split_first() {
+        client.set("endpoint", first);
+        if !others.is_empty() {
+            body.set("additional_endpoints", list(others));
+        }
+    }
+    transport(converter, settings, "1m30s", &mut client);
+    body.block("client", client);
+    let mut mapping = BlockBody::default();
+    mapping.set("mode", quote("bodymap"));
+    body.block("mapping", mapping);
+    body
+}
+
+/// Completes a host with the default scheme, port and path.
+fn url(converter: &mut Converter, settings: &YamlNode, host: &YamlNode) -> String {
+    let text = host.text().unwrap_or_default();
+    let variable = text
+        .strip_prefix("${")
+        .and_then(|rest| rest.split_once('}'));
+    if variable.is_some_and(|(inner, after)| {
+        inner.contains("://") || (after.is_empty() && !inner.contains(':'))
+    }) {
+        converter.report.warn(
+            host.line,
+            "this host must expand to one URL with its scheme and port",
+        );
+        return converter.text(host);
+    }
+    let protocol = settings
+        .get("protocol")
+        .and_then(YamlNode::text)
+        .unwrap_or("http");
+    let (scheme, rest) = text.split_once("://").unwrap_or((protocol, text));
+    let (authority, path) = rest
+        .split_once('/')
+        .unwrap_or((rest, settings.text_of("path")));
+    if authority.ends_with('}') {
+        converter
+            .report
+            .warn(host.line, "this host must expand to one `host:port`");
+    }
+    let has_port =
+        authority.ends_with('}') || (authority.contains(':') && !authority.ends_with(']'));
+    let port = if has_port { "" } else { ":9200" };
+    let url = format!(
+        "{scheme}://{authority}{port}/{}",
+        path.trim_start_matches('/')
+    );
+    converter.variables.expression(url.trim_end_matches('/'))
+}
+
+fn logstash(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
+    const FIELDS: &[FieldMapping] = &[
+        also(SHARED),
+        texts("hosts").named("endpoints"),
+        boolean("loadbalance").named("load_balance"),
+        elsewhere("index"),
+        ignored("pipelining", DELIVERY),
+        ignored("slow_start", DELIVERY),
+        ignored("ttl", "each batch has its own connection"),
+        unsupported("proxy_url", "connect without a proxy"),
+    ];
+    let mut body = converter.convert(FIELDS, settings);
+    transport(converter, settings, "30s", &mut body);
+    body
+}
+
+fn kafka(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
+    const LOGIN: &[FieldMapping] = &[text("username"), text("password")];
+    const FIELDS: &[FieldMapping] = &[
+        also(SHARED),
+        texts("hosts").named("brokers"),
+        text("client_id").absent("beats"),
+        elsewhere("topic"),
+        elsewhere("topics"),
+        elsewhere("username"),
+        elsewhere("password"),
+        group("sasl", &[elsewhere("mechanism")]),
+        group(
+            "codec",
+            &[
+                ignored("json", "events are compact JSON"),
+                unsupported("format", "set the body with an operator"),
+            ],
+        ),
+        group(
+            "partition",
+            &[
+                ignored("round_robin", "records are spread over all partitions"),
+                ignored("random", "records are spread over all partitions"),
+                group(
+                    "hash",
+                    &[
+                        inexact("hash", "records are spread over all partitions"),
+                        ignored("reachable_only", DELIVERY),
+                        ignored("random", DELIVERY),
+                    ],
+                ),
+            ],
+        ),
+        unsupported("key", "records have no key"),
+        ignored("version", "it is negotiated with each broker"),
+        ignored("keep_alive", DELIVERY),
+        within(
+            "producer",
+            &[
+                word("compression").absent("gzip"),
+                number("required_acks").required(),
+                number("max_message_bytes"),
+            ],
+        ),
+    ];
+    let mut body = BlockBody::default();
+    body.set("topic_from_attribute", quote("topic"));
+    transport(converter, settings, "30s", &mut body);
+    body.append(converter.convert(FIELDS, settings));
+    let mut logs = BlockBody::default();
+    logs.set("encoding", quote("raw"));
+    body.block("logs", logs);
+    if !settings.text_of("username").is_empty() {
+        let (mut sasl, mut authentication) =
+            (converter.part(LOGIN, settings), BlockBody::default());
+        let mechanism = list_at(settings, "sasl.mechanism").first();
+        sasl.set(
+            "mechanism",
+            mechanism.map_or_else(|| quote("PLAIN"), |name| converter.text(name)),
+        );
+        authentication.block("sasl", sasl);
+        body.block("authentication", authentication);
+    }
+    body
+}
+
+/// Adds `timeout` and the `tls` block.
+fn transport(
+    converter: &mut Converter,
+    settings: &YamlNode,
+    default_timeout: &str,
+    body: &mut BlockBody,
+) {
+    const FIELDS: &[FieldMapping] = &[
+        elsewhere("enabled"),
+        elsewhere("certificate_authorities"),
+        elsewhere("certificate"),
+        elsewhere("key"),
+        elsewhere("verification_mode"),
+        unsupported("key_passphrase", "decrypt the key"),
+        unsupported("ca_trusted_fingerprint", "set `certificate_authorities`"),
+        unsupported("supported_protocols", "set `min_version` and `max_version`"),
+    ];
+    let timeout = duration(converter, settings, "timeout");
+    body.set(
+        "timeout",
+        quote(timeout.as_deref().unwrap_or(default_timeout)),
+    );
+    let Some(ssl) = settings
+        .get("ssl")
+        .filter(|ssl| flag(converter, ssl, "enabled", true))
+    else {
+        return;
+    };
+    let mut tls = converter.convert(FIELDS, ssl);
+    for (key, name) in [
+        ("certificate_authorities", "ca"),
+        ("certificate", "cert"),
+        ("key", "key"),
+    ] {
+        match list_at(ssl, key) {
+            [] => {}
+            [value] => {
+                let is_inline = value.text().is_some_and(|text| text.starts_with('-'));
+                let form = if is_inline { "pem" } else { "file" };
+                tls.set(&format!("{name}_{form}"), converter.text(value));
+            }
+            _ => converter.report.error(
+                ssl.line,
+                format!("`{key}` is converted only with one file: concatenate the files"),
+            ),
+        }
+    }
+    match ssl.text_of("verification_mode") {
+        "" | "full" | "strict" => {}
+        "none" => tls.set("insecure_skip_verify", "true"),
+        _ => converter.report.error(ssl.line, "`verification_mode` is converted only if it is `full`, `strict` or `none`: set `server_name` to a name in the certificate"),
+    }
+    body.block("tls", tls);
+}

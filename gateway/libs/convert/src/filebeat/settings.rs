@@ -1,0 +1,139 @@
+//! Reads Filebeat's settings, in which `a.b: 1` means `a: {b: 1}`.
+
+use std::collections::HashMap;
+
+use crate::{
+    scalar,
+    table::Converter,
+    yaml::{self, MapEntry, NodeContent, SyntaxError, YamlNode},
+};
+
+/// Maximum nesting depth after dotted keys are expanded.
+const NESTING_MAX: usize = 100;
+
+pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
+    let mut root = yaml::read_with_variables(text)?;
+    expand(&mut root, 0)?;
+    Ok(root)
+}
+
+fn expand(node: &mut YamlNode, depth: usize) -> Result<(), SyntaxError> {
+    if depth > NESTING_MAX {
+        return Err(SyntaxError::new(
+            node.line,
+            format!("settings are nested too deeply (limit: {NESTING_MAX} levels)"),
+        ));
+    }
+    match &mut node.content {
+        NodeContent::Scalar { .. } => Ok(()),
+        NodeContent::List(list) => list
+            .iter_mut()
+            .try_for_each(|inner| expand(inner, depth + 1)),
+        NodeContent::Map(entries) => {
+            *entries = group_by_prefix(std::mem::take(entries))?;
+            entries
+                .iter_mut()
+                .try_for_each(|entry| expand(&mut entry.value, depth + 1))
+        }
+    }
+}
+
+/// Splits each key at its first dot, and merges the maps of equal keys.
+fn group_by_prefix(entries: Vec<MapEntry>) -> Result<Vec<MapEntry>, SyntaxError> {
+    let (mut groups, mut indexes) = (Vec::<MapEntry>::new(), HashMap::new());
+    for MapEntry { key, line, value } in entries {
+        let (key, value) = match key.split_once('.') {
+            Some((first, rest)) => (
+                first.to_owned(),
+                YamlNode::map(line, [(rest.to_owned(), Some(value))]),
+            ),
+            None => (key, value),
+        };
+        let index = *indexes.entry(key.clone()).or_insert(groups.len());
+        match groups.get_mut(index) {
+            None => groups.push(MapEntry { key, line, value }),
+            Some(_) if value.is_null() => {}
+            Some(group) if group.value.is_null() => group.value = value,
+            Some(group) => match (&mut group.value.content, value.content) {
+                (NodeContent::Map(old), NodeContent::Map(new)) => old.extend(new),
+                _ => {
+                    return Err(SyntaxError::new(
+                        line,
+                        format!(
+                            "duplicate key `{key}`, first defined on line {}",
+                            group.line
+                        ),
+                    ));
+                }
+            },
+        }
+    }
+    Ok(groups)
+}
+
+/// Returns the setting at a dotted path.
+pub(super) fn at<'a>(map: &'a YamlNode, path: &str) -> Option<&'a YamlNode> {
+    path.split('.').try_fold(map, |map, key| map.get(key))
+}
+
+pub(super) fn list_at<'a>(map: &'a YamlNode, path: &str) -> &'a [YamlNode] {
+    at(map, path).map(YamlNode::elements).unwrap_or_default()
+}
+
+/// Reads a boolean that the conversion depends on.
+pub(super) fn flag(converter: &mut Converter, map: &YamlNode, key: &str, default: bool) -> bool {
+    let Some(value) = map.get(key) else {
+        return default;
+    };
+    value.text().and_then(scalar::boolean).unwrap_or_else(|| {
+        converter.report.error(
+            value.line,
+            format!("the value of `{key}` must be `true` or `false`"),
+        );
+        default
+    })
+}
+
+/// Converts a duration, in which a bare number means seconds.
+pub(super) fn duration(converter: &mut Converter, map: &YamlNode, key: &str) -> Option<String> {
+    let line = map.get(key)?.line;
+    let text = map.text_of(key);
+    let unit = if scalar::number(text).is_some() {
+        "s"
+    } else {
+        ""
+    };
+    let duration = scalar::duration(&format!("{text}{unit}"));
+    if duration.is_none() {
+        converter.report.error(
+            line,
+            format!("the value of `{key}` must be a duration, such as `30s`"),
+        );
+    }
+    duration
+}
+
+/// Reports references to other settings, and variables with an error message or a nested default.
+pub(super) fn check_references(converter: &mut Converter, node: &YamlNode) {
+    match &node.content {
+        NodeContent::List(list) => list
+            .iter()
+            .for_each(|inner| check_references(converter, inner)),
+        NodeContent::Map(entries) => entries
+            .iter()
+            .for_each(|entry| check_references(converter, &entry.value)),
+        NodeContent::Scalar { text, .. } => {
+            let is_variable = |rest: &str| {
+                rest.split_once('}').is_some_and(|(reference, _)| {
+                    let (name, default) = reference.split_once(':').unwrap_or((reference, ""));
+                    !name.contains(['.', '-']) && !default.starts_with(['?', '+'])
+                })
+            };
+            if !text.split("${").skip(1).all(is_variable) {
+                let message =
+                    "only `${NAME}` and `${NAME:default}` are converted; substitute this reference";
+                converter.report.error(node.line, message);
+            }
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! Runs Filebeat configurations on files, and compares the indexed documents with Filebeat's
+//! documented behaviour.
+
+use std::{
+    fs,
+    os::unix::fs::MetadataExt,
+    path::Path,
+    sync::{Arc, Mutex},
+};
+
+use axum::{Json, Router};
+use bytes::Bytes;
+use convert::Format;
+use corten::batch::Codec;
+use serde_json::{Value, json};
+use test_support::{Gateway, wait_until};
+use tokio::net::TcpListener;
+
+/// Runs a configuration until it has indexed `count` documents, and returns them by file and
+/// offset, each with its `_index`. `DIR` stands for the directory.
+async fn run(directory: &Path, source: &str, count: usize) -> Vec<Value> {
+    let documents = Arc::new(Mutex::new(Vec::<Value>::new()));
+    let stored = documents.clone();
+    let routes = Router::new().fallback(move |body: Bytes| async move {
+        let body = Codec::Gzip.decompress(&body, 1 << 20).unwrap();
+        let lines = serde_json::Deserializer::from_slice(&body).into_iter::<Value>();
+        let mut lines: Vec<Value> = lines.map(Result::unwrap).collect();
+        for pair in lines.chunks_mut(2) {
+            pair[1]["_index"] = pair[0]["create"]["_index"].take();
+            stored.lock().unwrap().push(pair[1].take());
+        }
+        let items = vec![json!({ "create": { "status": 201 } }); lines.len() / 2];
+        Json(json!({ "items": items }))
+    });
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async { axum::serve(listener, routes).await });
+    let source = format!("{source}\npath.data: DIR\noutput.elasticsearch.hosts: ['{address}']");
+    let source = source.replace("DIR", directory.to_str().unwrap());
+    let variables = [("FILEBEAT_VERSION", "8.1.2")];
+    let flags = [
+        "--config.format=filebeat",
+        "--stability.level=public-preview",
+    ];
+    let gateway = Gateway::start_in(directory, &source, &flags, &variables)
+        .await
+        .unwrap();
+    let arrived = wait_until(async || documents.lock().unwrap().len() >= count).await;
+    assert!(arrived, "{documents:?}\n{}", gateway.log());
+    gateway.end().await.unwrap();
+    let mut sorted = documents.lock().unwrap().clone();
+    sorted.sort_by_key(|it| (it["log"]["file"].to_string(), it["log"]["offset"].as_u64()));
+    sorted
+}
+
+async fn run_on(files: &[(&str, &str)], source: &str, count: usize) -> Vec<Value> {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, content) in files {
+        fs::write(directory.path().join(name), content).unwrap();
+    }
+    run(directory.path(), source, count).await
+}
+
+/// The value at a JSON pointer in each document.
+fn column(documents: &[Value], pointer: &str) -> Value {
+    documents
+        .iter()
+        .map(|document| document.pointer(pointer).cloned())
+        .collect()
+}
+
+#[tokio::test]
+async fn lines_are_joined_filtered_and_annotated() {
+    let source = r"
+name: web-1
+tags: [global]
+fields: {env: prod, team: all}
+filebeat.inputs:
+- paths: [DIR/a.*]
+  exclude_files: ['\.gz$', 'a\.(old|bak)']
+  exclude_lines: [DEBUG]
+  multiline: {pattern: '^\[\d', negate: true, match: after, timeout: 1h}
+  tags: [own]
+  fields.team: shop
+- type: filestream
+  paths: [DIR/b.txt]
+  parsers: [multiline: {pattern: '\\$', match: before}]
+- type: container
+  paths: [DIR/c.txt]
+  stream: stdout
+";
+    let container = r#"{"log":"dock","stream":"stdout","time":"2026-01-02T03:04:05.678901Z"}
+{"log":"er\n","stream":"stdout","time":"2026-01-02T03:04:06Z"}
+2026-01-02T03:04:07Z stderr F hidden
+2026-01-02T03:04:08Z stdout P c
+2026-01-02T03:04:08Z stdout F ri
+"#;
+    let files = [
+        (
+            "a.txt",
+            "[1] DEBUG\r\n x\r\n[2] failed \r\n\r\n  at main\r\n[3] held\r\n",
+        ),
+        ("a.gz", "[4]\n[5]\n"),
+        ("a.old", "[6]\n[7]\n"),
+        ("b.txt", "\none \\\ntwo\n  \nunterminated"),
+        ("c.txt", container),
+    ];
+    let mut found = run_on(&files, source, 5).await;
+    let first = "[2] failed \n\n  at main";
+    assert_eq!(
+        column(&found, "/message"),
+        json!([first, "one \\\ntwo", "  ", "docker", "cri"])
+    );
+    assert_eq!(found[3]["@timestamp"], "2026-01-02T03:04:05.678Z");
+    assert_eq!(found[4]["stream"], "stdout");
+    assert!(found[0]["@timestamp"].take().is_string());
+    assert!(
+        found[0]["log"]["file"].take()["path"]
+            .as_str()
+            .unwrap()
+            .ends_with("/a.txt")
+    );
+    let expected = json!({
+        "_index": "filebeat-8.1.2",
+        "@timestamp": null,
+        "message": first,
+        "log": { "file": null, "offset": 15, "flags": ["multiline"] },
+        "input": { "type": "log" },
+        "tags": ["global", "own"],
+        "fields": { "env": "prod", "team": "shop" },
+        "agent": { "name": "web-1", "type": "filebeat", "version": "8.1.2" },
+        "ecs": { "version": "8.0.0" },
+        "host": { "name": "web-1" },
+    });
+    assert_eq!(found[0], expected);
+}
+
+#[tokio::test]
+async fn json_fields_select_the_time_and_the_index() {
+    let source = "
+filebeat.inputs:
+- type: filestream
+  paths: [DIR/a.txt]
+  parsers: [ndjson: {overwrite_keys: true, expand_keys: true, add_error_key: true, message_key: msg}]
+- paths: [DIR/b.txt]
+  json.add_error_key: true
+  index: own
+processors:
+- drop_event.when.equals.log.level: debug
+output.elasticsearch:
+  index: 'rest-%{[app]:none}'
+  indices: [{index: '%{[app]}-%{+yyyy.MM.dd}', when.range.http.status.gte: 500}]
+";
+    let lines = r#"{"log.level":"debug","msg":"a"}
+{"@timestamp":"2026-01-02T01:00:00+02:00","app":"Shop","http.status":503,"msg":"b"}
+not JSON
+"#;
+    let found = run_on(
+        &[("a.txt", lines), ("b.txt", "{\"a.b\":1,\"c\":null}\n")],
+        source,
+        3,
+    )
+    .await;
+    assert_eq!(
+        column(&found, "/_index"),
+        json!(["shop-2026.01.01", "rest-none", "own"])
+    );
+    assert_eq!(column(&found, "/message"), json!(["b", "not JSON", null]));
+    assert_eq!(column(&found, "/error/type"), json!([null, "json", null]));
+    assert_eq!(found[0]["@timestamp"], "2026-01-01T23:00:00.000Z");
+    assert_eq!(found[2]["json"], json!({ "a.b": 1 }));
+}
+
+#[tokio::test]
+async fn processors_run_in_order_and_undo_failed_changes() {
+    let source = r"
+filebeat.inputs:
+- paths: [DIR/a.txt]
+  processors:
+  - dissect: {tokenizer: '[%{day} %{+day}] %{level->} %{?pid} %{rest}', target_prefix: app}
+  - decode_json_fields: {fields: [app.rest], target: app.data, max_depth: 2}
+processors:
+- replace: {fields: [{field: app.data.card, pattern: '\d+(\d\d)', replacement: '*$1'}], ignore_missing: true}
+- rename.fields: [{from: message, to: original}, {from: app.level, to: app.severity}]
+- if.or: [has_fields: [missing], regexp.app.severity: ^ERR]
+  then: [add_labels.labels.page.team: 7, copy_fields.fields: [{from: app.day, to: app.copy}]]
+  else: [add_tags: {tags: [quiet], when.not.contains.message: secret}]
+- drop_fields.fields: [app.rest, /token$/, '@timestamp']
+- include_fields.fields: [app, labels, log, message, tags, error]
+";
+    let lines = r#"[Jan 2] ERROR   17 {"card":"123456","api_token":"t","inner":"{\"a\":1}"}
+plain
+"#;
+    let found = run_on(&[("a.txt", lines)], source, 2).await;
+    let data = json!({ "card": "*56", "inner": { "a": 1 } });
+    let app = json!({ "day": "Jan 2", "copy": "Jan 2", "severity": "ERROR", "data": data });
+    assert_eq!(column(&found, "/app"), json!([app, null]));
+    assert_eq!(
+        column(&found, "/labels"),
+        json!([{ "page.team": "7" }, null])
+    );
+    assert_eq!(column(&found, "/message"), json!([null, "plain"]));
+    assert_eq!(column(&found, "/tags"), json!([null, ["quiet"]]));
+    assert_eq!(column(&found, "/original"), json!([null, null]));
+    assert_eq!(found[1]["log"]["flags"], json!(["dissect_parsing_error"]));
+    assert!(found[1]["error"]["message"].is_string() && found[1]["@timestamp"].is_string());
+}
+
+#[tokio::test]
+async fn files_resume_at_the_offsets_in_the_registry() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    let create = |name: &str, content: &str| {
+        fs::write(path(name), content).unwrap();
+        let metadata = path(name).metadata().unwrap();
+        format!("native::{}-{}", metadata.ino(), metadata.dev())
+    };
+    let renamed = create("a.txt", "a1\na2\na3\n");
+    let (removed, truncated) = (create("b.txt", "b1\nb2\n"), create("c.txt", "c-longer\n"));
+    create("d.txt", &format!("{}\nd2\n", "d".repeat(1024)));
+    create("e.old", "e1\ne2\n");
+    let set = |id: u32, input: &str, identity: &str, offset: u32| {
+        let meta = json!({ "source": "/earlier", "identifier_name": identity.split("::").next() });
+        let state = json!({ "ttl": -1, "cursor": { "offset": offset }, "meta": meta });
+        let data = json!({ "k": format!("filestream::{input}::{identity}"), "v": state });
+        format!("{}\n{data}\n", json!({ "op": "set", "id": id }))
+    };
+    let log = [
+        set(11, "app", &renamed, 3),
+        set(12, "app", &renamed, 6),
+        set(13, "other", &renamed, 0),
+        set(14, "app", &removed, 3),
+        format!("{{\"op\":\"remove\",\"id\":15}}\n{{\"k\":\"filestream::app::{removed}\"}}\n"),
+        set(16, "app", &truncated, 3),
+        set(
+            17,
+            "app",
+            "fingerprint::e454f02c4b94e9e54b30e9c88b1236f30d7fdd63f0545540d597835904a6d84c",
+            1025,
+        ),
+        set(18, "app", &renamed, 9)[..50].to_owned(),
+    ];
+    let other_device = json!({ "inode": path("e.old").metadata().unwrap().ino(), "device": 0 });
+    let checkpoint = json!([{ "_key": "filebeat::logs::e", "source": path("e.old"), "offset": 3, "FileStateOS": other_device }]);
+    fs::create_dir_all(path("registry/filebeat")).unwrap();
+    create("registry/filebeat/9.json", "[]");
+    create("registry/filebeat/10.json", &checkpoint.to_string());
+    create("registry/filebeat/log.json", &log.concat());
+
+    let source =
+        "filebeat.inputs: [{type: filestream, id: app, paths: [DIR/?.txt]}, paths: [DIR/e.old]]";
+    let found = run(directory.path(), source, 6).await;
+    assert_eq!(
+        column(&found, "/message"),
+        json!(["a3", "b1", "b2", "c-longer", "d2", "e2"])
+    );
+    assert_eq!(column(&found, "/log/offset"), json!([6, 0, 3, 0, 1025, 3]));
+}
+
+#[test]
+fn settings_without_an_exact_translation_are_errors() {
+    for (setting, expected) in [
+        ("processors: [add_id: ~]", "add_id: unsupported processor"),
+        (
+            "processors: [drop_event.when.network.ip: SECRET]",
+            "'network'",
+        ),
+        ("processors: [drop_fields: {fields: [a], wen: 1}]", "'wen'"),
+        ("processors: [drop_fields: SECRET]", "expected an object"),
+        (
+            "processors: [dissect.tokenizer: '%{a|integer}']",
+            "'tokenizer'",
+        ),
+        ("fields.a: ${path.home}", "substitute"),
+        ("filebeat.modules: [module: nginx]", "`modules`"),
+        ("output.elasticsearch.index: 'a-%{+MMM}'", "format string"),
+        (
+            "output.elasticsearch.ssl.verification_mode: certificate",
+            "`server_name`",
+        ),
+        ("output.console.pretty: true", "exactly one output"),
+        (
+            "output: {elasticsearch.hosts: [b]}",
+            "duplicate key `hosts`",
+        ),
+    ] {
+        let source =
+            format!("filebeat.inputs: [paths: [/a]]\noutput.elasticsearch.hosts: [a]\n{setting}");
+        let result = convert::convert(Format::Filebeat, &source, &[], |_| true);
+        let report = result.report(false);
+        assert_eq!(result.runnable(false), None, "{setting}");
+        assert!(
+            report.contains(expected) && !report.contains("SECRET"),
+            "{report}"
+        );
+    }
+}
