@@ -408,3 +408,18 @@ fn unknown_prober_is_a_warning() {
     );
     assert!(!found.has_errors() && found.render().contains("whose prober is not"));
 }
+
+#[test]
+fn profiles_for_a_component_that_cannot_process_them_fail_the_load() {
+    let text = r#"otelcol.receiver.otlp "in" {
+    grpc { }
+    output { profiles = [otelcol.exporter.loki.out.input] }
+}
+otelcol.exporter.loki "out" { forward_to = [] }
+"#;
+    let found = check(text).join("\n");
+    assert!(
+        found.contains("otelcol.exporter.loki.out, which cannot process OTLP profiles"),
+        "{found}"
+    );
+}

@@ -4,5 +4,6 @@
 
 #[cfg(feature = "ebpf")]
 mod ebpf;
+mod otlp;
 mod push;
 mod scrape;

@@ -465,6 +465,21 @@ fn collector_scraper_options() {
 }
 
 #[test]
+fn profiles_pipelines_need_components_that_support_profiles() {
+    let source = "receivers: {otlp: {protocols: {grpc: {}}}}\n\
+        processors: {batch: {}, filter: {}}\n\
+        exporters: {otlphttp: {endpoint: 'http://a', profiles_endpoint: 'http://b'}}\n\
+        service: {pipelines: {logs: {receivers: [otlp], exporters: [otlphttp]}, \
+        profiles: {receivers: [otlp], processors: [batch], exporters: [otlphttp]}}}\n";
+    check(Format::Otelcol, source, "");
+    check_inexact(
+        Format::Otelcol,
+        &source.replace("[batch]", "[filter]"),
+        "`filter` does not support profiles",
+    );
+}
+
+#[test]
 fn kubernetes_detectors_default_to_the_service_account() {
     for (settings, expected) in [
         ("detectors: [k8s_api, kubeadm]", 2),
