@@ -9,7 +9,8 @@ use engine::graph::{
 use crate::{
     connector::failover,
     exporter::{
-        awss3, elasticsearch, file, influxdb, logstash, opensearch, splunkhec, syslog, zipkin,
+        awss3, elasticsearch, file, influxdb, jaeger, logstash, opensearch, splunkhec, syslog,
+        zipkin,
     },
     queued::QueuedExporter,
     receiver,
@@ -25,6 +26,7 @@ pub static TABLE: &[Definition] = &[
     component::<QueuedExporter<elasticsearch::Arguments>>("otelcol.exporter.elasticsearch"),
     component::<QueuedExporter<file::Arguments>>("otelcol.exporter.file"),
     component::<QueuedExporter<influxdb::Arguments>>("otelcol.exporter.influxdb"),
+    component::<QueuedExporter<jaeger::Arguments>>("otelcol.exporter.jaeger"),
     component::<QueuedExporter<logstash::Arguments>>("otelcol.exporter.logstash"),
     component::<QueuedExporter<opensearch::Arguments>>("otelcol.exporter.opensearch"),
     component::<QueuedExporter<splunkhec::Arguments>>("otelcol.exporter.splunkhec"),

@@ -4,6 +4,7 @@ pub(crate) mod awss3;
 pub(crate) mod elasticsearch;
 pub(crate) mod file;
 pub(crate) mod influxdb;
+pub(crate) mod jaeger;
 pub(crate) mod logstash;
 pub(crate) mod opensearch;
 pub(crate) mod splunkhec;

@@ -23,6 +23,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
     stores::S3_EXPORTER,
     stores::ZIPKIN,
     exporter(&["debug", "logging"], "otelcol.exporter.debug", DEBUG),
+    exporter(&["jaeger"], "otelcol.exporter.jaeger", OTLP),
     exporter(&["kafka"], "otelcol.exporter.kafka", kafka::EXPORTER),
     exporter(
         &["loadbalancing", "load_balancing"],
@@ -87,8 +88,21 @@ const OTLP: &[FieldMapping] = &[
     duration("timeout").default("5s"),
     block("sending_queue", QUEUE),
     block("retry_on_failure", RETRY),
-    within("client", GRPC_CLIENT),
+    within(
+        "client",
+        &[also(GRPC_CLIENT), custom("insecure", legacy_insecure)],
+    ),
 ];
+
+/// Before Collector 0.36, `insecure` was not nested in `tls`.
+fn legacy_insecure(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+    match exporter.get("tls") {
+        Some(tls) => converter
+            .report
+            .error(tls.line, "move `insecure` into `tls`"),
+        None => body.block("tls", converter.part(&[boolean("insecure")], exporter)),
+    }
+}
 
 const OTLPHTTP: &[FieldMapping] = &[
     within(
@@ -193,15 +207,16 @@ const SPLUNK: &[FieldMapping] = &[
     ),
     block("sending_queue", QUEUE),
     block("retry_on_failure", RETRY),
-    block(
-        "otel_attrs_to_hec_metadata",
-        &[
-            text("source").default("com.splunk.source"),
-            text("sourcetype").default("com.splunk.sourcetype"),
-            text("index").default("com.splunk.index"),
-            text("host").default("host.name"),
-        ],
-    ),
+    block("otel_attrs_to_hec_metadata", HEC_METADATA),
+    block("hec_metadata_to_otel_attrs", HEC_METADATA).named("otel_attrs_to_hec_metadata"),
+    moved("batcher", "`sending_queue` configures batching"),
+];
+
+const HEC_METADATA: &[FieldMapping] = &[
+    text("source").default("com.splunk.source"),
+    text("sourcetype").default("com.splunk.sourcetype"),
+    text("index").default("com.splunk.index"),
+    text("host").default("host.name"),
 ];
 
 /// Always writes `endpoint`. The Collector allows omitting it if each signal has its own.
