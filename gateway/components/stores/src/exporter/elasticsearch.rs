@@ -2,8 +2,8 @@
 //!
 //! Without `logs_index` or `traces_index`, a document goes to the index in its `elasticsearch.index`
 //! attribute, or else to the data stream `TYPE-DATASET.otel-NAMESPACE`. The attributes
-//! `data_stream.dataset` and `data_stream.namespace` default to `generic` and `default`. Span events
-//! become log documents. Metrics are not supported.
+//! `data_stream.dataset` and `data_stream.namespace` default to `generic` and `default`. In the
+//! `otel` mode, span events become log documents. Metrics are not supported.
 //!
 //! Rejected documents become dead letters, and only the failed documents of a request are retried.
 //!
@@ -20,14 +20,21 @@
 //! ```
 
 mod document;
+mod ecs;
+mod fields;
+mod legacy;
 
 use common::ArgumentError;
 use engine::graph::{ComponentContext, ComponentError};
 use jiff::fmt::strtime;
-use protos::Signal;
+use protos::{
+    Signal,
+    otlp::{logs::v1::LogRecord, trace::v1::Span},
+};
 use serde_json::{Value as Json, json};
 use syntax::Secret;
 
+use self::fields::DocumentFields;
 use crate::{
     bulk::{
         BulkStore, ClusterArguments, DocumentMapping, body_document, check_index, index_part,
@@ -96,7 +103,10 @@ struct LogstashFormat {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 struct MappingBlock {
     /// `otel` matches the built-in templates of Elasticsearch 8.16 and later. `bodymap` uses the
-    /// body of each log record as the document, and omits `.otel` from data stream names.
+    /// body of each log record as the document. `ecs` writes logs in the Elastic Common Schema, and
+    /// omits bodies that are not strings. `none` has fields such as `Body` and `Attributes.*`, and
+    /// `raw` omits their prefixes `Attributes.` and `Events.`. Only `otel` adds `.otel` to data
+    /// stream names.
     #[attr(default = "otel")]
     mode: MappingMode,
 }
@@ -105,6 +115,9 @@ struct MappingBlock {
 enum MappingMode {
     Otel,
     Bodymap,
+    Ecs,
+    None,
+    Raw,
 }
 
 impl LogstashFormat {
@@ -165,6 +178,83 @@ impl Arguments {
             json!({ "type": signal.to_string(), "dataset": dataset, "namespace": namespace });
         (format!("{signal}-{dataset}-{namespace}"), stream)
     }
+
+    fn write_log(
+        &self,
+        context: &ItemContext<'_>,
+        record: &LogRecord,
+        out: &mut RecordWriter<'_>,
+    ) -> Result<(), EncodeError> {
+        let (attributes, time) = (to_map(&record.attributes), context.log_time(record));
+        let id = attributes
+            .get("elasticsearch.document_id")
+            .filter(|_| self.logs_dynamic_id);
+        let id = id.and_then(Json::as_str).unwrap_or_default();
+        let (index, stream) = self.route(Signal::Logs, context, &attributes, time);
+        let document = match self.mapping.mode {
+            MappingMode::Otel => {
+                let fields = document::log_fields(record, &attributes, context);
+                document::complete(fields, time, stream, &attributes, context)
+            }
+            MappingMode::Bodymap => body_document(record)?,
+            MappingMode::Ecs => {
+                let mut fields = ecs::log_fields(record, &attributes, context);
+                fields.set("", "data_stream", &stream);
+                fields.into_nested()?
+            }
+            MappingMode::None | MappingMode::Raw => {
+                self.legacy_document(legacy::log_fields(record, context), &attributes, &stream)?
+            }
+        };
+        write_document(out, "create", &index, id, &document)
+    }
+
+    fn write_otel_span(
+        &self,
+        context: &ItemContext<'_>,
+        span: &Span,
+        out: &mut RecordWriter<'_>,
+    ) -> Result<(), EncodeError> {
+        let mut write = |signal: Signal, time: u64, attributes: &JsonMap, fields: Json| {
+            let time = context.time(time);
+            let (index, stream) = self.route(signal, context, attributes, time);
+            let document = document::complete(fields, time, stream, attributes, context);
+            write_document(out, "create", &index, "", &document)
+        };
+        let (attributes, fields) = (to_map(&span.attributes), document::span_fields(span));
+        write(
+            Signal::Traces,
+            span.start_time_unix_nano,
+            &attributes,
+            fields,
+        )?;
+        for event in &span.events {
+            let mut attributes = to_map(&event.attributes);
+            attributes.insert("event.name".to_owned(), event.name.as_str().into());
+            let fields = document::event_fields(span, event);
+            write(Signal::Logs, event.time_unix_nano, &attributes, fields)?;
+        }
+        Ok(())
+    }
+
+    fn legacy_prefix(&self, prefix: &'static str) -> &'static str {
+        match self.mapping.mode {
+            MappingMode::Raw => "",
+            _ => prefix,
+        }
+    }
+
+    fn legacy_document(
+        &self,
+        mut fields: DocumentFields,
+        attributes: &JsonMap,
+        stream: &Json,
+    ) -> Result<Json, EncodeError> {
+        let prefix = self.legacy_prefix("Attributes.");
+        fields.set_attributes(prefix, attributes);
+        fields.set(prefix, "data_stream", stream);
+        fields.into_flat().map(Json::Object)
+    }
 }
 
 impl DocumentMapping for Arguments {
@@ -174,58 +264,16 @@ impl DocumentMapping for Arguments {
         item: OtlpItem<'_>,
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
-        let mut write =
-            |signal: Signal, time: u64, attributes: &JsonMap, id: &str, fields: Json| {
-                let (index, stream) = self.route(signal, context, attributes, time);
-                let document = match self.mapping.mode {
-                    MappingMode::Otel => {
-                        document::complete(fields, time, stream, attributes, context)
-                    }
-                    MappingMode::Bodymap => fields,
-                };
-                write_document(out, "create", &index, id, &document)
-            };
         match (item, self.mapping.mode) {
-            (OtlpItem::Log(record), mode) => {
-                let attributes = to_map(&record.attributes);
-                let id = attributes
-                    .get("elasticsearch.document_id")
-                    .filter(|_| self.logs_dynamic_id);
-                let id = id.and_then(Json::as_str).unwrap_or_default();
-                let fields = match mode {
-                    MappingMode::Otel => document::log_fields(record, &attributes, context),
-                    MappingMode::Bodymap => body_document(record)?,
-                };
-                write(
-                    Signal::Logs,
-                    context.log_time(record),
-                    &attributes,
-                    id,
-                    fields,
-                )
-            }
-            (OtlpItem::Span(span), MappingMode::Otel) => {
+            (OtlpItem::Log(record), _) => self.write_log(context, record, out),
+            (OtlpItem::Span(span), MappingMode::Otel) => self.write_otel_span(context, span, out),
+            (OtlpItem::Span(span), MappingMode::None | MappingMode::Raw) => {
+                let attributes = to_map(&span.attributes);
                 let time = context.time(span.start_time_unix_nano);
-                write(
-                    Signal::Traces,
-                    time,
-                    &to_map(&span.attributes),
-                    "",
-                    document::span_fields(span),
-                )?;
-                for event in &span.events {
-                    let mut attributes = to_map(&event.attributes);
-                    attributes.insert("event.name".to_owned(), event.name.as_str().into());
-                    let time = context.time(event.time_unix_nano);
-                    write(
-                        Signal::Logs,
-                        time,
-                        &attributes,
-                        "",
-                        document::event_fields(span, event),
-                    )?;
-                }
-                Ok(())
+                let (index, stream) = self.route(Signal::Traces, context, &attributes, time);
+                let fields = legacy::span_fields(span, context, self.legacy_prefix("Events."));
+                let document = self.legacy_document(fields, &attributes, &stream)?;
+                write_document(out, "create", &index, "", &document)
             }
             _ => Err(EncodeError::SIGNAL),
         }
@@ -243,8 +291,10 @@ impl ExporterArguments for Arguments {
 
     fn signals(&self) -> &'static [Signal] {
         match self.mapping.mode {
-            MappingMode::Otel => &[Signal::Logs, Signal::Traces],
-            MappingMode::Bodymap => &[Signal::Logs],
+            MappingMode::Otel | MappingMode::None | MappingMode::Raw => {
+                &[Signal::Logs, Signal::Traces]
+            }
+            MappingMode::Bodymap | MappingMode::Ecs => &[Signal::Logs],
         }
     }
 

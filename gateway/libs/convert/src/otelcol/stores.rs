@@ -28,7 +28,7 @@ const NO_METRICS: &str = "this exporter does not support metrics";
 const DYNAMIC_INDEX: &str = "attributes select the index unless one is configured";
 
 pub(super) const ELASTICSEARCH: CollectorComponent = CollectorComponent {
-    companions: Some(report_metrics),
+    companions: Some(report_signals),
     ..exporter(
         &["elasticsearch"],
         "otelcol.exporter.elasticsearch",
@@ -41,6 +41,7 @@ const ELASTICSEARCH_FIELDS: &[FieldMapping] = &[
     text("user"),
     text("password"),
     text("logs_index"),
+    text("index").named("logs_index"),
     text("traces_index"),
     text("pipeline"),
     group(
@@ -70,7 +71,7 @@ const ELASTICSEARCH_FIELDS: &[FieldMapping] = &[
                 converter,
                 mapping,
                 ("mode", "mode"),
-                &["otel", "bodymap"],
+                &["otel", "bodymap", "ecs", "none", "raw"],
                 body,
             )
         })],
@@ -98,7 +99,6 @@ const ELASTICSEARCH_FIELDS: &[FieldMapping] = &[
     ignored("metrics_dynamic_index", NO_METRICS),
     ignored("metrics_index", NO_METRICS),
     unsupported("cloudid", "set `endpoint` to the deployment's URL"),
-    unsupported("index", "set `logs_index`"),
     unsupported("logs_dynamic_pipeline", "set `pipeline`"),
 ];
 
@@ -150,12 +150,16 @@ fn one_of(
     }
 }
 
-/// Reports the metrics pipelines that use this exporter.
-fn report_metrics(
+/// Reports the pipelines whose signal the exporter does not support.
+fn report_signals(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     _: &mut BlockBody,
 ) -> Vec<GeneratedBlock> {
+    let mode = source
+        .settings
+        .get("mapping")
+        .map(|mapping| mapping.text_of("mode"));
     let pipelines = source
         .root
         .get("service")
@@ -165,6 +169,11 @@ fn report_metrics(
         for id in ids.unwrap_or_default().iter().filter_map(YamlNode::text) {
             let entry = source.root.get("exporters").and_then(|all| all.entry(id));
             let is_this = entry.is_some_and(|entry| std::ptr::eq(&entry.value, source.settings));
+            if is_this && parts(&pipeline.key).0 == "traces" && mode == Some("ecs") {
+                let message =
+                    format!("`{id}` supports only logs in the `ecs` mode; use `otel` for traces");
+                converter.report.error(pipeline.line, message);
+            }
             if is_this && parts(&pipeline.key).0 == "metrics" {
                 converter.report.error(
                     pipeline.line,

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Attributes that control indexing and are not stored.
-const CONTROL_ATTRIBUTES: [&str; 5] = [
+pub(super) const CONTROL_ATTRIBUTES: [&str; 5] = [
     "data_stream.dataset",
     "data_stream.namespace",
     "data_stream.type",
