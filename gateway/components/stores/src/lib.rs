@@ -16,6 +16,7 @@ mod receiver;
 mod records;
 mod s3;
 pub mod table;
+mod tenant;
 #[cfg(test)]
 mod tests;
 mod value;

@@ -15,9 +15,15 @@ use otelcol::{
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
-/// The blocks that every exporter has.
+use crate::tenant::TenantTagger;
+
+/// The settings that every exporter has.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct DeliveryBlocks {
+    /// A resource attribute to set to the tenant, replacing any value that the client sent. By
+    /// default, the tenant is not stored. Specific to Corten.
+    #[attr(default)]
+    tenant_attribute: String,
     /// Retries of failed requests.
     #[block(default)]
     retry_on_failure: RetryOnFailure,
@@ -92,8 +98,16 @@ impl<A: ExporterArguments> graph::Component for QueuedExporter<A> {
             codec: Codec::Identity,
             context_keys: arguments.context_keys(),
         };
+        let backend: Arc<dyn Destination> = match blocks.tenant_attribute.as_str() {
+            "" => Arc::new(backend),
+            attribute => Arc::new(TenantTagger {
+                backend,
+                attribute: attribute.to_owned(),
+                budget: ctx.services().memory().clone(),
+            }),
+        };
         Ok(Self {
-            sender: Arc::new(QueueSender::new(ctx.clone(), settings, Arc::new(backend))),
+            sender: Arc::new(QueueSender::new(ctx.clone(), settings, backend)),
             signals: arguments.signals(),
             import_from: blocks.sending_queue.left_in(),
             arguments: PhantomData,

@@ -144,6 +144,60 @@ fn itemized(verdict: DeliveryVerdict) -> (Vec<u64>, Vec<u64>) {
     )
 }
 
+fn elasticsearch_document(mode: &str, request: &ExportRequest) -> Json {
+    let text = format!("{CLIENT}\nlogs_index = \"l\"\nmapping {{ mode = \"{mode}\" }}");
+    json_lines(&encoded(
+        backend::<elasticsearch::Arguments>(&text),
+        request,
+    ))
+    .remove(1)
+}
+
+#[test]
+fn elasticsearch_modes_name_their_fields() {
+    let request = logs(
+        "shop",
+        1,
+        &[("a", "1"), ("a.b", "2"), ("exception.type", "E")],
+    );
+    let raw = json!({
+        "@timestamp": "1970-01-01T00:00:02.000000000Z", "Body": "a\n\"b\"",
+        "Resource.service.name": "shop", "Scope.name": "", "Scope.version": "",
+        "SeverityNumber": 0, "TraceFlags": 0, "a.value": "1", "a.b": "2", "exception.type": "E",
+    });
+    assert_eq!(elasticsearch_document("raw", &request), raw);
+    let ecs = json!({
+        "@timestamp": "1970-01-01T00:00:02.000000000Z", "message": "a\n\"b\"",
+        "service": { "name": "shop" }, "agent": { "name": "otlp" },
+        "a": { "value": "1", "b": "2" }, "error": { "type": "E" },
+    });
+    assert_eq!(elasticsearch_document("ecs", &request), ecs);
+    let span = elasticsearch_document("none", &span());
+    assert_eq!(span["Kind"], "SPAN_KIND_CLIENT");
+    assert_eq!(span["Attributes.peer.service"], "db");
+    assert_eq!(span["Attributes.data_stream.dataset"], "generic");
+    assert_eq!(span["Events.retry.time"], "1970-01-01T00:00:00.000002000Z");
+}
+
+#[test]
+fn tenant_attribute_replaces_the_clients_value() {
+    let tagger = crate::tenant::TenantTagger {
+        backend: (),
+        attribute: "data_stream.namespace".to_owned(),
+        budget: MemoryBudget::new(BUDGET_BYTES),
+    };
+    for (tenant, index) in [
+        ("a", "logs-generic.otel-a"),
+        ("", "logs-generic.otel-default"),
+    ] {
+        let mut request = logs("shop", 1, &[("data_stream.namespace", "other")]);
+        request.tenant = Tenant::new(tenant).unwrap();
+        let _memory = tagger.tag(&mut request).unwrap();
+        let text = encoded(backend::<elasticsearch::Arguments>(CLIENT), &request);
+        assert_eq!(json_lines(&text)[0]["create"]["_index"], index);
+    }
+}
+
 #[test]
 fn elasticsearch_routes_to_data_streams() {
     let request = logs("shop", 1, &[("data_stream.dataset", "My-App"), ("a", "b")]);

@@ -1,0 +1,76 @@
+//! Writes the tenant into the data, for backends that have no tenant header.
+
+use std::time::Duration;
+
+use engine::{
+    batch::{MemoryBudget, WorkingMemory},
+    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture},
+    graph::ComponentError,
+};
+use protos::{Signal, edit::edit_metered};
+
+use crate::{item::working_memory, outcomes::not_translated};
+
+/// Sets a resource attribute to the tenant. It runs after the queue, so it also applies to data that
+/// was moved from another exporter.
+pub(crate) struct TenantTagger<B> {
+    pub(crate) backend: B,
+    pub(crate) attribute: String,
+    pub(crate) budget: MemoryBudget,
+}
+
+impl<B> TenantTagger<B> {
+    /// Edits the request, and returns the charge for its new body.
+    pub(crate) fn tag(
+        &self,
+        request: &mut ExportRequest,
+    ) -> Result<WorkingMemory, DeliveryVerdict> {
+        let (signal, mut memory) = (request.otlp()?, working_memory(&self.budget, request));
+        let (key, tenant) = (self.attribute.as_str(), request.tenant.as_str());
+        let edited = edit_metered(signal, &request.frame.bytes, &mut memory, |resource| {
+            resource.attributes(|list| {
+                list.retain(|other| other != key);
+                if !tenant.is_empty() {
+                    list.set(key, tenant.into());
+                }
+            });
+            // Several exporters prefer the attribute of a scope or an item to the resource's.
+            resource.each(&mut |scope| {
+                scope.attributes(|list| list.retain(|other| other != key));
+                scope.each(&mut |item| {
+                    if signal != Signal::Metrics {
+                        item.attributes(|list| list.retain(|other| other != key));
+                    }
+                    item.each(&mut |part| {
+                        part.attributes(|list| list.retain(|other| other != key))
+                    });
+                });
+            });
+        });
+        memory.check().map_err(not_translated)?;
+        if let Some(body) = edited {
+            request.frame.plain_length = body.len() as u64;
+            request.frame.bytes = body.into();
+        }
+        Ok(memory)
+    }
+}
+
+impl<B: Destination> Destination for TenantTagger<B> {
+    fn send(&self, mut request: ExportRequest) -> SendFuture<'_> {
+        Box::pin(async move {
+            match self.tag(&mut request) {
+                Ok(_memory) => self.backend.send(request).await,
+                Err(verdict) => verdict,
+            }
+        })
+    }
+
+    fn ready(&self) -> Result<(), ComponentError> {
+        self.backend.ready()
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        self.backend.timeout()
+    }
+}
