@@ -35,8 +35,9 @@ impl FormatError {
         }
     }
 
+    /// Creates the error for a translation that needs more than `limit` bytes of memory.
     #[cold]
-    pub(crate) fn memory_limit(limit: u64) -> Self {
+    pub fn memory_limit(limit: u64) -> Self {
         Self {
             message: format!(
                 "translating the request needs more than {limit} bytes of memory; send smaller requests"

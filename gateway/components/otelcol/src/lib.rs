@@ -18,6 +18,7 @@ pub mod sharding;
 mod span_backlog;
 pub mod statements;
 pub mod storage;
+mod string_value;
 pub mod table;
 
 pub use common::{handler, tls::ServerTlsBlock};

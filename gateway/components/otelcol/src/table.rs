@@ -106,6 +106,7 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     )
     .patient(),
+    component::<receiver::faro::Component>("otelcol.receiver.faro").patient(),
     Definition::component::<receiver::filelog::Component>(
         "otelcol.receiver.filelog",
         Stability::PublicPreview,

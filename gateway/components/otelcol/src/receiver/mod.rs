@@ -3,6 +3,7 @@
 mod admission;
 pub mod beats;
 pub mod datadog;
+pub mod faro;
 pub mod filelog;
 pub mod fluentforward;
 pub mod googlecloudpubsub;

@@ -65,6 +65,12 @@ pub(super) const ALL: &[CollectorComponent] = &[
         lines::TCPLOG,
         LOGS,
     ),
+    receiver(
+        &["faro"],
+        "otelcol.receiver.faro",
+        &[text("endpoint"), also(HTTP_SERVER)],
+        &["logs", "traces"],
+    ),
     receiver(&["zipkin"], "otelcol.receiver.zipkin", ZIPKIN, TRACES),
     receiver(
         &["docker_stats"],
