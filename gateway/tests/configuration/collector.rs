@@ -247,3 +247,83 @@ service:
     let resource = bare_resource(&[gauge("up", 1)]);
     assert_eq!(collector.post("a", resource).await, 200);
 }
+
+#[tokio::test]
+async fn periodic_reader_pushes_internal_metrics() {
+    let yaml = "
+exporters: {prometheus: {endpoint: '$A'}}
+service:
+  telemetry:
+    metrics:
+      readers:
+      - periodic:
+          interval: 50
+          exporter: {otlp: {protocol: http/protobuf, endpoint: 'http://$OTLP'}}
+  pipelines: {metrics: {receivers: [otlp], exporters: [prometheus]}}";
+    let collector = TestCollector::with_pipelines(yaml).await;
+    test_support::eventually(async || {
+        let page = samples(&collector.a).await.join("\n");
+        page.contains("otelcol_receiver_accepted_metric_points_total{")
+    })
+    .await;
+}
+
+/// Waits for the first request in the output of a file exporter.
+async fn first_request(path: &std::path::Path) -> Value {
+    let read = || {
+        let text = std::fs::read_to_string(path).ok()?;
+        serde_json::from_str::<Value>(text.lines().next()?).ok()
+    };
+    test_support::eventually(async || read().is_some()).await;
+    read().unwrap()
+}
+
+#[tokio::test]
+async fn faro_payload_becomes_logs_and_jaeger_spans() {
+    let yaml = "
+receivers:
+  faro: {endpoint: '$A'}
+  jaeger: {protocols: {grpc: {endpoint: '$B'}}}
+exporters:
+  jaeger: {endpoint: '$B', insecure: true}
+  file/logs: {path: '$DIR/logs'}
+  file/spans: {path: '$DIR/spans'}
+service:
+  pipelines:
+    logs: {receivers: [faro], exporters: [file/logs]}
+    traces: {receivers: [faro], exporters: [jaeger]}
+    traces/back: {receivers: [jaeger], exporters: [file/spans]}";
+    let output = tempfile::tempdir().unwrap();
+    let yaml = yaml.replace("$DIR", output.path().to_str().unwrap());
+    let collector = TestCollector::start("otelcol", &yaml).await;
+    let span = json!({
+        "traceId": "1".repeat(32), "spanId": "2".repeat(16), "parentSpanId": "3".repeat(16),
+        "name": "GET", "kind": 3, "status": { "code": 2, "message": "failed" },
+        "startTimeUnixNano": "1700000000000000001", "endTimeUnixNano": "1700000002000000005",
+        "attributes": [{ "key": "n", "value": { "intValue": "-7" } }],
+        "events": [{ "name": "retry", "timeUnixNano": "1700000001000000000" }],
+    });
+    let payload = json!({
+        "meta": { "app": { "name": "shop" } },
+        "logs": [7, { "message": "a b", "level": "info", "timestamp": "2024-01-02T03:04:05.680Z" }],
+        "traces": { "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] },
+    });
+    for (body, status) in [("[".to_owned(), 400), (payload.to_string(), 202)] {
+        let response = http_request(&collector.a, Method::POST, "/collect", &[], body);
+        assert_eq!(response.await.unwrap().0, status);
+    }
+    let logs = first_request(&output.path().join("logs")).await;
+    assert_eq!(
+        logs["resourceLogs"][0]["scopeLogs"][0]["logRecords"][0]["body"]["stringValue"],
+        "timestamp=2024-01-02T03:04:05.68Z kind=log message=\"a b\" level=info app_name=shop browser_mobile=false"
+    );
+    let spans = first_request(&output.path().join("spans")).await;
+    let resource = &spans["resourceSpans"][0];
+    assert_eq!(
+        resource["resource"]["attributes"][0]["value"]["stringValue"],
+        "shop"
+    );
+    for (key, value) in span.as_object().unwrap() {
+        assert_eq!(&resource["scopeSpans"][0]["spans"][0][key], value, "{key}");
+    }
+}

@@ -13,6 +13,7 @@ mod failover;
 mod internal_metrics;
 mod kafka;
 mod loki;
+mod periodic_reader;
 mod processors;
 mod profiles;
 mod prometheus;
@@ -281,10 +282,6 @@ fn known(
 
 /// Alternatives for common types that have no equivalent.
 const ALTERNATIVES: &[(&str, &str)] = &[
-    (
-        "jaeger",
-        "the Collector removed this exporter; use `otlp` with Jaeger's port 4317",
-    ),
     (
         "journald",
         "use `loki.source.journal` followed by `otelcol.receiver.loki`",

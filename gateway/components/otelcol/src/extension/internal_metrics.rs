@@ -18,33 +18,43 @@
 //! The Collector's other metrics, such as `otelcol_exporter_queue_capacity` and those of the Go
 //! runtime, do not exist. There is no `transport` label and no `target_info`.
 //!
+//! With an `output` block, the metrics in the table are also pushed as OTLP, with the `service.name`
+//! `corten`.
+//!
 //! ```alloy
 //! otelcol.extension.internal_metrics "default" {
 //!     endpoint = "0.0.0.0:8888"
 //! }
 //! ```
 
-use std::{collections::BTreeMap, sync::Arc};
+mod samples;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{ArgumentError, clock};
 use engine::{
-    batch::Signal,
+    batch::{Batch, BatchContext, Payload, Signal},
+    delivery::Intake,
     graph::{self, ComponentContext, ComponentError},
     ledger::LedgerAccount,
     net::response::{HttpResponse, plain},
     telemetry::{CLASSIC, classic},
 };
 use http::{HeaderValue, StatusCode, header::CONTENT_TYPE, request::Parts};
-use protos::prometheus::{MetricKind, exposition::Exposition};
+use protos::prometheus::MetricKind;
 use tokio_util::sync::CancellationToken;
 
-use crate::read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found};
+use self::samples::{InternalSample, to_exposition, to_otlp};
+use crate::{
+    OutputBlock,
+    read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found},
+};
 
 /// Arguments of `otelcol.extension.internal_metrics`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// `host:port` to listen on.
+    /// `host:port` to listen on. It can be empty if there is an `output` block.
     #[attr(default = "localhost:8888")]
     endpoint: String,
     /// Values of the `exporter` label by component ID. An `otelcol.exporter` component that is not
@@ -61,8 +71,14 @@ pub struct Arguments {
     /// Whether to omit `_bytes` and `_seconds` from the names of the memory and uptime metrics.
     #[attr(default = true)]
     without_units: bool,
+    /// Time between pushes to `output`.
+    #[attr(default = "1m")]
+    push_interval: Duration,
     #[squash]
     server: ReadOnlyServer,
+    /// Where to push the Collector's metrics.
+    #[block]
+    output: Option<OutputBlock>,
 }
 
 /// The outcome in a counter's name, its help text and its value for an account.
@@ -125,6 +141,15 @@ fn grouped<'a>(
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
+        if self.push_interval.is_zero() {
+            return Err(ArgumentError::new(
+                "push_interval",
+                "must be greater than zero",
+            ));
+        }
+        if self.endpoint.is_empty() && self.output.is_some() {
+            return Ok(());
+        }
         check_endpoint(&self.endpoint)
     }
 
@@ -137,7 +162,10 @@ impl Arguments {
         )
     }
 
-    fn write_items(&self, accounts: &[LedgerAccount], page: &mut Exposition) {
+    /// `own` is the exposition of Corten's own metrics.
+    fn samples<'a>(&'a self, accounts: &'a [LedgerAccount], own: &str) -> Vec<InternalSample<'a>> {
+        let mut samples = Vec::new();
+        self.add_process(own, &mut samples);
         for (role, names, counters) in [
             ("receiver", &self.receiver_names, RECEIVER_COUNTERS),
             ("exporter", &self.exporter_names, EXPORTER_COUNTERS),
@@ -153,26 +181,32 @@ impl Arguments {
                     let kind = MetricKind::Counter;
                     let name = self.name(&format!("{role}_{outcome}_{items}"), "", kind);
                     let sum: u64 = accounts.iter().copied().map(count).sum();
-                    page.family(&name, help, kind)
-                        .sample("", &[(role, component)], sum as f64);
+                    samples.push(InternalSample {
+                        name,
+                        help,
+                        kind,
+                        labels: vec![(role, component)],
+                        value: sum as f64,
+                    });
                 }
                 if role == "exporter" {
                     let queues = accounts.iter().filter_map(|account| account.owed.as_ref());
                     let queued: u64 = queues.map(|queue| queue.items).sum();
-                    let labels = [("data_type", signal.as_str()), (role, component)];
-                    page.family(
-                        "otelcol_exporter_queue_size",
-                        "Queued items.",
-                        MetricKind::Gauge,
-                    )
-                    .sample("", &labels, queued as f64);
+                    samples.push(InternalSample {
+                        name: "otelcol_exporter_queue_size".to_owned(),
+                        help: "Queued items.",
+                        kind: MetricKind::Gauge,
+                        labels: vec![("data_type", signal.as_str()), (role, component)],
+                        value: queued as f64,
+                    });
                 }
             }
         }
+        samples
     }
 
     /// Copies the process metrics in the exposition `own` to the Collector's names.
-    fn write_process(&self, own: &str, page: &mut Exposition) {
+    fn add_process(&self, own: &str, samples: &mut Vec<InternalSample<'_>>) {
         use MetricKind::{Counter, Gauge};
         let read = |name: &str| {
             own.lines()
@@ -202,8 +236,13 @@ impl Arguments {
             ),
         ] {
             if let Some(value) = value {
-                page.family(&self.name(base, unit, kind), help, kind)
-                    .sample("", &[], value);
+                samples.push(InternalSample {
+                    name: self.name(base, unit, kind),
+                    help,
+                    kind,
+                    labels: Vec::new(),
+                    value,
+                });
             }
         }
     }
@@ -237,7 +276,44 @@ impl graph::Component for Component {
         let Arguments {
             endpoint, server, ..
         } = &self.arguments;
-        server.serve(endpoint, &self.ctx, self.clone(), stop).await
+        let serving = async {
+            if endpoint.is_empty() {
+                stop.cancelled().await;
+                return Ok(());
+            }
+            server.serve(endpoint, &self.ctx, self.clone(), stop).await
+        };
+        tokio::select! {
+            result = serving => result,
+            () = self.push_periodically() => Ok(()),
+        }
+    }
+}
+
+impl Component {
+    async fn push_periodically(&self) {
+        let Some(output) = &self.arguments.output else {
+            return std::future::pending().await;
+        };
+        let (intake, outputs) = (Intake::new(&self.ctx), output.outputs(&self.ctx));
+        let services = self.ctx.services();
+        let instance = rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .into_owned();
+        loop {
+            tokio::time::sleep(self.arguments.push_interval).await;
+            let own = classic(&services.process_metrics().encode().unwrap_or_default());
+            let accounts = services.ledger().accounts();
+            let batch = Batch {
+                context: BatchContext::default(),
+                payload: Payload::Otlp(to_otlp(self.arguments.samples(&accounts, &own), &instance)),
+            };
+            // The values are cumulative, so the next push makes up for a refused one.
+            if let Err(refusal) = intake.submit(&outputs, batch).await {
+                tracing::warn!(component = %self.ctx.id(), reason = refusal.reason, "failed to push internal metrics");
+            }
+        }
     }
 }
 
@@ -254,10 +330,8 @@ impl ReadHandler for Component {
             );
         };
         // OpenMetrics has no counters without `_total`, so this always uses the classic format.
-        let (mut text, mut page) = (classic(&own), Exposition::new());
-        self.arguments
-            .write_items(&services.ledger().accounts(), &mut page);
-        self.arguments.write_process(&text, &mut page);
+        let (mut text, accounts) = (classic(&own), services.ledger().accounts());
+        let page = to_exposition(&self.arguments.samples(&accounts, &text));
         text.push_str(&page.finish());
         let mut response = plain(StatusCode::OK, text);
         response

@@ -56,7 +56,7 @@ impl CollectorNames {
     }
 }
 
-/// Adds a server for each pull reader. The default port is opened only if the file configures or
+/// Adds a component for each reader. The default port is opened only if the file configures or
 /// scrapes it, because a Collector on the same host has it too.
 pub(super) fn convert(
     converter: &mut Converter,
@@ -65,7 +65,7 @@ pub(super) fn convert(
     body: &mut BlockBody,
 ) {
     let servers = match descend(root, ["service", "telemetry", "metrics"]) {
-        Some(metrics) => configured_servers(converter, metrics),
+        Some(metrics) => configured_servers(converter, metrics, body),
         None if root.get("receivers").is_some_and(scrapes_default_port) => {
             vec![BlockBody::default()]
         }
@@ -82,12 +82,16 @@ pub(super) fn convert(
     }
 }
 
-fn configured_servers(converter: &mut Converter, metrics: &YamlNode) -> Vec<BlockBody> {
+fn configured_servers(
+    converter: &mut Converter,
+    metrics: &YamlNode,
+    body: &mut BlockBody,
+) -> Vec<BlockBody> {
     if metrics.text_of("level").eq_ignore_ascii_case("none") {
         return Vec::new();
     }
     converter.part(METRICS, metrics);
-    let mut servers = Vec::new();
+    let (mut servers, mut pushers) = (Vec::new(), Vec::new());
     for reader in metrics
         .get("readers")
         .map(YamlNode::elements)
@@ -96,8 +100,10 @@ fn configured_servers(converter: &mut Converter, metrics: &YamlNode) -> Vec<Bloc
         match descend(reader, ["pull", "exporter", "prometheus"]) {
             Some(settings) => servers.push(pull_reader(converter, settings)),
             None => {
-                let message = "this reader is not converted; to push Corten's own metrics, scrape a `prometheus.exporter.self`";
-                converter.report.inexact(reader.line, message);
+                let label = format!("internal_metrics_{}", pushers.len() + 1);
+                pushers.extend(super::periodic_reader::convert(
+                    converter, reader, &label, body,
+                ));
             }
         }
     }
@@ -109,6 +115,7 @@ fn configured_servers(converter: &mut Converter, metrics: &YamlNode) -> Vec<Bloc
         }
         servers.push(server);
     }
+    servers.append(&mut pushers);
     if !servers.is_empty() {
         let message =
             format!("only the main `otelcol_*` metrics are served; see `corten docs {COMPONENT}`");
@@ -135,7 +142,7 @@ fn pull_reader(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
     server
 }
 
-fn descend<'a>(node: &'a YamlNode, path: [&str; 3]) -> Option<&'a YamlNode> {
+pub(super) fn descend<'a>(node: &'a YamlNode, path: [&str; 3]) -> Option<&'a YamlNode> {
     path.into_iter().try_fold(node, YamlNode::get)
 }
 
