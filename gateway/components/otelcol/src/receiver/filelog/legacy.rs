@@ -1,6 +1,7 @@
 //! Imports the read offsets of another log agent.
 
 mod filebeat;
+mod fluentd;
 
 use std::{
     collections::HashMap,
@@ -26,7 +27,7 @@ pub(super) struct LegacyPositionsBlock {
     #[attr]
     format: LegacyFormat,
     /// Where the offsets are stored; the first path that exists is used. For Filebeat, this is
-    /// `registry` in its data directory.
+    /// `registry` in its data directory. For Fluentd, it is the `pos_file`.
     #[attr]
     paths: Vec<String>,
     /// The `id` of the Filebeat `filestream` input to import. If empty, a file that several inputs
@@ -38,6 +39,7 @@ pub(super) struct LegacyPositionsBlock {
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 enum LegacyFormat {
     Filebeat,
+    Fluentd,
 }
 
 /// A way to recognize the file that an offset belongs to.
@@ -47,6 +49,8 @@ enum FileIdentity {
     /// Still matches if the device number has changed after a reboot or in another container.
     InodeAtPath(u64, String),
     Path(String),
+    /// Any other file at this path, which a rotation has put there.
+    Successor(String),
     /// The hexadecimal SHA-256 of the first [`FINGERPRINT_BYTES`].
     Fingerprint(String),
 }
@@ -70,10 +74,15 @@ impl LegacyPositionsBlock {
             return Ok(LegacyPositions::default());
         };
         let mut positions = LegacyPositions::default();
-        let read = match self.format {
-            LegacyFormat::Filebeat => filebeat::read(path.as_ref(), &self.input_id, &mut positions),
-        };
-        read.context(format!("failed to import legacy_positions from {path}"))?;
+        let context = format!("failed to import legacy_positions from {path}");
+        match self.format {
+            LegacyFormat::Filebeat => {
+                filebeat::read(path.as_ref(), &self.input_id, &mut positions).context(context)?
+            }
+            LegacyFormat::Fluentd => {
+                fluentd::read(path.as_ref(), &mut positions).context(context)?
+            }
+        }
         Ok(positions)
     }
 }
@@ -111,6 +120,7 @@ impl LegacyPositions {
                 FileIdentity::Path(path.to_owned()),
             ]);
         }
+        identities.push(FileIdentity::Successor(path.to_owned()));
         let offset = *identities
             .iter()
             .find_map(|identity| self.offsets.get(identity))?;
