@@ -94,6 +94,29 @@ pub fn event(
     budget: &Budget,
     inflate: impl FnOnce(&str, &[u8]) -> Result<Vec<u8>, String>,
 ) -> Result<Event, FormatError> {
+    event_with_body(event, now, RecordBody::Message, budget, inflate)
+}
+
+/// The part of a Fluent record that becomes the body of the log record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordBody {
+    /// The field `log` or `message`. The other fields become attributes.
+    Message,
+    /// The whole record, as a map.
+    Record,
+}
+
+/// Like [`event`], with a choice of the body.
+///
+/// # Errors
+/// As [`event`].
+pub fn event_with_body(
+    event: &[u8],
+    now: u64,
+    body: RecordBody,
+    budget: &Budget,
+    inflate: impl FnOnce(&str, &[u8]) -> Result<Vec<u8>, String>,
+) -> Result<Event, FormatError> {
     let mut reader = MsgpackReader {
         rest: event,
         elements: ElementCounter::new(budget),
@@ -111,6 +134,7 @@ pub fn event(
     let mut items = RequestBuilder::new(budget);
     let mut records = RecordWriter {
         tag,
+        body,
         now,
         budget,
         scope: items.group(&Resource::default(), &InstrumentationScope::default())?,
@@ -194,6 +218,7 @@ fn answer(chunk: &str) -> Vec<u8> {
 
 struct RecordWriter<'b> {
     tag: String,
+    body: RecordBody,
     now: u64,
     /// Applies to each record separately.
     budget: &'b Budget,
@@ -241,11 +266,18 @@ impl RecordWriter<'_> {
                 Value::StringValue(self.tag.clone()),
             )],
         );
-        for found in reader.map(LEVELS)? {
-            match &*found.key {
-                // Fluentd uses `message`, Fluent Bit uses `log`.
-                "log" | "message" => body = found.value,
-                _ => attributes.push(found),
+        let values = reader.map(LEVELS)?;
+        if self.body == RecordBody::Record {
+            body = Some(AnyValue {
+                value: Some(Value::KvlistValue(KeyValueList { values })),
+            });
+        } else {
+            for found in values {
+                match &*found.key {
+                    // Fluentd uses `message`, Fluent Bit uses `log`.
+                    "log" | "message" => body = found.value,
+                    _ => attributes.push(found),
+                }
             }
         }
         let record = LogRecord {

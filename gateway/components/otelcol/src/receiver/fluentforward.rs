@@ -37,7 +37,7 @@ use engine::{
 };
 use protos::{
     Budget, Signal,
-    fluent::{self, Event, Scan},
+    fluent::{self, Event, RecordBody, Scan},
 };
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
@@ -73,6 +73,10 @@ pub struct Arguments {
     /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     max_connections: u32,
+    /// Whether the body is the whole record as a map. By default, it is the field `log` or
+    /// `message`, and the other fields become attributes. Specific to Corten.
+    #[attr(default = false)]
+    record_as_body: bool,
     /// Configures where to send the records.
     #[block]
     output: LogsOutput,
@@ -145,6 +149,11 @@ impl graph::Component for Component {
                 outlet: SourceOutput::to(ctx, output.outputs(ctx).of(Signal::Logs).clone()),
             },
             component: ctx.id().clone(),
+            body: if self.arguments.record_as_body {
+                RecordBody::Record
+            } else {
+                RecordBody::Message
+            },
             failures: RateLimitedLog::default(),
         });
         let listeners = ctx.services().listeners();
@@ -183,6 +192,7 @@ async fn beat(socket: &UdpSocket) {
 
 struct ForwardListener {
     way: ListenerContext,
+    body: RecordBody,
     component: Arc<str>,
     failures: RateLimitedLog,
 }
@@ -244,7 +254,12 @@ impl ForwardConnection {
                 break;
             };
             let memory = &self.listener.way.memory;
-            let event = translate(&rest[..end], memory, &mut self.translated)?;
+            let event = translate(
+                &rest[..end],
+                self.listener.body,
+                memory,
+                &mut self.translated,
+            )?;
             if let Some(reason) = &event.reason
                 && let Some(times) = self
                     .listener
@@ -286,6 +301,7 @@ impl ForwardConnection {
 /// `share`.
 fn translate(
     event: &[u8],
+    body: RecordBody,
     memory: &MemoryBudget,
     share: &mut RequestReservation,
 ) -> Result<Event, Refusal> {
@@ -303,7 +319,7 @@ fn translate(
                 error.to_string()
             })
         };
-        match fluent::event(event, clock::nanoseconds(), budget, inflate) {
+        match fluent::event_with_body(event, clock::nanoseconds(), body, budget, inflate) {
             Err(error) if can_skip && !error.is_limit() => Ok(Event {
                 dropped: 1,
                 reason: Some(error),

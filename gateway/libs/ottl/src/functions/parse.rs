@@ -23,7 +23,10 @@ const DELIMITERS: [super::FunctionParameter; 2] = [
 pub(super) const TABLE: &[OttlFunction] = &[
     converter(
         "ParseJSON",
-        &[required("target", ParameterKind::Text)],
+        &[
+            required("target", ParameterKind::Text),
+            optional("parse_ints", ParameterKind::WrittenBool),
+        ],
         |inputs| {
             let text = inputs.text(0)?;
             inputs
@@ -31,7 +34,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
                 .charge(protos::json_tree_size(text.as_bytes()))?;
             let parsed = serde_json::from_str(&protos::lenient::replace_lone_surrogates(&text));
             match parsed.map_err(|error| EvalError::new(format!("invalid JSON: {error}")))? {
-                json @ (Json::Array(_) | Json::Object(_)) => Ok(from_json(json)),
+                json @ (Json::Array(_) | Json::Object(_)) => {
+                    Ok(from_json(json, inputs.bool_or(1, false)?))
+                }
                 other => {
                     let kind = match other {
                         Json::Null => "nil",
@@ -96,19 +101,27 @@ pub(super) const TABLE: &[OttlFunction] = &[
     ),
 ];
 
-/// As in Go, every JSON number becomes a double.
-fn from_json(json: Json) -> Value<'static> {
+/// As in Go, every JSON number becomes a double, unless `parse_ints` is set.
+fn from_json(json: Json, parse_ints: bool) -> Value<'static> {
     match json {
         Json::Null => Value::Nil,
         Json::Bool(value) => Value::Bool(value),
-        Json::Number(number) => Value::Double(number.as_f64().unwrap_or_default()),
+        Json::Number(number) => match number.as_i64() {
+            Some(integer) if parse_ints => Value::Int(integer),
+            _ => Value::Double(number.as_f64().unwrap_or_default()),
+        },
         Json::String(text) => text.into(),
-        Json::Array(values) => Value::List(values.into_iter().map(from_json).collect()),
+        Json::Array(values) => Value::List(
+            values
+                .into_iter()
+                .map(|value| from_json(value, parse_ints))
+                .collect(),
+        ),
         Json::Object(entries) => {
             let entries = entries.into_iter();
             OrderedMap(
                 entries
-                    .map(|(key, value)| (key.into(), from_json(value)))
+                    .map(|(key, value)| (key.into(), from_json(value, parse_ints)))
                     .collect(),
             )
             .into()

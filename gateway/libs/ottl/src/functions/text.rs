@@ -84,6 +84,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         &[
             required("target", ParameterKind::Text),
             required("pattern", ParameterKind::Pattern),
+            optional("omit_unmatched", ParameterKind::WrittenBool),
         ],
         extract_patterns,
     )
@@ -183,7 +184,11 @@ fn extract_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     let mut found = OrderedMap::default();
     if let Some(groups) = pattern.captures(&text) {
         for name in pattern.capture_names().flatten() {
-            let group = groups.name(name).map_or("", |group| group.as_str());
+            let group = match groups.name(name) {
+                Some(group) => group.as_str(),
+                None if inputs.bool_or(2, false)? => continue,
+                None => "",
+            };
             let name = syntax::pattern::group_name(name);
             found.set(name.to_owned(), group.to_owned().into());
         }
