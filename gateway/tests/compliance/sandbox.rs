@@ -64,6 +64,10 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
         .env(INSIDE, folder)
         .env("HOME", folder)
         .env("KUBECONFIG", folder.join("kubeconfig"))
+        // With missing credential files, Azure and Google clients do not try a metadata service.
+        .env("GOOGLE_APPLICATION_CREDENTIALS", folder.join("missing"))
+        .env("AZURE_FEDERATED_TOKEN_FILE", folder.join("missing"))
+        .envs(["AZURE_CLIENT_ID", "AZURE_TENANT_ID"].map(|name| (name, "corten")))
         .env("AWS_ACCESS_KEY_ID", "corten")
         .envs(["AWS_SECRET_ACCESS_KEY", "PASSWORD", "TOKEN"].map(|name| (name, SECRET)))
         .output()
