@@ -13,8 +13,8 @@ use crate::{
     report::DiagnosticLevel,
     scalar::VariableSyntax,
     table::{
-        Converter, FieldKind, FieldMapping, also, boolean, by_hand, duration, elsewhere, group,
-        ignored, moved, number, text, unsupported,
+        Converter, FieldKind, FieldMapping, also, boolean, duration, elsewhere, group, ignored,
+        moved, number, text, unsupported,
     },
     yaml::YamlNode,
 };
@@ -105,11 +105,7 @@ const JOB: &[FieldMapping] = &[
     elsewhere("gcplog"),
     elsewhere("heroku_drain"),
     elsewhere("kafka"),
-    by_hand(
-        "azure_event_hubs",
-        "loki.source.azure_event_hubs",
-        sources::MISSING,
-    ),
+    elsewhere("azure_event_hubs"),
     unsupported("windows_events", "Corten does not run on Windows"),
     also(discovery::KEYS),
 ];

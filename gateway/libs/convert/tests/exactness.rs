@@ -501,3 +501,30 @@ fn kubernetes_detectors_default_to_the_service_account() {
         assert_eq!(text.matches("serviceAccount").count(), expected, "{text}");
     }
 }
+
+#[test]
+fn pubsub_encodings() {
+    for (encoding, cause) in [("otlp_proto_log", ""), ("cloud_logging", "gcplog")] {
+        let source = format!(
+            "receivers: {{googlecloudpubsub: {{subscription: s, encoding: {encoding}}}}}\n\
+             exporters: {{debug: }}\n\
+             service: {{pipelines: {{logs: {{receivers: [googlecloudpubsub], exporters: [debug]}}}}}}"
+        );
+        check(Format::Otelcol, &source, cause);
+    }
+}
+
+#[test]
+fn event_hubs_category_rules() {
+    for (action, cause) in [
+        ("target_label: category", ""),
+        ("action: drop", "by their category"),
+    ] {
+        let source = format!(
+            "clients: [{{url: 'http://loki'}}]\nscrape_configs:\n- job_name: a\n  \
+             azure_event_hubs: {{event_hubs: [a], connection_string: s}}\n  \
+             relabel_configs: [{{source_labels: [__azure_event_hubs_category], {action}}}]"
+        );
+        check(Format::Promtail, &source, cause);
+    }
+}

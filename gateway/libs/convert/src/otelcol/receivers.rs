@@ -3,6 +3,7 @@
 mod hostmetrics;
 mod kubernetes;
 mod lines;
+mod pubsub;
 mod scraping;
 
 use super::{
@@ -28,6 +29,12 @@ pub(super) const ALL: &[CollectorComponent] = &[
         "otelcol.receiver.fluentforward",
         &[text("endpoint")],
         LOGS,
+    ),
+    receiver(
+        &["googlecloudpubsub"],
+        "otelcol.receiver.googlecloudpubsub",
+        pubsub::FIELDS,
+        SIGNALS,
     ),
     receiver(
         &["influxdb"],

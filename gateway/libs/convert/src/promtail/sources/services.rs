@@ -2,7 +2,7 @@
 
 use super::{MISSING, connect, servers};
 use crate::{
-    body::{BlockBody, list},
+    body::{BlockBody, list, quote},
     http_client::TLS,
     promtail::JobConversion,
     relabel,
@@ -10,6 +10,7 @@ use crate::{
         Converter, FieldMapping, block, boolean, duration, elsewhere, map, number, text, texts,
         within,
     },
+    yaml::YamlNode,
 };
 
 const KAFKA: &[FieldMapping] = &[
@@ -39,6 +40,18 @@ const KAFKA: &[FieldMapping] = &[
     ),
     boolean("use_incoming_timestamp"),
     map("labels"),
+];
+
+const EVENT_HUBS: &[FieldMapping] = &[
+    text("fully_qualified_namespace"),
+    texts("event_hubs"),
+    text("group_id")
+        .default("loki.source.azure_event_hubs")
+        .absent("promtail"),
+    boolean("use_incoming_timestamp"),
+    boolean("disallow_custom_messages"),
+    map("labels"),
+    elsewhere("connection_string"),
 ];
 
 const CLOUDFLARE: &[FieldMapping] = &[
@@ -73,6 +86,7 @@ const PUSH: &[FieldMapping] = &[duration("push_timeout")];
 
 pub(in crate::promtail) fn convert(job: &mut JobConversion<'_>, converter: &mut Converter) {
     kafka(job, converter);
+    event_hubs(job, converter);
     cloudflare(job, converter);
     gcplog(job, converter);
     heroku(job, converter);
@@ -89,6 +103,50 @@ fn kafka(job: &mut JobConversion<'_>, converter: &mut Converter) {
         .without_empty_blocks();
     connect(job, converter, &mut source);
     job.push(COMPONENT, source);
+}
+
+fn event_hubs(job: &mut JobConversion<'_>, converter: &mut Converter) {
+    const COMPONENT: &str = "loki.source.azure_event_hubs";
+    let entry = job.node.entry("azure_event_hubs");
+    let Some(hubs) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
+        return;
+    };
+    let mut source = converter.convert(EVENT_HUBS, &hubs.value);
+    // The component's default would add a `job` label.
+    if hubs
+        .value
+        .get("labels")
+        .is_none_or(|labels| labels.entries().is_empty())
+    {
+        source.set("labels", "{}");
+    }
+    let rules = job.node.get("relabel_configs").map(YamlNode::elements);
+    if let Some(rule) = rules
+        .unwrap_or_default()
+        .iter()
+        .find(|rule| filters_by_category(rule))
+    {
+        let message = "this rule is not converted exactly: it filters entries by their category, \
+                       which Promtail does not";
+        converter.report.inexact(rule.line, message);
+    }
+    connect(job, converter, &mut source);
+    let mut authentication = BlockBody::default();
+    authentication.set("mechanism", quote("connection_string"));
+    authentication.append(converter.part(&[text("connection_string")], &hubs.value));
+    source.block("authentication", authentication);
+    job.push(COMPONENT, source);
+}
+
+fn filters_by_category(rule: &YamlNode) -> bool {
+    let labels = rule
+        .get("source_labels")
+        .map(YamlNode::elements)
+        .unwrap_or_default();
+    matches!(rule.text_of("action"), "drop" | "keep")
+        && labels
+            .iter()
+            .any(|label| label.text() == Some("__azure_event_hubs_category"))
 }
 
 /// The Cloudflare source has no relabel rules, so they become a separate component.
