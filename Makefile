@@ -15,6 +15,7 @@
 # make discovery     compares discovered targets with those of Prometheus; needs micromamba. ARGS=test_linode selects a provider
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
 # make stores        OpenSearch, Zipkin, InfluxDB, rsyslog, moto and files store every item through kills
+# make azure-gcp     the Azure and Google Cloud exporters against mocks, and Event Hubs and Pub/Sub through kills
 # make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
 # make exporters     compares the embedded exporters with the originals; needs Go
 # make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
@@ -92,6 +93,10 @@ upgrade: tested
 
 syslog: tested
 	gateway/tests/syslog/run $(TESTED)
+
+.PHONY: azure-gcp
+azure-gcp: tested
+	gateway/tests/azure_gcp/run $(TESTED) $(ARGS)
 
 .PHONY: stores
 stores: tested

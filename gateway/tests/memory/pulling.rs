@@ -149,6 +149,17 @@ async fn pubsub() {
 }
 
 #[tokio::test]
+async fn pubsub_otlp() {
+    let arguments = r#"subscription = "projects/p/subscriptions/s"
+    encoding = "otlp_proto_log"
+    compression = "gzip""#;
+    let pipeline = to_otlp("otelcol.receiver.googlecloudpubsub", arguments, "logs");
+    let data = STANDARD.encode(gzip(&vec![0; 1 << 20]).repeat(1024));
+    let body = format!(r#"{{"receivedMessages":[{{"ackId":"1","message":{{"data":"{data}"}}}}]}}"#);
+    assert_pull_bounded(&pipeline, body.into(), "not acknowledging").await;
+}
+
+#[tokio::test]
 async fn scraping_receivers() {
     for (name, more, outcome) in [
         (

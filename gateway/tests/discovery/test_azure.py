@@ -1,0 +1,69 @@
+"""Compares discovery.azure with Prometheus."""
+
+import azure_api
+from harness import FAILURES, DiscoveryTest
+from mock_api import Request
+
+GROUP = "/subscriptions/s/resourceGroups/Web(1)"
+COMPUTE = f"{GROUP}/providers/Microsoft.Compute"
+SCALE_SET = f"{COMPUTE}/virtualMachineScaleSets/pool"
+PUBLIC = {"publicIPAddress": {"properties": {"ipAddress": "203.0.113.1"}}}
+INTERFACES = {
+    "secondary": {"primary": False, "ipConfigurations": [{"properties": {"privateIPAddress": "192.0.2.9"}}]},
+    "public": {"primary": True, "ipConfigurations": [{"properties": {"privateIPAddress": "192.0.2.1"} | PUBLIC}]},
+    "member": {"primary": True, "ipConfigurations": [{"properties": {"privateIPAddress": "2001:db8::2"}}]},
+    "deallocated": {"ipConfigurations": [{"properties": {"privateIPAddress": "192.0.2.3"}}]},
+}
+
+
+def machine(parent: str, name: str, *interfaces: str) -> dict[str, object]:
+    path = f"{parent}/virtualMachines/{name}"
+    network = path if parent == SCALE_SET else f"{GROUP}/providers/Microsoft.Network"
+    properties = {
+        "hardwareProfile": {"vmSize": "Standard_B1s"},
+        "osProfile": {"computerName": f"host-{name}"},
+        "storageProfile": {"osDisk": {"osType": "Linux"}},
+        "networkProfile": {"networkInterfaces": [{"id": f"{network}/networkInterfaces/{interface}"} for interface in interfaces]},
+    }
+    return {"id": path, "name": name, "type": "virtualMachines", "location": "westeurope", "tags": {"Cost-Unit": "7"}, "properties": properties}
+
+
+def resource_manager(request: Request) -> object:
+    parent, name = request.path.rsplit("/", 1)
+    if parent.endswith("/networkInterfaces") and name in INTERFACES:
+        return {"id": request.path, "properties": INTERFACES[name]}
+    if parent == SCALE_SET:
+        return azure_api.page(request, [machine(SCALE_SET, "0", "member")])
+    if name == "virtualMachineScaleSets":
+        return azure_api.page(request, [{"id": SCALE_SET, "name": "pool"}])
+    if name == "virtualMachines":
+        machines = [machine(COMPUTE, "off", "deallocated"), machine(COMPUTE, "web", "secondary", "public"), machine(COMPUTE, "gone", "deleted")]
+        return azure_api.page(request, machines)
+    return azure_api.error(404, "not found")
+
+
+class AzureTest(DiscoveryTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.api = self.serve(azure_api.authenticated(resource_manager), *azure_api.HOSTS)
+        self.environment |= self.api.proxy_variables | {"IDENTITY_ENDPOINT": f"{self.api.url}/identity", "IDENTITY_HEADER": azure_api.SECRET}
+
+    def test_machines_and_scale_sets(self) -> None:
+        settings = {"subscription_id": "s", "tenant_id": "tenant", "client_id": "client", "client_secret": azure_api.SECRET, "refresh_interval": "1s"}
+        component = self.compare("azure", settings | self.api.proxy_settings, 2, newer_labels=["__meta_azure_machine_size"])
+        self.assertEqual({target["__meta_azure_machine_size"] for target in component.targets()}, {"Standard_B1s"})
+        self.api.requests.clear()
+        self.check_failures(self.api, component, [*FAILURES, (azure_api.error(429, "quota exceeded", 600), "quota exceeded")], only="$skiptoken=2")
+        names = [request.path.rsplit("/", 1)[1] for request in self.api.requests]
+        self.assertLess(names.count("public"), names.count("deallocated"), "active interfaces are cached")
+        self.assertNotIn("token", names)
+
+    def test_other_identities_in_a_resource_group(self) -> None:
+        (self.directory / "token").write_text(azure_api.SECRET + "\n")
+        self.environment |= {"AZURE_TENANT_ID": "tenant", "AZURE_CLIENT_ID": "client", "AZURE_FEDERATED_TOKEN_FILE": "token"}
+        arguments = 'subscription_id = "s"\nresource_group = "Web(1)"\nproxy_from_environment = true\n'
+        for block in "workload_identity {}", "sdk_auth {}", 'managed_identity { client_id = "client" }':
+            self.wait_until(self.component("azure", arguments + block).targets, block)
+        self.assertTrue(all(request.path.startswith(GROUP) for request in self.api.requests if request.host == azure_api.HOSTS[0]))
+        denied = self.component("azure", arguments + 'managed_identity { client_id = "other" }')
+        self.wait_until(lambda: "AADSTS7000215" in denied.error(), "the reason for the denial")
