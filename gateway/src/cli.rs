@@ -111,7 +111,7 @@ pub enum Command {
     /// Format configuration files
     #[command(alias = "format")]
     Fmt(FmtOptions),
-    /// Convert a Collector, Prometheus, Promtail, Grafana Agent, Filebeat, Vector or Fluent Bit configuration
+    /// Convert a Collector, Prometheus, Promtail, Grafana Agent, Filebeat, Fluentd, Vector or Fluent Bit configuration
     Convert(ConvertOptions),
     /// Compare the data that two agents delivered by querying their backends
     Compare(CompareOptions),
@@ -330,6 +330,8 @@ pub enum ConfigFormat {
     Filebeat,
     /// Fluent Bit, in classic or YAML format
     Fluentbit,
+    /// Fluentd, in classic format
+    Fluentd,
     /// OpenTelemetry Collector
     Otelcol,
     /// Prometheus
@@ -349,6 +351,7 @@ impl ConfigFormat {
             Self::Alloy => return None,
             Self::Filebeat => ::convert::Format::Filebeat,
             Self::Fluentbit => ::convert::Format::Fluentbit,
+            Self::Fluentd => ::convert::Format::Fluentd,
             Self::Otelcol => ::convert::Format::Otelcol,
             Self::Prometheus => ::convert::Format::Prometheus,
             Self::Promtail => ::convert::Format::Promtail,

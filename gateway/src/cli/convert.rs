@@ -57,6 +57,8 @@ pub enum SourceFormat {
     Filebeat,
     /// Fluent Bit, in classic or YAML format
     Fluentbit,
+    /// Fluentd, in classic format
+    Fluentd,
     /// OpenTelemetry Collector
     Otelcol,
     /// Prometheus, in server or agent mode
@@ -74,6 +76,7 @@ impl From<SourceFormat> for ::convert::Format {
         match format {
             SourceFormat::Filebeat => Self::Filebeat,
             SourceFormat::Fluentbit => Self::Fluentbit,
+            SourceFormat::Fluentd => Self::Fluentd,
             SourceFormat::Otelcol => Self::Otelcol,
             SourceFormat::Prometheus => Self::Prometheus,
             SourceFormat::Promtail => Self::Promtail,

@@ -89,7 +89,7 @@ impl ConfigSources {
         is_foreign.then(|| {
             format!(
                 "{} is not valid Alloy syntax; if it belongs to another program, set \
-                 --config.format to otelcol, prometheus, promtail, static, vector, filebeat or fluentbit",
+                 --config.format to otelcol, prometheus, promtail, static, vector, filebeat, fluentd or fluentbit",
                 path.display()
             )
         })

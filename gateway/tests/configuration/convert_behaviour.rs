@@ -190,3 +190,36 @@ inputs = {"loki.source.file.a" = ["level=debug", "level=info password=swordfish"
 outputs = {"loki.write.default" = [`{level="info"} level=info password=masked`]}"#;
     check("promtail", source, test);
 }
+
+#[test]
+fn fluentd_loki_output_moves_fields_to_labels() {
+    let source = r#"
+<source>
+  @type tail
+  path a.log
+  tag a
+  format json
+</source>
+<match a>
+  @type loki
+  url http://127.0.0.1:1
+  extra_labels {"job": "a"}
+  remove_keys token
+  drop_single_key true
+  <label>
+    app
+  </label>
+</match>
+"#;
+    let test = r#"
+    inputs = {"otelcol.receiver.filelog.tail" = [
+        `{"app":"web","message":"sold","token":"t"}`,
+        `{"app":7,"path":"C:\\a","message":"a \"b\"","n":1}`,
+        "not JSON",
+    ]}
+    outputs = {"loki.write.loki" = [
+        `{app="web", job="a"} sold`,
+        `{job="a"} path=C:\\a message="a \"b\"" n=1`,
+    ]}"#;
+    check("fluentd", source, test);
+}

@@ -6,6 +6,7 @@ mod collector;
 mod convert;
 mod convert_behaviour;
 mod filebeat;
+mod fluentd;
 mod metricstransform;
 mod prometheus_pull;
 mod testing;

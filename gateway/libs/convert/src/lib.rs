@@ -21,6 +21,7 @@ mod discovery;
 mod events;
 mod filebeat;
 mod fluentbit;
+mod fluentd;
 mod http_client;
 mod otelcol;
 mod prometheus;
@@ -54,6 +55,8 @@ pub enum Format {
     Filebeat,
     /// Fluent Bit, in classic or YAML format.
     Fluentbit,
+    /// Fluentd, in classic format.
+    Fluentd,
     /// The OpenTelemetry Collector.
     Otelcol,
     /// Prometheus.
@@ -137,6 +140,21 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
             );
         }
     }
+    let convert_tree = match format {
+        Format::Filebeat => filebeat::convert,
+        Format::Fluentbit => fluentbit::convert,
+        Format::Fluentd => {
+            return match fluentd::convert(&text) {
+                Ok((report, body)) => finish(report, &body),
+                Err(error) => fail(Some(error.line), error.message),
+            };
+        }
+        Format::Otelcol => otelcol::convert,
+        Format::Prometheus => prometheus::convert,
+        Format::Promtail => promtail::convert,
+        Format::Static => agent::convert,
+        Format::Vector => vector::convert,
+    };
     let root = match format {
         Format::Filebeat => filebeat::read(&text),
         Format::Fluentbit => fluentbit::read(&text),
@@ -153,15 +171,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
         Ok(root) => root,
         Err(error) => return fail(Some(error.line), error.message),
     };
-    let (converter, body) = match format {
-        Format::Filebeat => filebeat::convert(&root, exists),
-        Format::Fluentbit => fluentbit::convert(&root, exists),
-        Format::Otelcol => otelcol::convert(&root, exists),
-        Format::Prometheus => prometheus::convert(&root, exists),
-        Format::Promtail => promtail::convert(&root, exists),
-        Format::Static => agent::convert(&root, exists),
-        Format::Vector => vector::convert(&root, exists),
-    };
+    let (converter, body) = convert_tree(&root, exists);
     finish(converter.report, &body)
 }
 

@@ -528,3 +528,53 @@ fn event_hubs_category_rules() {
         check(Format::Promtail, &source, cause);
     }
 }
+
+#[test]
+fn fluentd_directives() {
+    let grep = |pattern: &str| {
+        format!("<filter>;@type grep;<regexp>;key a;pattern {pattern};</regexp>;</filter>")
+    };
+    let parser = |settings: &str| {
+        format!("<filter>;@type parser;key_name a;<parse>;{settings};</parse>;</filter>")
+    };
+    let record = |value: &str| {
+        format!("<filter>;@type record_transformer;<record>;a {value};</record>;</filter>")
+    };
+    let output = |settings: &str| format!("<match a.**>;{settings};</match>");
+    for (directives, cause) in [
+        (grep("/^a#b$/i # comment"), ""),
+        (grep("/a(?!b)/"), "specific to Ruby"),
+        (grep("/(?m)a.b/"), "specific to Ruby"),
+        (grep("/[a-z&&[^b]]/"), "specific to Ruby"),
+        (grep(r"/\ba/"), "only ASCII"),
+        (parser("@type csv"), "of the type"),
+        (
+            parser("@type regexp;expression /(?<time>.*)/"),
+            "`time_format`",
+        ),
+        (parser("@type json;time_format %Y %j"), "`time_format`"),
+        (
+            parser("@type json;null_empty_string"),
+            "`null_empty_string`",
+        ),
+        (record("\"#{ENV.fetch('A', 'b')}-${tag}\""), ""),
+        (record("\"#{Time.now}\""), "embedded Ruby"),
+        (record("${record[\"a\"].upcase}"), "rewrite"),
+        (record("\"open"), "not closed"),
+        (output("@type opensearch"), ""),
+        (output("@type elasticsearch;id_key a"), "`id_key`"),
+        (output("@type elasticsearch;index_name a-%Y"), "placeholder"),
+        (
+            output("@type null;<secondary>;</secondary>"),
+            "`<secondary>`",
+        ),
+        (output("@type relabel;@label @ROOT"), "cycle"),
+        (output("@type relabel;@label @A"), "no `<label>`"),
+        (output("@type s3"), "the plugin `s3`"),
+        ("@include a.conf".to_owned(), "`@include`"),
+        ("<match>".to_owned(), "no end tag"),
+    ] {
+        let source = format!("\u{feff}<source>;@type forward;</source>;;{directives}");
+        check(Format::Fluentd, &source.replace(';', "\r\n"), cause);
+    }
+}

@@ -1,0 +1,301 @@
+//! A directive such as `<source>`, which records the parameters that the converter has read.
+
+use std::cell::{Cell, RefCell};
+
+use super::strings::{expression, is_dynamic, is_ruby};
+use crate::{
+    body::{BlockBody, quote},
+    report::{ConversionReport, DiagnosticLevel},
+    yaml,
+};
+
+#[derive(Default)]
+pub(super) struct Directive {
+    pub(super) name: String,
+    /// The text after the name, such as a tag pattern.
+    pub(super) argument: String,
+    pub(super) line: usize,
+    pub(super) children: Vec<Self>,
+    parameters: Vec<Parameter>,
+    is_used: Cell<bool>,
+    /// Whether one diagnostic covers all of its content.
+    is_skipped: Cell<bool>,
+    diagnostics: RefCell<Vec<(DiagnosticLevel, usize, String)>>,
+}
+
+struct Parameter {
+    key: String,
+    value: String,
+    line: usize,
+    is_used: Cell<bool>,
+}
+
+impl Directive {
+    pub(super) fn new(name: &str, argument: String, line: usize) -> Self {
+        Self {
+            name: name.to_owned(),
+            argument,
+            line,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn push_parameter(&mut self, key: String, value: String, line: usize) {
+        self.parameters.push(Parameter {
+            key,
+            value,
+            line,
+            is_used: Cell::new(false),
+        });
+    }
+
+    pub(super) fn sections(&self, names: &[&str]) -> Vec<&Self> {
+        let named = self
+            .children
+            .iter()
+            .filter(|it| names.contains(&it.name.as_str()));
+        named.inspect(|it| it.is_used.set(true)).collect()
+    }
+
+    pub(super) fn plugin(&self) -> &str {
+        self.ignore("@id @log_level log_level", "");
+        self.constant("@type")
+            .or_else(|| self.constant("type"))
+            .unwrap_or_default()
+    }
+
+    /// A value that may contain environment variables. The last of several values applies.
+    pub(super) fn text(&self, key: &str) -> Option<&str> {
+        let mut value = None;
+        for parameter in self.parameters.iter().filter(|it| it.key == key) {
+            value = Some(self.read(parameter));
+        }
+        value
+    }
+
+    /// All keys and values.
+    pub(super) fn pairs(&self) -> Vec<(&str, &str)> {
+        let own = self.parameters.iter().filter(|it| it.key != "@include");
+        own.map(|it| (it.key.as_str(), self.read(it))).collect()
+    }
+
+    fn read<'a>(&self, parameter: &'a Parameter) -> &'a str {
+        parameter.is_used.set(true);
+        if is_ruby(&parameter.value) || is_ruby(&parameter.key) {
+            self.reject(
+                &parameter.key,
+                "embedded Ruby can only read `ENV` or the host name",
+            );
+        }
+        &parameter.value
+    }
+
+    /// A value that the conversion depends on.
+    pub(super) fn constant(&self, key: &str) -> Option<&str> {
+        let text = self.text(key)?;
+        if is_dynamic(text) {
+            self.reject(
+                key,
+                "the conversion depends on its value, so substitute the variable",
+            );
+            return None;
+        }
+        Some(text)
+    }
+
+    pub(super) fn required(&self, key: &str) -> &str {
+        self.required_text(key);
+        self.constant(key).unwrap_or_default()
+    }
+
+    pub(super) fn required_text(&self, key: &str) -> &str {
+        let text = self.text(key).unwrap_or_default();
+        if text.is_empty() {
+            self.report(DiagnosticLevel::Error, &format!("`{key}` is required"));
+        }
+        text
+    }
+
+    pub(super) fn flag(&self, key: &str, default: bool) -> bool {
+        match self.constant(key) {
+            None => default,
+            Some("" | "true" | "yes") => true,
+            Some("false" | "no") => false,
+            Some(_) => {
+                self.reject(key, "expected `true` or `false`");
+                default
+            }
+        }
+    }
+
+    /// Reports a value other than the only one that is supported.
+    pub(super) fn require(&self, key: &str, supported: &str) {
+        if self
+            .text(key)
+            .is_some_and(|value| !value.eq_ignore_ascii_case(supported))
+        {
+            self.reject(key, &format!("only `{supported}` is supported"));
+        }
+    }
+
+    /// A JSON array, or values separated by commas.
+    pub(super) fn array(&self, key: &str) -> Vec<String> {
+        let text = self.constant(key).unwrap_or_default();
+        if !text.starts_with('[') {
+            return text
+                .split(',')
+                .map(|it| it.trim().to_owned())
+                .filter(|it| !it.is_empty())
+                .collect();
+        }
+        let elements = yaml::read(text).ok().and_then(|list| {
+            list.elements()
+                .iter()
+                .map(|it| it.text().map(str::to_owned))
+                .collect()
+        });
+        elements.unwrap_or_else(|| {
+            self.reject(key, "expected an array of strings");
+            Vec::new()
+        })
+    }
+
+    /// A JSON object, or `key:value` pairs separated by commas.
+    pub(super) fn hash(&self, key: &str) -> Vec<(String, String)> {
+        let pair = |(key, value): (&str, &str)| (key.trim().to_owned(), value.trim().to_owned());
+        let pairs: Option<Vec<_>> = match self.constant(key).filter(|text| text.starts_with('{')) {
+            Some(text) => yaml::read(text).ok().and_then(|map| {
+                map.entries()
+                    .iter()
+                    .map(|it| Some((it.key.clone(), it.value.text()?.to_owned())))
+                    .collect()
+            }),
+            None => self
+                .array(key)
+                .iter()
+                .map(|it| it.split_once(':').map(pair))
+                .collect(),
+        };
+        pairs.unwrap_or_else(|| {
+            self.reject(key, "expected a hash of strings");
+            Vec::new()
+        })
+    }
+
+    /// The expression for a time such as `5`, `0.5s` or `1d`.
+    pub(super) fn duration(&self, key: &str) -> Option<String> {
+        let text = self.constant(key)?;
+        let units = [
+            ("s", 1.0),
+            ("m", 60.0),
+            ("h", 3600.0),
+            ("d", 86400.0),
+            ("", 1.0),
+        ];
+        let seconds = units.into_iter().find_map(|(unit, seconds)| {
+            Some(text.strip_suffix(unit)?.parse::<f64>().ok()? * seconds)
+        });
+        if seconds.is_none() {
+            self.reject(key, "expected a time such as `30s`");
+        }
+        Some(quote(&format!("{}s", seconds?)))
+    }
+
+    /// Converts string parameters, given as pairs of a key and an argument name.
+    pub(super) fn arguments(&self, names: &[(&str, &str)]) -> BlockBody {
+        let mut body = BlockBody::default();
+        for (key, argument) in names {
+            if let Some(value) = self.text(key) {
+                body.set(argument, expression(value));
+            }
+        }
+        body
+    }
+
+    /// Accepts parameters that do not affect the data, silently if `reason` is empty. `keys` are
+    /// separated by spaces, and a final `*` matches any suffix.
+    pub(super) fn ignore(&self, keys: &str, reason: &str) {
+        for parameter in &self.parameters {
+            let key = &parameter.key;
+            if keys.split(' ').any(|it| {
+                it.strip_suffix('*')
+                    .map_or(key == it, |prefix| key.starts_with(prefix))
+            }) {
+                parameter.is_used.set(true);
+                if !reason.is_empty() {
+                    self.report_at(
+                        DiagnosticLevel::Info,
+                        key,
+                        format!("`{key}` is ignored: {reason}"),
+                    );
+                }
+            }
+        }
+    }
+
+    pub(super) fn reject(&self, key: &str, reason: &str) {
+        self.report_at(
+            DiagnosticLevel::Error,
+            key,
+            format!("`{key}` is not converted: {reason}"),
+        );
+    }
+
+    pub(super) fn unsupported(&self, alternative: &str) {
+        let message = match self.plugin() {
+            "" => "`@type` is required".to_owned(),
+            plugin => format!("the plugin `{plugin}` is not converted: {alternative}"),
+        };
+        self.skip(DiagnosticLevel::Error, &message);
+    }
+
+    pub(super) fn skip(&self, level: DiagnosticLevel, message: &str) {
+        self.is_skipped.set(true);
+        self.report(level, message);
+    }
+
+    pub(super) fn report(&self, level: DiagnosticLevel, message: &str) {
+        self.diagnostics
+            .borrow_mut()
+            .push((level, self.line, message.to_owned()));
+    }
+
+    fn report_at(&self, level: DiagnosticLevel, key: &str, message: String) {
+        let line = self
+            .parameters
+            .iter()
+            .rfind(|it| it.key == key)
+            .map_or(self.line, |it| it.line);
+        self.diagnostics.borrow_mut().push((level, line, message));
+    }
+
+    /// Adds the diagnostics, and an error for everything that was not read.
+    pub(super) fn collect_diagnostics(&self, report: &mut ConversionReport) {
+        for (level, line, message) in self.diagnostics.take() {
+            report.add(level, line, message);
+        }
+        if self.is_skipped.get() {
+            return;
+        }
+        for Parameter { key, line, .. } in self.parameters.iter().filter(|it| !it.is_used.get()) {
+            let reason = match key.as_str() {
+                "@include" => "replace it with the content of the files",
+                _ => "it is unknown here, or has no equivalent",
+            };
+            report.error(*line, format!("`{key}` is not converted: {reason}"));
+        }
+        for child in &self.children {
+            if child.is_used.get() {
+                child.collect_diagnostics(report);
+            } else {
+                report.error(
+                    child.line,
+                    format!(
+                        "`<{}>` is not converted: it is unknown here, or has no equivalent",
+                        child.name
+                    ),
+                );
+            }
+        }
+    }
+}

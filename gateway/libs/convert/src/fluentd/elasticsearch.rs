@@ -1,0 +1,149 @@
+//! Converts the `elasticsearch` and `opensearch` outputs, which write the same documents.
+
+use super::{
+    ComponentList, NextInputs,
+    directive::Directive,
+    statements::{StatementGroup, TAG, member},
+    strings::{expression, literal},
+    time::ISO_8601,
+};
+use crate::body::{BlockBody, list, quote};
+
+const TIMESTAMP: &str = r#"body["@timestamp"]"#;
+
+pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> NextInputs {
+    output.ignore(
+        "reload_* reconnect_on_error resurrect_after verify_es_version_at_startup verify_os_version_at_startup default_elasticsearch_version log_es_400_reason log_os_400_reason with_transporter_log ssl_version compression_level",
+        "it only tunes Fluentd's client",
+    );
+    output.ignore(
+        "type_name suppress_type_name",
+        "documents have no type since Elasticsearch 7",
+    );
+    output.require("utc_index", "true");
+    let is_daily = output.flag("logstash_format", false);
+    let mut group = StatementGroup::default();
+    index(output, is_daily, &mut group);
+    if output.flag("include_timestamp", false) || is_daily {
+        timestamp(output, &mut group);
+    }
+    let tag_key = output.text("tag_key").unwrap_or("tag");
+    if output.flag("include_tag_key", false) {
+        group.set(&member("body", tag_key), TAG);
+    }
+    for key in output.array("remove_keys") {
+        group.push(format!("delete_key(body, {})", quote(&key)));
+    }
+    let mut body = connection(output);
+    let mut date = output.arguments(&[
+        ("logstash_prefix_separator", "prefix_separator"),
+        ("logstash_dateformat", "date_format"),
+    ]);
+    if is_daily {
+        date.set("enabled", "true");
+        body.block("logstash_format", date);
+    }
+    let mut mapping = BlockBody::default();
+    mapping.set("mode", quote("bodymap"));
+    body.block("mapping", mapping);
+    let label = components.label(output);
+    let exporter = components.add("otelcol.exporter.elasticsearch", &label, body);
+    components.add_statements(&label, &[group], exporter)
+}
+
+fn index(output: &Directive, is_daily: bool, group: &mut StatementGroup) {
+    let (key, default, unused) = if is_daily {
+        ("logstash_prefix", "logstash", "index_name")
+    } else {
+        ("index_name", "fluentd", "logstash_prefix")
+    };
+    output.ignore(unused, "it has no effect with this `logstash_format`");
+    let parts: Vec<_> = output
+        .text(key)
+        .unwrap_or(default)
+        .split("${tag}")
+        .collect();
+    if parts.iter().any(|it| it.contains("${") || it.contains('%')) {
+        output.reject(
+            key,
+            "the only supported placeholder is `${tag}`; use `logstash_format` for dates",
+        );
+    }
+    let parts: Vec<_> = parts.into_iter().map(literal).collect();
+    let name = match parts.as_slice() {
+        [name] => name.clone(),
+        _ => format!("Concat([{}], \"\")", parts.join(&format!(", {TAG}, "))),
+    };
+    group.set(
+        r#"attributes["elasticsearch.index"]"#,
+        &format!("ToLowerCase({name})"),
+    );
+}
+
+/// A record's own `@timestamp` is kept, and selects the daily index.
+fn timestamp(output: &Directive, group: &mut StatementGroup) {
+    output.require("time_key", "@timestamp");
+    for format in ISO_8601.into_iter().chain(["%F %T", "%F %T %z"]) {
+        group.set_if(
+            "time",
+            &format!(r#"Time({TIMESTAMP}, "{format}", "UTC")"#),
+            &format!("{TIMESTAMP} != nil"),
+        );
+    }
+    let formatted = r#"Format("%s.%09d+00:00", [FormatTime(time, "%FT%T"), Nanosecond(time)])"#;
+    group.set_if(TIMESTAMP, formatted, &format!("{TIMESTAMP} == nil"));
+}
+
+fn connection(output: &Directive) -> BlockBody {
+    let [scheme, host, port, path] = [
+        ("scheme", "http"),
+        ("host", "localhost"),
+        ("port", "9200"),
+        ("path", ""),
+    ]
+    .map(|(key, default)| output.text(key).unwrap_or(default));
+    let url = |host: &String| match host.split_once("://") {
+        Some((_, rest)) if rest.contains('/') => host.clone(),
+        Some(_) => format!("{host}{path}"),
+        None if host.contains(':') => format!("{scheme}://{host}{path}"),
+        None => format!("{scheme}://{host}:{port}{path}"),
+    };
+    let mut urls: Vec<_> = output.array("hosts").iter().map(url).collect();
+    if urls.is_empty() {
+        urls.push(format!("{scheme}://{host}:{port}{path}"));
+    }
+    let others = ["user", "password", "pipeline"];
+    let mut values = urls
+        .iter()
+        .map(String::as_str)
+        .chain(others.into_iter().filter_map(|key| output.text(key)));
+    if values.any(|it| it.contains("${") || it.contains("%{")) {
+        output.reject(
+            "host",
+            "the address, credentials and pipeline cannot contain `${...}` or `%{...}`",
+        );
+    }
+    let urls: Vec<_> = urls.iter().map(|it| expression(it)).collect();
+    let (mut body, mut client) = (
+        output.arguments(&others.map(|key| (key, key))),
+        BlockBody::default(),
+    );
+    if urls.len() > 1 {
+        body.set("additional_endpoints", list(&urls[1..]));
+    }
+    client.set("endpoint", urls[0].as_str());
+    if let Some(timeout) = output.duration("request_timeout") {
+        client.set("timeout", timeout);
+    }
+    let mut tls = output.arguments(&[
+        ("ca_file", "ca_file"),
+        ("client_cert", "cert_file"),
+        ("client_key", "key_file"),
+    ]);
+    if !output.flag("ssl_verify", true) {
+        tls.set("insecure_skip_verify", "true");
+    }
+    client.block("tls", tls);
+    body.block("client", client);
+    body.without_empty_blocks()
+}

@@ -1,0 +1,103 @@
+//! Converts `<filter>` directives.
+
+use super::{
+    directive::Directive,
+    parsers::{IS_PARSED, PARSED, ParserSettings},
+    patterns::{compile, ruby_regex, tag_condition},
+    statements::{RecordField, StatementGroup},
+    strings::literal,
+    transformer,
+};
+use crate::{body::quote, report::DiagnosticLevel};
+
+pub(super) fn convert(filter: &Directive) -> StatementGroup {
+    let mut group = StatementGroup::default();
+    match filter.plugin() {
+        "grep" => grep(filter, &mut group),
+        "parser" => parser(filter, &mut group),
+        "record_transformer" => transformer::convert(filter, &mut group),
+        "stdout" => filter.skip(
+            DiagnosticLevel::Inexact,
+            "the `stdout` filter prints nothing; use `corten tap`",
+        ),
+        "kubernetes_metadata" => filter
+            .unsupported("`otelcol.processor.k8sattributes` adds the metadata under other names"),
+        _ => filter.unsupported("rewrite it as an `otelcol.processor.transform`"),
+    }
+    group.condition = tag_condition(filter);
+    group
+}
+
+/// Fluentd merges all `<and>` sections into one, and all `<or>` sections too.
+fn grep(filter: &Directive, group: &mut StatementGroup) {
+    for (kind, operator, has_top_level, negation) in [
+        ("regexp", "and", true, "not "),
+        ("regexp", "or", false, "not "),
+        ("exclude", "and", false, ""),
+        ("exclude", "or", true, ""),
+    ] {
+        let parents = filter
+            .sections(&[operator])
+            .into_iter()
+            .chain(has_top_level.then_some(filter));
+        let rules = parents.flat_map(|parent| parent.sections(&[kind]));
+        let tests: Vec<_> = rules.filter_map(|rule| grep_test(rule, group)).collect();
+        if !tests.is_empty() {
+            group.drop_if(&format!(
+                "{negation}({})",
+                tests.join(&format!(" {operator} "))
+            ));
+        }
+    }
+}
+
+fn grep_test(rule: &Directive, group: &mut StatementGroup) -> Option<String> {
+    let field = RecordField::new(rule, "key", rule.required("key"));
+    let regex = ruby_regex(rule, "pattern", rule.required("pattern"))?;
+    let mut value = group.stringify(&field.path());
+    // Ruby sees no empty line after a final line break, which Docker's records have.
+    if compile(&regex)?.is_match("") {
+        value = format!(r#"TrimSuffix({value}, "\n")"#);
+    }
+    Some(format!("IsMatch({value}, {})", quote(&regex)))
+}
+
+fn parser(filter: &Directive, group: &mut StatementGroup) {
+    filter.ignore(
+        "emit_invalid_record_to_error",
+        "dropped events are counted, but not logged",
+    );
+    filter.ignore(
+        "replace_invalid_sequence",
+        "invalid UTF-8 is always replaced",
+    );
+    let field = RecordField::new(filter, "key_name", filter.required("key_name"));
+    ParserSettings::of(filter, "").convert(
+        &field.path(),
+        !filter.flag("reserve_time", false),
+        group,
+    );
+    if filter.flag("remove_key_name_field", false) {
+        group.push(format!("{} where {IS_PARSED}", field.deletion()));
+    }
+    if let Some(prefix) = filter.text("inject_key_prefix") {
+        group.set(
+            PARSED,
+            &format!(
+                r#"MapKeys({PARSED}, (key, value) => Concat([{}, key], ""))"#,
+                literal(prefix)
+            ),
+        );
+    }
+    let values = match filter.text("hash_value_field") {
+        Some(key) => format!("{{{}: {PARSED}}}", literal(key)),
+        None => PARSED.to_owned(),
+    };
+    if filter.flag("reserve_data", false) {
+        group.set_if(PARSED, "{}", &format!("not {IS_PARSED}"));
+        group.push(format!(r#"merge_maps(body, {values}, "upsert")"#));
+    } else {
+        group.drop_if(&format!("not {IS_PARSED}"));
+        group.set("body", &values);
+    }
+}

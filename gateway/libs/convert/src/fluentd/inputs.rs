@@ -1,0 +1,260 @@
+//! Converts `<source>` directives.
+
+use super::{
+    ComponentList, NextInputs,
+    directive::Directive,
+    parsers::{IS_PARSED, PARSED, ParserSettings},
+    patterns::ruby_regex,
+    statements::{StatementGroup, TAG, member},
+    strings::{expression, is_dynamic, literal},
+};
+use crate::{
+    body::{BlockBody, list, quote},
+    report::DiagnosticLevel,
+};
+
+const FILE_PATH: &str = r#"attributes["log.file.path"]"#;
+
+/// Fluentd's names, in the order of their numbers.
+const FACILITIES: &str = "kern user mail daemon auth syslog lpr news uucp cron authpriv ftp ntp audit alert at local0 local1 local2 local3 local4 local5 local6 local7";
+const SEVERITIES: &str = "emerg alert crit err warn notice info debug";
+
+pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut ComponentList) {
+    let mut group = StatementGroup::default();
+    let (component, body) = match source.plugin() {
+        "forward" => (
+            "otelcol.receiver.fluentforward",
+            forward(source, &mut group),
+        ),
+        "syslog" => ("otelcol.receiver.syslog", syslog(source, &mut group)),
+        "tail" => ("otelcol.receiver.filelog", tail(source, &mut group)),
+        "tcp" => ("otelcol.receiver.tcplog", tcp(source, &mut group)),
+        "monitor_agent"
+        | "prometheus"
+        | "prometheus_monitor"
+        | "prometheus_output_monitor"
+        | "prometheus_tail_monitor" => {
+            return source.skip(
+                DiagnosticLevel::Inexact,
+                "Fluentd's own metrics do not exist; scrape `/metrics` on the admin port",
+            );
+        }
+        "systemd" => return source.unsupported("add a `loki.source.journal`"),
+        _ => return source.unsupported("keep it in a Fluentd that forwards to Corten"),
+    };
+    let label = components.label(source);
+    let next = components.add_statements(&label, &[group], next);
+    components.add_before(component, &label, body, &next);
+}
+
+fn address(source: &Directive, default_port: &str) -> String {
+    let port = source.text("port").unwrap_or(default_port);
+    expression(&match source.text("bind").unwrap_or("0.0.0.0") {
+        host if host.contains(':') => format!("[{host}]:{port}"),
+        host => format!("{host}:{port}"),
+    })
+}
+
+/// Replaces the line with its record.
+fn parse_line(parser: &ParserSettings<'_>, keeps_unmatched: bool, group: &mut StatementGroup) {
+    parser.convert("body", true, group);
+    let unmatched = format!("not {IS_PARSED}");
+    if keeps_unmatched {
+        group.set_if("time_unix_nano", "observed_time_unix_nano", &unmatched);
+        group.set_if(PARSED, r#"{"unmatched_line": body}"#, &unmatched);
+    } else if parser.kind != "none" {
+        group.drop_if(&unmatched);
+    }
+    group.set("body", PARSED);
+}
+
+fn preserve_whitespace(body: &mut BlockBody) {
+    body.set("preserve_leading_whitespaces", "true");
+    body.set("preserve_trailing_whitespaces", "true");
+}
+
+fn forward(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+    source.ignore(
+        "backlog linger_timeout send_keepalive_packet chunk_size_warn_limit",
+        "it only tunes Fluentd's server",
+    );
+    if let Some(tag) = source.text("tag") {
+        group.set(TAG, &literal(tag));
+    }
+    if let Some(prefix) = source.text("add_tag_prefix") {
+        group.set(
+            TAG,
+            &format!(r#"Concat([{}, {TAG}], ".")"#, literal(prefix)),
+        );
+    }
+    let mut body = BlockBody::default();
+    body.set("endpoint", address(source, "24224"));
+    body.set("record_as_body", "true");
+    body
+}
+
+fn tcp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+    let parser = ParserSettings::of(source, "");
+    if parser.kind != "json" {
+        source.report(
+            DiagnosticLevel::Inexact,
+            "whitespace around each line is removed before it is parsed",
+        );
+    }
+    group.set(TAG, &literal(source.required_text("tag")));
+    parse_line(&parser, false, group);
+    let mut body = BlockBody::default();
+    body.set("listen_address", address(source, "5170"));
+    body
+}
+
+fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+    let transport = source
+        .sections(&["transport"])
+        .first()
+        .copied()
+        .map(|it| it.argument.as_str());
+    let protocol = match source.constant("protocol_type").or(transport) {
+        None | Some("udp") => "udp",
+        Some("tcp") => "tcp",
+        Some(_) => {
+            source.reject(
+                "transport",
+                "add a `tls` block to `otelcol.receiver.syslog`",
+            );
+            "tcp"
+        }
+    };
+    // The receiver's own parser names and splits the fields differently.
+    group.push("keep_keys(attributes, [])");
+    group.set("severity_number", "0");
+    let priority = group.variable(&[r#"Int(ExtractPatterns(body, "^<(?P<n>[0-9]+)>")["n"])"#]);
+    group.drop_if(&format!("{priority} == nil"));
+    group.push(r#"replace_pattern(body, "^<[0-9]+>|\r?\n$", "")"#);
+    parse_line(&ParserSettings::of(source, "syslog"), false, group);
+    let mut name = |names: &str, number: String, key: &str| {
+        let name = group.stringify(&format!(
+            r#"Find(Split("{names}", " "), (index, name) => index == {number})"#
+        ));
+        if let Some(key) = source.text(key) {
+            group.set(&member("body", key), &name);
+        }
+        name
+    };
+    let severity = name(
+        SEVERITIES,
+        format!("{priority} - {priority} / 8 * 8"),
+        "severity_key",
+    );
+    let facility = name(FACILITIES, format!("{priority} / 8"), "facility_key");
+    let prefix = literal(source.required_text("tag"));
+    group.set(
+        TAG,
+        &format!(r#"Concat([{prefix}, {facility}, {severity}], ".")"#),
+    );
+    let (mut body, mut listener) = (BlockBody::default(), BlockBody::default());
+    listener.set("listen_address", address(source, "5140"));
+    preserve_whitespace(&mut listener);
+    body.set("protocol", quote("rfc3164"));
+    body.set("on_error", quote("send_quiet"));
+    body.block(protocol, listener);
+    body
+}
+
+fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+    source.ignore(
+        "refresh_interval rotate_wait follow_inodes read_lines_limit enable_stat_watcher enable_watch_timer open_on_every_update pos_file_compaction_interval skip_refresh_on_startup ignore_repeated_permission_error",
+        "Corten polls files and follows their rotation",
+    );
+    source.require("encoding", "utf-8");
+    source.require("from_encoding", "utf-8");
+    let mut body = file_selection(source);
+    body.set("include_file_name", "false");
+    body.set("include_file_path", "true");
+    preserve_whitespace(&mut body);
+    let parser = ParserSettings::of(source, "");
+    let flush = source
+        .duration("multiline_flush_interval")
+        .filter(|_| parser.kind == "multiline");
+    body.set("force_flush_period", flush.unwrap_or_else(|| quote("0s")));
+    if parser.kind == "multiline" {
+        let (key, mut multiline) = ("format_firstline", BlockBody::default());
+        let regex =
+            ruby_regex(parser.section, key, parser.section.required(key)).unwrap_or_default();
+        // Fluentd starts an entry at the line that contains a match, not at the match.
+        multiline.set(
+            "line_start_pattern",
+            expression(&format!("^.*?(?:{regex})")),
+        );
+        body.block("multiline", multiline);
+        group.push(r#"replace_pattern(body, "\r?\n$", "")"#);
+    }
+    if let Some(path) = source.text("pos_file") {
+        let mut positions = BlockBody::default();
+        positions.set("format", quote("fluentd"));
+        positions.set("paths", list(&[expression(path)]));
+        body.block("legacy_positions", positions);
+    }
+    file_tag(source, group);
+    parse_line(&parser, source.flag("emit_unmatched_lines", false), group);
+    if let Some(key) = source.text("path_key") {
+        let field = member("body", key);
+        group.set_if(&field, FILE_PATH, &format!("{field} == nil"));
+    }
+    body
+}
+
+fn file_selection(source: &Directive) -> BlockBody {
+    let (path, excluded) = (source.required_text("path"), source.array("exclude_path"));
+    if path.contains('%') || excluded.iter().any(|it| it.contains('%')) {
+        source.reject("path", "replace the date directives with `*`");
+    }
+    let (mut body, delimiter) = (
+        BlockBody::default(),
+        source.constant("path_delimiter").unwrap_or(","),
+    );
+    let include = if is_dynamic(path) {
+        format!(
+            "string.split({}, {})",
+            expression(&path.replace(", /", ",/")),
+            quote(delimiter)
+        )
+    } else {
+        list(
+            &path
+                .split(delimiter)
+                .map(|it| quote(it.trim()))
+                .collect::<Vec<_>>(),
+        )
+    };
+    body.set("include", include);
+    if !excluded.is_empty() {
+        body.set(
+            "exclude",
+            list(&excluded.iter().map(|it| quote(it)).collect::<Vec<_>>()),
+        );
+    }
+    if let Some(age) = source.duration("limit_recently_modified") {
+        body.set("exclude_older_than", age);
+    }
+    if source.flag("read_from_head", false) {
+        body.set("start_at", quote("beginning"));
+    }
+    body
+}
+
+/// A `*` in the tag stands for the file's path, with dots for slashes.
+fn file_tag(source: &Directive, group: &mut StatementGroup) {
+    let tag = source.required_text("tag");
+    if !tag.contains('*') {
+        return group.set(TAG, &literal(tag));
+    }
+    let mut parts = source.required("tag").split('*');
+    let [prefix, suffix] = [parts.next(), parts.next()].map(|it| quote(it.unwrap_or_default()));
+    group.set(TAG, FILE_PATH);
+    group.push(format!(r#"replace_pattern({TAG}, "[/.]+", ".")"#));
+    group.set(
+        TAG,
+        &format!(r#"Concat([{prefix}, TrimPrefix({TAG}, "."), {suffix}], "")"#),
+    );
+}

@@ -1,0 +1,138 @@
+//! Converts Grafana's `loki` output.
+
+use super::{
+    ComponentList, NextInputs,
+    directive::Directive,
+    statements::{RecordField, StatementGroup, member},
+    strings::expression,
+};
+use crate::{
+    body::{BlockBody, list, quote},
+    report::DiagnosticLevel,
+};
+
+pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> NextInputs {
+    output.ignore("include_thread_label", "there is no `fluentd_thread` label");
+    output.require("extract_kubernetes_labels", "false");
+    let mut group = StatementGroup::default();
+    let names = labels(output, &mut group);
+    for accessor in output.array("remove_keys") {
+        group.push(RecordField::new(output, "remove_keys", &accessor).deletion());
+    }
+    line(output, &mut group);
+
+    let label = components.label(output);
+    let mut next = components.add("loki.write", &label, writer(output));
+    // `otelcol.exporter.loki` adds this label.
+    if !names.iter().any(|name| name == "exporter") {
+        let (mut relabel, mut rule) = (forward_to(&next), BlockBody::default());
+        rule.set("action", quote("labeldrop"));
+        rule.set("regex", quote("exporter"));
+        relabel.block("rule", rule);
+        next = components.add("loki.relabel", &label, relabel);
+    }
+    let exporter = components.add("otelcol.exporter.loki", &label, forward_to(&next));
+    components.add_statements(&label, &[group], exporter)
+}
+
+fn forward_to(next: &[String]) -> BlockBody {
+    let mut body = BlockBody::default();
+    body.set("forward_to", list(next));
+    body
+}
+
+/// Moves fields to labels, and returns the names of all labels.
+fn labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
+    let mut names = Vec::new();
+    for section in output.sections(&["label"]) {
+        for (key, accessor) in section.pairs() {
+            let field = RecordField::new(
+                section,
+                key,
+                if accessor.is_empty() { key } else { accessor },
+            );
+            let (name, path) = (crate::events::label_name(key), field.path());
+            group.set_if(
+                &member("attributes", &name),
+                &path,
+                &format!("IsString({path})"),
+            );
+            group.push(field.deletion());
+            names.push(name);
+        }
+    }
+    for (name, value) in output.hash("extra_labels") {
+        if value.contains("#{") {
+            output.reject(
+                "extra_labels",
+                "Fluentd versions differ on Ruby inside a hash; substitute its value",
+            );
+        }
+        group.set(&member("attributes", &name), &quote(&value));
+        names.push(name);
+    }
+    if names.is_empty() {
+        output.report(
+            DiagnosticLevel::Error,
+            "Loki requires a label; set `extra_labels` or add a `<label>` section",
+        );
+    }
+    group.set(
+        r#"attributes["loki.attribute.labels"]"#,
+        &quote(&names.join(",")),
+    );
+    names
+}
+
+fn line(output: &Directive, group: &mut StatementGroup) {
+    group.set(r#"attributes["loki.format"]"#, &quote("raw"));
+    if output.flag("drop_single_key", false) {
+        group.set_if("body", "String(Values(body)[0])", "Len(body) == 1");
+    }
+    match output.constant("line_format").unwrap_or("key_value") {
+        "json" => {
+            output.report(
+                DiagnosticLevel::Warning,
+                "JSON lines have the same values as Fluentd's, but their keys are sorted",
+            );
+            group.set("body", "String(body)");
+        }
+        "key_value" => {
+            output.report(
+                DiagnosticLevel::Warning,
+                "nested values in `key_value` lines are JSON, whereas Fluentd writes Ruby syntax",
+            );
+            group.push(r#"replace_all_patterns(body, "value", "\\\\", "\\\\") where IsMap(body)"#);
+            group.set_if("body", "ToKeyValueString(body)", "IsMap(body)");
+        }
+        _ => output.reject("line_format", "expected `json` or `key_value`"),
+    }
+}
+
+fn writer(output: &Directive) -> BlockBody {
+    if output.text("tenant").is_some_and(|it| it.contains("${")) {
+        output.reject("tenant", "set the tenant from a label with `stage.tenant`");
+    }
+    let (mut body, mut endpoint) = (BlockBody::default(), BlockBody::default());
+    let url = output.required_text("url").trim_end_matches('/');
+    endpoint.set("url", expression(&format!("{url}/loki/api/v1/push")));
+    endpoint.append(output.arguments(&[
+        ("tenant", "tenant_id"),
+        ("bearer_token_file", "bearer_token_file"),
+    ]));
+    endpoint.block(
+        "basic_auth",
+        output.arguments(&[("username", "username"), ("password", "password")]),
+    );
+    let mut tls = output.arguments(&[
+        ("ca_cert", "ca_file"),
+        ("cert", "cert_file"),
+        ("key", "key_file"),
+    ]);
+    if output.flag("insecure_tls", false) {
+        tls.set("insecure_skip_verify", "true");
+    }
+    endpoint.block("tls_config", tls);
+    body.block("endpoint", endpoint);
+    body.without_empty_blocks()
+}

@@ -1,0 +1,121 @@
+//! Converts tag patterns and Ruby regular expressions to Go's syntax.
+
+use regex::Regex;
+
+use super::{directive::Directive, statements::TAG, strings::is_dynamic};
+use crate::{body::quote, events::escape, report::DiagnosticLevel};
+
+/// The condition of a `<match>` or `<filter>`, or `None` if it applies to all events.
+pub(super) fn tag_condition(directive: &Directive) -> Option<String> {
+    let patterns: Vec<&str> = directive.argument.split_whitespace().collect();
+    if patterns.is_empty() || patterns.iter().any(|it| matches!(*it, "**" | "*.**")) {
+        return None;
+    }
+    let convert = |pattern: &str| {
+        if pattern.starts_with('/') {
+            return ruby_regex(directive, &directive.name, pattern)
+                .map(|_| format!(r"\A{}\z", pattern.trim_matches('/')));
+        }
+        Some(format!("^{}$", glob(pattern)?))
+    };
+    let regex = patterns
+        .into_iter()
+        .map(convert)
+        .collect::<Option<Vec<_>>>()
+        .map(|it| it.join("|"));
+    Some(
+        match regex.filter(|it| !is_dynamic(it) && compile(it).is_some()) {
+            Some(regex) => format!("IsMatch({TAG}, {})", quote(&regex)),
+            None => {
+                directive.report(DiagnosticLevel::Error, "this tag pattern is not converted: it is invalid, has a variable, or has text directly after `.**`");
+                "false".to_owned()
+            }
+        },
+    )
+}
+
+fn glob(mut rest: &str) -> Option<String> {
+    let (mut regex, mut depth) = (String::new(), 0);
+    while let Some(first) = rest.chars().next() {
+        let is_last = |after: &str| after.is_empty() || after.starts_with([',', '}']);
+        let escaped = escape(&first.to_string());
+        let (length, part) = match first {
+            _ if rest.starts_with(".**.") => (3, r"(?:\..*)?"),
+            _ if rest.starts_with(".**") => (3, is_last(&rest[3..]).then_some(r"(?:\..*)?")?),
+            _ if rest.starts_with("**.") => (3, r"(?:.*\.|^)"),
+            _ if rest.starts_with("**") => (2, ".*"),
+            '*' => (1, "[^.]*"),
+            '\\' => return None,
+            '{' => {
+                depth += 1;
+                (1, "(?:")
+            }
+            '}' if depth > 0 => {
+                depth -= 1;
+                (1, ")")
+            }
+            ',' if depth > 0 => (1, "|"),
+            _ => (first.len_utf8(), escaped.as_str()),
+        };
+        regex.push_str(part);
+        rest = &rest[length..];
+    }
+    Some(regex)
+}
+
+pub(super) fn compile(regex: &str) -> Option<Regex> {
+    Regex::new(&syntax::pattern::translate(regex).ok()?).ok()
+}
+
+/// Converts `/source/flags`, or a source without slashes, from the parameter `key`.
+pub(super) fn ruby_regex(directive: &Directive, key: &str, text: &str) -> Option<String> {
+    let (source, flags) = text
+        .strip_prefix('/')
+        .and_then(|it| it.rsplit_once('/'))
+        .unwrap_or((text, ""));
+    // In Ruby, `^` and `$` always match at line breaks, and `m` makes `.` match them.
+    let regex = format!("(?m{}){source}", flags.replace('m', "s"));
+    if flags.contains(|it| it != 'i' && it != 'm')
+        || means_something_else(source)
+        || compile(&regex).is_none()
+    {
+        directive.reject(key, "the regular expression is invalid or specific to Ruby; remove lookarounds, backreferences, nested classes and flags other than a final `i` or `m`");
+        return None;
+    }
+    if [r"\b", r"\B", "[[:"]
+        .into_iter()
+        .any(|it| source.contains(it))
+    {
+        directive.report(
+            DiagnosticLevel::Inexact,
+            &format!("word boundaries and POSIX classes in `{key}` recognise only ASCII letters"),
+        );
+    }
+    Some(regex)
+}
+
+/// Whether a pattern has syntax that Go accepts with another meaning.
+fn means_something_else(source: &str) -> bool {
+    let (mut characters, mut in_class) = (source.chars(), false);
+    while let Some(character) = characters.next() {
+        let rest = characters.as_str();
+        match character {
+            '\\' => {
+                characters.next();
+            }
+            '[' if in_class && !rest.starts_with(':') => return true,
+            '&' if in_class && rest.starts_with('&') => return true,
+            '{' if !in_class && rest.starts_with(',') => return true,
+            '(' if !in_class
+                && rest.starts_with('?')
+                && rest[1..].trim_start_matches(['i', '-']).starts_with('m') =>
+            {
+                return true;
+            }
+            '[' => in_class = true,
+            ']' => in_class = false,
+            _ => {}
+        }
+    }
+    false
+}

@@ -1,0 +1,144 @@
+//! Builds the OTTL statements of a parser, filter or output.
+
+use super::{
+    directive::Directive,
+    strings::{expression, is_dynamic, literal, ruby_string},
+};
+use crate::body::{BlockBody, list, quote};
+
+pub(super) const TAG: &str = r#"attributes["fluent.tag"]"#;
+
+/// Marks an event for the filter processor, because a transform cannot drop it.
+const DROP: &str = r#"attributes["fluent.drop"]"#;
+
+/// Statements that share a `cache`. One that fails has no effect, so a default can be set first.
+#[derive(Default)]
+pub(super) struct StatementGroup {
+    /// Selects the events that the statements apply to.
+    pub(super) condition: Option<String>,
+    statements: Vec<String>,
+    variables: usize,
+    drops: bool,
+}
+
+impl StatementGroup {
+    pub(super) fn push(&mut self, statement: impl Into<String>) {
+        self.statements.push(statement.into());
+    }
+
+    pub(super) fn set(&mut self, path: &str, value: &str) {
+        self.push(format!("set({path}, {value})"));
+    }
+
+    pub(super) fn set_if(&mut self, path: &str, value: &str, condition: &str) {
+        self.push(format!("set({path}, {value}) where {condition}"));
+    }
+
+    /// Returns a new variable with the last of these values that is neither nil nor an error.
+    pub(super) fn variable(&mut self, values: &[&str]) -> String {
+        self.variables += 1;
+        let path = format!("cache[\"v{}\"]", self.variables);
+        for value in values {
+            self.set(&path, value);
+        }
+        path
+    }
+
+    /// Returns a variable with a value as a string, which is empty for nil, as in Ruby.
+    pub(super) fn stringify(&mut self, value: &str) -> String {
+        self.variable(&["\"\"", &format!("String({value})")])
+    }
+
+    pub(super) fn drop_if(&mut self, condition: &str) {
+        self.drops = true;
+        self.set_if(DROP, "true", condition);
+    }
+
+    pub(super) fn drops(&self) -> bool {
+        self.drops
+    }
+}
+
+/// The arguments of `otelcol.processor.transform`, unless there are no statements.
+pub(super) fn transform(groups: &[StatementGroup]) -> Option<BlockBody> {
+    let mut groups = groups
+        .iter()
+        .filter(|it| !it.statements.is_empty())
+        .peekable();
+    groups.peek()?;
+    let mut body = BlockBody::default();
+    body.set("error_mode", quote("silent"));
+    for group in groups {
+        let mut block = BlockBody::default();
+        block.set("context", quote("log"));
+        if let Some(condition) = &group.condition {
+            block.set("conditions", list(&[expression(condition)]));
+        }
+        let lines: String = group
+            .statements
+            .iter()
+            .map(|it| expression(it) + ",\n")
+            .collect();
+        block.set("statements", format!("[\n{lines}]"));
+        body.block("log_statements", block);
+    }
+    Some(body)
+}
+
+/// The arguments of `otelcol.processor.filter`.
+pub(super) fn drop_marked() -> BlockBody {
+    let (mut body, mut logs) = (BlockBody::default(), BlockBody::default());
+    logs.set("conditions", format!("[`log.{DROP} == true`]"));
+    body.block("log_conditions", logs);
+    body
+}
+
+/// The path of a map's member.
+pub(super) fn member(map: &str, key: &str) -> String {
+    format!("{map}[{}]", literal(key))
+}
+
+/// A field of the record.
+pub(super) struct RecordField {
+    parent: String,
+    key: String,
+}
+
+impl RecordField {
+    /// Parses a record accessor from the parameter `key`: a name, `$.a.b` or `$['a']['b']`.
+    pub(super) fn new(directive: &Directive, key: &str, accessor: &str) -> Self {
+        let keys: Option<Vec<&str>> = if is_dynamic(accessor) {
+            None
+        } else if let Some(dotted) = accessor.strip_prefix("$.") {
+            (!dotted.contains('[')).then(|| dotted.split('.').collect())
+        } else if let Some(bracketed) = accessor.strip_prefix("$[") {
+            bracketed
+                .strip_suffix(']')
+                .and_then(|it| it.split("][").map(ruby_string).collect())
+        } else {
+            Some(vec![accessor])
+        };
+        let mut keys = keys.unwrap_or_else(|| {
+            directive.reject(
+                key,
+                "expected a name, `$.a.b` or `$['a']['b']`, without array indexes",
+            );
+            vec![accessor]
+        });
+        Self {
+            key: keys.pop().unwrap_or_default().to_owned(),
+            parent: keys
+                .into_iter()
+                .fold("body".to_owned(), |path, key| member(&path, key)),
+        }
+    }
+
+    pub(super) fn path(&self) -> String {
+        member(&self.parent, &self.key)
+    }
+
+    /// The statement that removes the field.
+    pub(super) fn deletion(&self) -> String {
+        format!("delete_key({}, {})", self.parent, literal(&self.key))
+    }
+}

@@ -1,0 +1,99 @@
+//! Converts the `record_transformer` filter.
+
+use super::{
+    directive::Directive,
+    statements::{RecordField, StatementGroup, TAG, member},
+    strings::{HOSTNAME, literal, ruby_string},
+};
+use crate::body::{list, quote};
+
+pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
+    let syntax = PlaceholderSyntax {
+        is_ruby: filter.flag("enable_ruby", false),
+        keeps_types: filter.flag("auto_typecast", true),
+    };
+    // All values are computed first, because they see the original record.
+    let mut members = Vec::new();
+    for record in filter.sections(&["record"]) {
+        for (key, template) in record.pairs() {
+            match syntax.value(template, group).filter(|_| !key.contains("${")) {
+                Some(value) => members.push(format!("{}: {value}", literal(key))),
+                None => record.reject(key, "a string value can use `tag`, `tag_parts[N]`, `hostname`, `record[\"KEY\"]` and, with `enable_ruby`, `record.dig`; rewrite anything else in OTTL"),
+            }
+        }
+    }
+    if filter.flag("renew_record", false) {
+        let kept: Vec<_> = filter
+            .array("keep_keys")
+            .iter()
+            .map(|it| quote(it))
+            .collect();
+        group.push(format!("keep_keys(body, {})", list(&kept)));
+    }
+    for member in members {
+        // Unlike `set`, this also assigns null.
+        group.push(format!(r#"merge_maps(body, {{{member}}}, "upsert")"#));
+    }
+    for accessor in filter.array("remove_keys") {
+        group.push(RecordField::new(filter, "remove_keys", &accessor).deletion());
+    }
+}
+
+struct PlaceholderSyntax {
+    is_ruby: bool,
+    /// Whether a value that is a single placeholder keeps its type.
+    keeps_types: bool,
+}
+
+impl PlaceholderSyntax {
+    fn value(&self, template: &str, group: &mut StatementGroup) -> Option<String> {
+        if self.is_ruby && (template.contains("#{") || template.contains('\\')) {
+            return None;
+        }
+        if template.starts_with(['{', '[']) {
+            let parsed = format!("ParseJSON({}, parse_ints=true)", literal(template));
+            return (!template.contains("${"))
+                .then(|| group.variable(&[&literal(template), &parsed]));
+        }
+        let (mut parts, mut rest) = (Vec::new(), template);
+        while let Some((before, after)) = rest.split_once("${") {
+            let (code, after) = after.split_once('}')?;
+            let value = self.placeholder(code)?;
+            if self.keeps_types && template.len() == code.len() + "${}".len() {
+                return Some(group.variable(&[&value]));
+            }
+            parts.extend([literal(before), group.stringify(&value)]);
+            rest = after;
+        }
+        if parts.is_empty() {
+            return Some(literal(template));
+        }
+        parts.push(literal(rest));
+        Some(format!("Concat({}, \"\")", list(&parts)))
+    }
+
+    fn placeholder(&self, code: &str) -> Option<String> {
+        let code = if self.is_ruby { code.trim() } else { code };
+        let inside = |open: &str, close: char| code.strip_prefix(open)?.strip_suffix(close);
+        if let Some(index) = inside("tag_parts[", ']') {
+            return Some(format!(
+                "Split({TAG}, \".\")[{}]",
+                index.parse::<u8>().ok()?
+            ));
+        }
+        if let Some(key) = inside("record[", ']').filter(|key| self.is_ruby || key.starts_with('"'))
+        {
+            return Some(member("body", ruby_string(key)?));
+        }
+        if let Some(keys) = inside("record.dig(", ')').filter(|_| self.is_ruby) {
+            return keys.split(',').try_fold("body".to_owned(), |path, key| {
+                Some(member(&path, ruby_string(key)?))
+            });
+        }
+        match code {
+            "tag" => Some(TAG.to_owned()),
+            "hostname" => Some(literal(HOSTNAME)),
+            _ => None,
+        }
+    }
+}
