@@ -164,44 +164,26 @@ async fn limited_tenant_delays_only_its_own_partition() {
             .payload(line);
         producer.send(record, Duration::ZERO).await.unwrap();
     };
-    let limits = directory.path().join("limits.yaml");
-    std::fs::write(&limits, "overrides: {noisy: {ingestion_rate_mb: 0}}").unwrap();
-    let policy = format!(
-        r#"
-        local.file "limits" {{
-            filename       = {limits:?}
-            detector       = "poll"
-            poll_frequency = "100ms"
-        }}
-        tenancy {{
-            overrides {{
-                format  = "loki"
-                content = local.file.limits.content
-            }}
-        }}"#
-    );
-    write(0, "noisy", "one").await;
-    let config = config(&address, &brokers) + &policy;
+    let policy = "\ntenancy {\nlimits { queue_bytes = \"1B\" }\n}";
+    let config = config(&address, &brokers) + policy;
+    loki.set(ResponseMode::Down);
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
-    assert!(
-        gateway
-            .says("/metrics", r#"tenant="noisy",outcome="refused""#)
-            .await
-    );
+    let has_counted = async |tenant: &str, outcome: &str| {
+        let series = format!(r#"kafka.in",signal="logs",tenant="{tenant}",outcome="{outcome}""#);
+        gateway.says("/metrics", &series).await
+    };
+    write(0, "noisy", "one").await;
+    assert!(has_counted("noisy", "accepted").await);
     write(0, "noisy", "two").await;
+    assert!(has_counted("noisy", "refused").await);
+    write(0, "noisy", "three").await;
     write(1, "quiet", "other").await;
-    loki.until_lines(1).await;
-    assert_eq!(
-        loki.stream("quiet", r#"{from="events;1", job="kafka"}"#)
-            .len(),
-        1
-    );
-    assert_eq!(loki.lines(), 1);
+    assert!(has_counted("quiet", "accepted").await);
 
-    std::fs::write(&limits, "").unwrap();
-    loki.until_lines(3).await;
+    loki.set(ResponseMode::Well);
+    loki.until_lines(4).await;
     let mut entries = loki.stream("noisy", r#"{from="events;0", job="kafka"}"#);
     entries.sort();
     let lines: Vec<_> = entries.into_iter().map(|(_, line, _)| line).collect();
-    assert_eq!(lines, ["one", "two"]);
+    assert_eq!(lines, ["one", "two", "three"]);
 }
