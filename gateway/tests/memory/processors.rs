@@ -162,6 +162,22 @@ async fn redaction() {
 }
 
 #[tokio::test]
+async fn kafka_exporter_that_partitions_by_trace() {
+    let cluster = rdkafka::mocking::MockCluster::new(1).unwrap();
+    cluster.create_topic("otlp_spans", 1, 1).unwrap();
+    let exporter = format!(
+        r#"otelcol.exporter.kafka "test" {{
+            brokers                = ["{}"]
+            protocol_version       = "2.1.0"
+            partition_traces_by_id = true
+        }}"#,
+        cluster.bootstrap_servers()
+    );
+    let pipeline = otlp_receiver("traces", "otelcol.exporter.kafka.test.input") + &exporter;
+    assert_bounded(&pipeline, TRACES, COPIES / 16, spans).await;
+}
+
+#[tokio::test]
 async fn span_logs() {
     let arguments = "spans = true";
     let pipeline = through("traces", "otelcol.connector.spanlogs", arguments, "logs");

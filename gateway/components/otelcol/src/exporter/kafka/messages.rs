@@ -1,6 +1,6 @@
 //! Converts a request to Kafka records, choosing their topics and keys.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use ::kafka::producer::ProducerMessage;
 use bytes::Bytes;
@@ -12,6 +12,9 @@ use protos::{
     AttributeValue, LogRecord, Resource, Signal, Span, SplitGranularity, resources, split,
 };
 use xxhash_rust::xxh3::xxh3_128;
+
+/// A request is split if partitioning it by trace would add more than this many bytes.
+const COPIED_BYTES_MAX: usize = 8 << 20;
 
 /// An encoding cannot be used. The message follows the name of the argument.
 #[derive(Debug, thiserror::Error)]
@@ -113,6 +116,13 @@ impl RecordEncoder {
         let body = frame.codec.decompress(&frame.bytes, frame.plain_length);
         let body =
             body.map_err(|error| DeliveryVerdict::refused("unreadable", error.to_string()))?;
+        if route.partition == Some(PartitionKey::Trace)
+            && copied_bytes(signal, &body) > COPIED_BYTES_MAX
+        {
+            let message =
+                format!("copying resources to each trace needs more than {COPIED_BYTES_MAX} bytes");
+            return Err(DeliveryVerdict::TooLarge { message });
+        }
         let headers = route.headers.iter().flat_map(|name| {
             let values = request.metadata.values(name);
             values.map(|value| (name.clone(), Bytes::copy_from_slice(value.as_bytes())))
@@ -142,6 +152,29 @@ impl RecordEncoder {
         }
         Ok(records)
     }
+}
+
+fn trace_id(signal: Signal, item: &[u8]) -> &[u8] {
+    match signal {
+        Signal::Logs => LogRecord::new(item).trace_id(),
+        _ => Span::new(item).trace_id(),
+    }
+}
+
+/// An upper bound on the resources and scopes that are repeated if each trace gets its own record.
+fn copied_bytes(signal: Signal, body: &[u8]) -> usize {
+    let mut copied = 0;
+    for resource in resources(body) {
+        let (mut shared, mut traces) = (resource.bytes().len(), HashSet::new());
+        for item in resource.scopes().flat_map(|scope| scope.entries()) {
+            // The item, its length and its field number.
+            let length_bytes = item.len().max(1).ilog(128) as usize + 1;
+            shared = shared.saturating_sub(item.len() + length_bytes + 1);
+            traces.insert(trace_id(signal, item));
+        }
+        copied += shared * traces.len().saturating_sub(1);
+    }
+    copied
 }
 
 impl SignalRoute {
@@ -198,10 +231,7 @@ impl SignalRoute {
                 })
             }
             PartitionKey::Trace => split(signal, &body, SplitGranularity::Item, |item| {
-                let trace = match signal {
-                    Signal::Logs => LogRecord::new(item).trace_id(),
-                    _ => Span::new(item).trace_id(),
-                };
+                let trace = trace_id(signal, item);
                 let digits = trace.iter().map(|byte| format!("{byte:02x}"));
                 keys.of(digits.collect::<String>().into_bytes())
             }),
