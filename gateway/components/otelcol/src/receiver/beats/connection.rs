@@ -176,7 +176,7 @@ impl BeatsListener {
             let sender = loop {
                 match self
                     .identifier
-                    .identify(client, &self.intake, Signal::Logs)
+                    .identify(client, &self.intake, Signal::Logs.into())
                     .await
                 {
                     Ok(sender) => break sender,
