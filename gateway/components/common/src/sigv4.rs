@@ -1,5 +1,6 @@
 //! AWS Signature Version 4 signing. Credentials are looked up in the same order as in the AWS SDKs.
 
+mod api;
 mod cache;
 mod connector;
 mod error;
@@ -16,6 +17,7 @@ use http::{HeaderMap, Uri};
 use syntax::Secret;
 
 use crate::ArgumentError;
+pub use api::{AwsEndpoint, AwsStatusError};
 use cache::CredentialCache;
 pub use error::{AwsError, Sigv4Error};
 pub use signature::CredentialScope;
