@@ -35,5 +35,9 @@ pub static TABLE: &[Definition] = &[
         PublicPreview,
     ),
     component::<QueuedExporter<zipkin::Arguments>>("otelcol.exporter.zipkin"),
+    Definition::component::<receiver::awscloudwatch::Component>(
+        "otelcol.receiver.awscloudwatch",
+        Experimental,
+    ),
     Definition::component::<receiver::awss3::Component>("otelcol.receiver.awss3", Experimental),
 ];

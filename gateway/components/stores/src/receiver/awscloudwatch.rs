@@ -1,0 +1,240 @@
+//! Polls Amazon CloudWatch Logs for events.
+//!
+//! The credentials need `logs:FilterLogEvents`, and `logs:DescribeLogGroups` unless the groups are
+//! named. STS provides the `cloud.account.id` attribute. `AWS_ENDPOINT_URL_CLOUDWATCH_LOGS` and
+//! `AWS_ENDPOINT_URL_STS` override the endpoints.
+//!
+//! Checkpoints are committed with the events, so a restart continues at the next event. Each node
+//! of a cluster reads all events, so run the receiver on one node.
+//!
+//! CloudWatch selects events by their timestamp, not by their arrival. An event that arrives more
+//! than `delay` after its timestamp can be missed. Raise `delay` for slow sources such as VPC flow
+//! logs, or use a subscription with `loki.source.awsfirehose`.
+//!
+//! This component is tested against moto, but not against CloudWatch.
+//!
+//! ```alloy
+//! otelcol.receiver.awscloudwatch "default" {
+//!     region = "eu-west-1"
+//!
+//!     logs {
+//!         initial_lookback = "1h"
+//!
+//!         groups {
+//!             autodiscover {
+//!                 prefix = "/aws/lambda/"
+//!             }
+//!         }
+//!     }
+//!
+//!     output {
+//!         logs = [otelcol.exporter.debug.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.debug "default" { }
+//! ```
+
+mod api;
+mod arguments;
+mod checkpoint;
+mod records;
+
+use std::{collections::HashSet, sync::Arc, time::Duration};
+
+use common::{
+    clock,
+    positions::PositionStore,
+    source_output::{AttachedState, SourceOutput},
+};
+use engine::{
+    batch::{BatchContext, WorkingMemory},
+    graph::{self, ComponentContext, ComponentError, Health},
+};
+use futures::{FutureExt, StreamExt, stream};
+use protos::Signal;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use self::{
+    api::{LogSelection, LogsClient},
+    arguments::{Arguments, LogsBlock},
+    checkpoint::Checkpoint,
+};
+
+/// Selections that are read concurrently. Some regions allow only five requests per second.
+const CONCURRENT_READS_MAX: usize = 4;
+
+/// Checkpoints that are kept for selections that are no longer read, in case they return.
+const UNUSED_CHECKPOINTS_MAX: usize = 1000;
+
+/// How far the checkpoint of an idle selection trails the end of a poll. Late events in this range
+/// are still found, and a longer range makes each search slower.
+const IDLE_LOOKBACK: Duration = Duration::from_secs(3600);
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub(crate) struct Exports {}
+
+/// The `otelcol.receiver.awscloudwatch` component.
+pub(crate) struct Component {
+    arguments: Arguments,
+    logs: LogsBlock,
+    /// Where a selection without a checkpoint starts, in Unix milliseconds.
+    start: u64,
+    outputs: graph::Fanout,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let logs = arguments.logs.clone().unwrap_or_default();
+        let start = match logs.initial_lookback {
+            Duration::ZERO => clock::of_rfc3339(&logs.start_from).unwrap_or(0) / 1_000_000,
+            lookback => milliseconds_ago(lookback),
+        };
+        let outputs = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
+        Ok(Self {
+            arguments,
+            logs,
+            start,
+            outputs,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        stop.run_until_cancelled(self.poll_periodically().boxed())
+            .await
+            .unwrap_or(Ok(()))
+    }
+}
+
+fn milliseconds_ago(age: Duration) -> u64 {
+    Duration::from_nanos(clock::nanoseconds())
+        .saturating_sub(age)
+        .as_millis() as u64
+}
+
+impl Component {
+    async fn poll_periodically(&self) -> Result<(), ComponentError> {
+        self.ctx
+            .report(Health::healthy("the first poll is in progress"));
+        let positions =
+            PositionStore::open(self.ctx.services().wal(), self.ctx.id(), ["checkpoint"]).await?;
+        let mut ticks = interval(self.logs.poll_interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut client = None;
+        loop {
+            ticks.tick().await;
+            match self.poll(&mut client, &positions).await {
+                Ok(()) => self.ctx.report(Health::healthy("the last poll succeeded")),
+                Err(error) => {
+                    tracing::warn!(component = %self.ctx.id(), "{error}; retrying at the next poll");
+                    self.ctx.report(Health::unhealthy(error.to_string()));
+                }
+            }
+        }
+    }
+
+    /// Reads all selections, even if some fail. After a failure, the credentials are looked up again.
+    async fn poll(
+        &self,
+        cached: &mut Option<LogsClient>,
+        positions: &PositionStore<1>,
+    ) -> Result<(), ComponentError> {
+        let client = match cached.take() {
+            Some(client) => client,
+            None => LogsClient::connect(&self.arguments).await?,
+        };
+        let groups = self.logs.groups.clone().unwrap_or_default();
+        let selections = client.selections(&groups).await?;
+        let keys: HashSet<u64> = selections
+            .iter()
+            .map(|selection| client.key(selection))
+            .collect();
+        positions.retain_latest(UNUSED_CHECKPOINTS_MAX, |key| keys.contains(&key));
+        let mut reads = Vec::new();
+        for selection in &selections {
+            reads.push(self.read(&client, selection, positions).boxed());
+        }
+        let results = stream::iter(reads)
+            .buffer_unordered(CONCURRENT_READS_MAX)
+            .collect::<Vec<_>>()
+            .boxed();
+        results
+            .await
+            .into_iter()
+            .collect::<Result<(), ComponentError>>()?;
+        *cached = Some(client);
+        Ok(())
+    }
+
+    /// Forwards the events that follow the checkpoint.
+    async fn read(
+        &self,
+        client: &LogsClient,
+        selection: &LogSelection,
+        positions: &PositionStore<1>,
+    ) -> Result<(), ComponentError> {
+        let position = positions.of(client.key(selection))?;
+        let end = milliseconds_ago(
+            self.logs
+                .delay
+                .unwrap_or(self.logs.poll_interval.saturating_mul(2)),
+        );
+        let start = position
+            .get()
+            .map_or(Checkpoint::before(self.start), |[stored]| {
+                Checkpoint(stored)
+            });
+        if start.time() >= end {
+            return Ok(());
+        }
+        // A restart must not move the start of `initial_lookback`.
+        position.set([start.0]);
+        let output = SourceOutput::to(&self.ctx, self.outputs.clone());
+        let mut request = selection.request(start.time(), end, self.logs.max_events_per_request);
+        let mut current = Checkpoint::before(start.time());
+        loop {
+            let mut context = BatchContext::default();
+            let mut memory = WorkingMemory::new(self.ctx.services().memory(), &context);
+            let page = client.events(selection, &request, &mut memory).await;
+            let mut page = page.map_err(|error| {
+                error.context(format!(
+                    "failed to read the log group {:?}",
+                    selection.group
+                ))
+            })?;
+            page.events
+                .retain(|event| current.advance(event.timestamp) > start);
+            if !page.events.is_empty() {
+                let payload = records::encode(client, &selection.group, page.events);
+                memory.attach_all(&mut context)?;
+                let attached = AttachedState {
+                    notes: position.to([current.0]),
+                    reservation: context.reservation,
+                    ..AttachedState::default()
+                };
+                if let Err(refused) = Box::pin(output.forward(payload, attached)).await {
+                    refused.skip();
+                }
+            }
+            if !api::next_page(&mut request, page.next_token)? {
+                break;
+            }
+        }
+        let idle = Checkpoint::before(end.saturating_sub(IDLE_LOOKBACK.as_millis() as u64));
+        if idle > current.max(start) {
+            position.set([idle.0]);
+        }
+        Ok(())
+    }
+}

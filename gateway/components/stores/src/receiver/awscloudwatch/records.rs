@@ -1,0 +1,71 @@
+//! Converts CloudWatch log events to OTLP.
+
+use std::collections::BTreeMap;
+
+use common::clock;
+use engine::batch::OtlpPayload;
+use protos::{
+    Signal,
+    otlp::{
+        ExportLogsServiceRequest, Message,
+        common::v1::{AnyValue, KeyValue, any_value::Value},
+        logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
+        resource::v1::Resource,
+    },
+};
+
+use super::api::{LogEvent, LogsClient};
+
+/// Returns one resource per log stream.
+pub(super) fn encode(client: &LogsClient, group: &str, events: Vec<LogEvent>) -> OtlpPayload {
+    let (count, now) = (events.len() as u64, clock::nanoseconds());
+    let mut streams: BTreeMap<String, Vec<LogRecord>> = BTreeMap::new();
+    for event in events {
+        streams
+            .entry(event.log_stream_name)
+            .or_default()
+            .push(LogRecord {
+                time_unix_nano: event.timestamp.saturating_mul(1_000_000),
+                observed_time_unix_nano: now,
+                body: Some(string(event.message)),
+                attributes: vec![attribute("id", &event.event_id)],
+                ..LogRecord::default()
+            });
+    }
+    let resources = streams
+        .into_iter()
+        .map(|(stream, log_records)| ResourceLogs {
+            resource: Some(Resource {
+                attributes: vec![
+                    attribute("aws.region", client.region()),
+                    attribute("cloudwatch.log.group.name", group),
+                    attribute("cloud.account.id", &client.account),
+                    attribute("cloudwatch.log.stream", &stream),
+                ],
+                ..Resource::default()
+            }),
+            scope_logs: vec![ScopeLogs {
+                log_records,
+                ..ScopeLogs::default()
+            }],
+            ..ResourceLogs::default()
+        });
+    let request = ExportLogsServiceRequest {
+        resource_logs: resources.collect(),
+    };
+    OtlpPayload::plain(Signal::Logs, count, request.encode_to_vec().into())
+}
+
+fn string(value: String) -> AnyValue {
+    AnyValue {
+        value: Some(Value::StringValue(value)),
+    }
+}
+
+fn attribute(key: &str, value: &str) -> KeyValue {
+    KeyValue {
+        key: key.to_owned(),
+        value: Some(string(value.to_owned())),
+        ..KeyValue::default()
+    }
+}
