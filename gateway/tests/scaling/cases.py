@@ -395,6 +395,7 @@ OMITTED = (
     # They poll a host, process or service for which the benchmark has no mock.
     *("database_observability.", "loki.source.cloudflare", "prometheus.exporter."),
     *(f"otelcol.receiver.{name}" for name in ("awss3", "docker_stats", "hostmetrics", "httpcheck", "nginx", "postgresql", "redis")),
+    *("otelcol.receiver.awscloudwatch", "otelcol.receiver.awsecscontainermetrics"),
     "otelcol.receiver.k8s",
     *("pyroscope.ebpf", "pyroscope.java"),
 )

@@ -1,6 +1,6 @@
 //! The registry of this crate's components.
 
-use engine::graph::{Definition, component};
+use engine::graph::{Definition, Stability, component};
 
 use crate::{
     receiver,
@@ -9,6 +9,10 @@ use crate::{
 
 /// One definition per component.
 pub static TABLE: &[Definition] = &[
+    Definition::component::<ScrapingReceiver<receiver::awsecscontainermetrics::EcsTaskScraper>>(
+        "otelcol.receiver.awsecscontainermetrics",
+        Stability::Experimental,
+    ),
     scraper::<receiver::docker_stats::DockerScraper>("otelcol.receiver.docker_stats"),
     scraper::<receiver::hostmetrics::HostScraper>("otelcol.receiver.hostmetrics"),
     scraper::<receiver::httpcheck::HttpChecker>("otelcol.receiver.httpcheck"),

@@ -1,5 +1,6 @@
 //! One module per component.
 
+pub(crate) mod awsecscontainermetrics;
 pub(crate) mod docker_stats;
 pub(crate) mod hostmetrics;
 pub(crate) mod httpcheck;
