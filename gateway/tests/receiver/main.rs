@@ -6,6 +6,7 @@ mod admission;
 mod arguments;
 mod bodies;
 mod clients;
+mod cloudwatch;
 mod connections;
 mod cors;
 mod gateway;
