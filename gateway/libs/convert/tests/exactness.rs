@@ -475,7 +475,7 @@ fn profiles_pipelines_need_components_that_support_profiles() {
     check_inexact(
         Format::Otelcol,
         &source.replace("[batch]", "[filter]"),
-        "`filter` does not support profiles",
+        "`filter` is not supported for profiles",
     );
 }
 

@@ -34,7 +34,7 @@ pub(super) fn are_convertible(converter: &mut Converter, service: &YamlNode) -> 
             continue;
         };
         are_convertible = false;
-        let message = format!("`{id}` does not support profiles, so OTLP profiles are refused");
+        let message = format!("`{id}` is not supported for profiles; OTLP profiles are refused");
         // OTLP clients get an error, but the data of other receivers would be missing silently.
         if section == "receivers" {
             converter.report.error(entry.line, message);
