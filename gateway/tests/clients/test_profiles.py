@@ -156,6 +156,13 @@ class ProfilesTest(ProcessTest):
         node.command("dead-letters", "replay", "--tenant=a")
         self.expect([*names, "a/old"])
 
+    def test_expired_backlog_does_not_pause_delivery(self) -> None:
+        node = Node(self, self.exporters)
+        self.backend.rejected = b"a/old"
+        for number in range(40):
+            self.assertEqual(node.send(f"a/old{number}"), 200)
+        self.wait_until(lambda: node.ledger("not_in_ingestion_window") == 80)
+
     def test_forwarding_to_another_gateway(self) -> None:
         hub, names = Node(self, self.exporters), [f"{team}/{n}" for n in range(10) for team in "ab"]
         edge = Node(self, exporter("otlp", hub.grpc) + exporter("otlphttp", hub.http, 'encoding = "json"'), attributes="site=eu")

@@ -131,10 +131,7 @@ pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) ->
 fn recognise(signal: Signal, message: &str) -> KnownRejection {
     match signal.otlp() {
         Some(signal) => look_up(signal, message),
-        None => KnownRejection {
-            reason: pyroscope::reason_in(message),
-            ..KnownRejection::default()
-        },
+        None => pyroscope::recognise(message),
     }
 }
 

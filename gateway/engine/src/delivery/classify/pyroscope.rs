@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::rejections::{KnownRejection, RejectionCause, ValidItemsOutcome};
 use crate::delivery::{DeliveryVerdict, RetryCause};
 
 /// Fragments of Pyroscope's permanent errors, and their `reason` labels. Status codes alone are
@@ -25,11 +26,22 @@ pub fn reason_in(message: &str) -> Option<&'static str> {
     known.map(|(_, reason)| *reason)
 }
 
+/// Looks up an error of the OTLP endpoint. It stops at the first invalid profile without naming it,
+/// so all others must be resent, as after a rollback.
+pub(super) fn recognise(message: &str) -> KnownRejection {
+    reason_in(message).map_or_else(KnownRejection::default, |reason| KnownRejection {
+        reason: Some(reason),
+        rest: ValidItemsOutcome::Refused,
+        fault: RejectionCause::Item,
+    })
+}
+
 /// Classifies HTTP 500 or gRPC `UNKNOWN`, which Pyroscope's OTLP endpoint also returns for invalid
 /// profiles and rate limits.
 pub(super) fn server_error(after: Option<Duration>, message: String) -> DeliveryVerdict {
-    match reason_in(&message) {
-        Some(reason) => DeliveryVerdict::refused(reason, message),
+    let known = recognise(&message);
+    match known.reason {
+        Some(reason) => super::refused(reason, message, "", known),
         None if message.contains("resource_exhausted") => {
             DeliveryVerdict::retry(RetryCause::Busy, after, message)
         }
