@@ -15,7 +15,7 @@
 //! }
 //! ```
 
-mod xml;
+pub(crate) mod xml;
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,6 @@
 //! Helpers for discoverers that turn JSON responses into labels.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use common::blocks::http_client::HttpClient;
 use engine::{
@@ -63,6 +63,28 @@ pub(super) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// Returns the elements of an array that a response must have, so that unrelated JSON does not
+/// remove all targets.
+///
+/// # Errors
+/// Fails for other values. `name` describes the elements.
+pub(super) fn array<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], ComponentError> {
+    match value {
+        Value::Array(elements) => Ok(elements),
+        _ => Err(format!("the response has no list of {name}").into()),
+    }
+}
+
+/// Indexes objects by one of their fields.
+pub(super) fn index<'a>(objects: &'a [Value], field: &str) -> HashMap<String, &'a Value> {
+    objects.iter().map(|it| (text(&it[field]), it)).collect()
+}
+
+/// Converts an array's elements to strings.
+pub(super) fn texts(values: &Value) -> Vec<String> {
+    list(values).iter().map(text).collect()
+}
+
 /// Converts a value to a string. Null becomes empty.
 pub(super) fn text(value: &Value) -> String {
     match value {
@@ -75,8 +97,7 @@ pub(super) fn text(value: &Value) -> String {
 /// Joins values and also surrounds them with the separator, so that a regular expression can match
 /// any of them regardless of position.
 pub(super) fn joined(values: &Value, separator: &str) -> String {
-    let texts: Vec<_> = list(values).iter().map(text).collect();
-    format!("{separator}{}{separator}", texts.join(separator))
+    format!("{separator}{}{separator}", texts(values).join(separator))
 }
 
 /// Builds a target's labels, which share a prefix.
@@ -110,6 +131,26 @@ impl PrefixedLabels {
         self.all.push((name, value.into()));
     }
 
+    /// Sets a label to an integer. A missing value is 0, as in Prometheus.
+    pub(super) fn set_integer(&mut self, name: &str, value: &Value) {
+        self.set_text(name, value.as_i64().unwrap_or_default().to_string());
+    }
+
+    /// Sets a label in the format of [`joined`], unless there are no values.
+    pub(super) fn set_joined(&mut self, name: &str, values: &[String], separator: &str) {
+        if !values.is_empty() {
+            let values = values.join(separator);
+            self.set_text(name, format!("{separator}{values}{separator}"));
+        }
+    }
+
+    /// Sets labels from pairs of a name and a JSON pointer, skipping missing and empty values.
+    pub(super) fn set_pointers(&mut self, object: &Value, pointers: &[(&str, &str)]) {
+        for (name, pointer) in pointers {
+            self.set_some(name, object.pointer(pointer).unwrap_or(&Value::Null));
+        }
+    }
+
     /// Sets one label per field of an object.
     pub(super) fn set_each(&mut self, name: &str, fields: &Value) {
         for (field, value) in fields.as_object().into_iter().flatten() {
@@ -123,8 +164,12 @@ impl PrefixedLabels {
     }
 
     /// Builds the target with the given address.
-    pub(super) fn at(mut self, host: &str, port: impl std::fmt::Display) -> Target {
-        let address = join_host_port(host, port);
+    pub(super) fn at(self, host: &str, port: impl std::fmt::Display) -> Target {
+        self.into_target(join_host_port(host, port))
+    }
+
+    /// Builds the target with an address that is used verbatim.
+    pub(super) fn into_target(mut self, address: String) -> Target {
         self.all.push(("__address__".to_owned(), address));
         Target::new(self.all)
     }

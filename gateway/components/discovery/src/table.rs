@@ -3,8 +3,9 @@
 use engine::graph::{Definition, component};
 
 use crate::{
-    azure, consul, dns, docker, dockerswarm, ec2, eureka, file, gce, http, kubelet, kubernetes,
-    lightsail, local, marathon, nomad, process, puppetdb, relabel,
+    azure, consul, dns, docker, dockerswarm, ec2, eureka, file, gce, http, ionos, kubelet,
+    kubernetes, kuma, lightsail, linode, local, marathon, nerve, nomad, ovhcloud, process,
+    puppetdb, relabel, scaleway, serverset, triton, uyuni,
 };
 
 /// One definition per component.
@@ -19,14 +20,23 @@ pub static TABLE: &[Definition] = &[
     component::<file::Component>("discovery.file"),
     component::<gce::Component>("discovery.gce"),
     component::<http::Component>("discovery.http"),
+    component::<ionos::Component>("discovery.ionos"),
     component::<kubelet::Component>("discovery.kubelet"),
     component::<kubernetes::Component>("discovery.kubernetes"),
+    component::<kuma::Component>("discovery.kuma"),
     component::<lightsail::Component>("discovery.lightsail"),
+    component::<linode::Component>("discovery.linode"),
     component::<marathon::Component>("discovery.marathon"),
+    component::<nerve::Component>("discovery.nerve"),
     component::<nomad::Component>("discovery.nomad"),
+    component::<ovhcloud::Component>("discovery.ovhcloud"),
     component::<process::Component>("discovery.process"),
     component::<puppetdb::Component>("discovery.puppetdb"),
     component::<relabel::Component>("discovery.relabel").runs_in_tests(),
+    component::<scaleway::Component>("discovery.scaleway"),
+    component::<serverset::Component>("discovery.serverset"),
+    component::<triton::Component>("discovery.triton"),
+    component::<uyuni::Component>("discovery.uyuni"),
     component::<local::file::Component>("local.file").serves_in_tests(),
     component::<local::file_match::Component>("local.file_match"),
 ];

@@ -8,7 +8,7 @@ const DEPTH_MAX: usize = 64;
 
 /// A response is not valid XML.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum XmlError {
+pub(crate) enum XmlError {
     #[error(transparent)]
     Syntax(#[from] quick_xml::Error),
     #[error("elements are nested more than {DEPTH_MAX} levels deep")]
@@ -22,6 +22,7 @@ pub(super) enum XmlError {
 /// An element whose end tag has not been read.
 #[derive(Default)]
 struct OpenElement {
+    is_list: bool,
     fields: Map<String, Value>,
     items: Vec<Value>,
     text: String,
@@ -29,9 +30,10 @@ struct OpenElement {
 
 impl OpenElement {
     fn take(&mut self, name: &str, value: Value) {
-        match name {
-            "item" => self.items.push(value),
-            _ => drop(self.fields.insert(name.to_owned(), value)),
+        if self.is_list || name == "item" {
+            self.items.push(value);
+        } else {
+            self.fields.insert(name.to_owned(), value);
         }
     }
 
@@ -52,6 +54,11 @@ impl OpenElement {
 /// # Errors
 /// Fails on invalid XML.
 pub(super) fn read(text: &str) -> Result<Value, XmlError> {
+    read_with_lists(text, &[])
+}
+
+/// Like [`read`], with the names of the elements that are lists.
+pub(crate) fn read_with_lists(text: &str, lists: &[&str]) -> Result<Value, XmlError> {
     let mut open: Vec<OpenElement> = Vec::new();
     let mut reader = Reader::from_str(text);
     loop {
@@ -60,8 +67,14 @@ pub(super) fn read(text: &str) -> Result<Value, XmlError> {
             Event::Start(_) if open.len() == DEPTH_MAX => {
                 return Err(XmlError::TooDeep);
             }
-            Event::Start(_) => {
-                open.push(OpenElement::default());
+            Event::Start(tag) => {
+                let is_list = lists
+                    .iter()
+                    .any(|name| name.as_bytes() == tag.name().into_inner());
+                open.push(OpenElement {
+                    is_list,
+                    ..OpenElement::default()
+                });
                 continue;
             }
             // The reader has checked that the end tag matches an open element.

@@ -1,0 +1,122 @@
+//! A client for JSON APIs that paginate lists and throttle requests.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::blocks::http_client::HttpClient;
+use engine::{discovery::SOURCE_BYTES_MAX, graph::ComponentError};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
+use serde_json::Value;
+
+use super::json::{array, below, read};
+
+/// Maximum pages in a list. At 100 items a page, they hold the maximum number of targets.
+const PAGES_MAX: usize = 1000;
+
+/// The retries of one throttled request fit in the shortest refresh timeout. Longer throttling
+/// fails the refresh.
+const RETRIES_MAX: usize = 2;
+const RETRY_AFTER_SECONDS_MAX: u64 = 4;
+
+/// How an API paginates its lists.
+pub(super) struct Pagination {
+    /// Returns the parameter that selects a page, given its number and the item count before it.
+    pub(super) position: fn(usize, usize) -> (&'static str, usize),
+    /// Whether another page follows, given a response and the item count so far.
+    pub(super) has_next: fn(&HeaderMap, &Value, usize) -> bool,
+}
+
+/// The base URL of an API, and a client for it.
+#[derive(Clone, Debug)]
+pub(super) struct JsonApi {
+    pub(super) url: Uri,
+    client: HttpClient,
+    headers: HeaderMap,
+}
+
+impl JsonApi {
+    pub(super) fn new(url: Uri, client: HttpClient) -> Self {
+        let headers = HeaderMap::new();
+        Self {
+            url,
+            client,
+            headers,
+        }
+    }
+
+    /// Adds a header that is never logged or sent to another host.
+    ///
+    /// # Errors
+    /// Fails if the value is invalid.
+    pub(super) fn with_header(
+        mut self,
+        name: &'static str,
+        value: &str,
+    ) -> Result<Self, ComponentError> {
+        let mut value = HeaderValue::from_str(value)
+            .map_err(|_| format!("the value for the HTTP header {name} has a control character"))?;
+        value.set_sensitive(true);
+        self.headers.insert(name, value);
+        Ok(self)
+    }
+
+    /// Sends a GET request, and retries it if it is throttled. The caller applies the timeout.
+    ///
+    /// # Errors
+    /// Fails if there is no response.
+    pub(super) async fn send(&self, url: &Uri) -> Result<Response<Bytes>, ComponentError> {
+        let mut retries = 0;
+        loop {
+            let request = Request::get(url)
+                .header(header::ACCEPT, "application/json")
+                .body(Bytes::new())?;
+            let response = self
+                .client
+                .deliver(request, &self.headers, Duration::MAX, SOURCE_BYTES_MAX)
+                .await?;
+            match retry_delay(&response) {
+                Some(delay) if retries < RETRIES_MAX => tokio::time::sleep(delay).await,
+                _ => return Ok(response),
+            }
+            retries += 1;
+        }
+    }
+
+    /// Returns the items in `field` of every page.
+    ///
+    /// # Errors
+    /// Fails if any page fails, so that a partial list never replaces a complete one.
+    pub(super) async fn list(
+        &self,
+        path: &str,
+        parameters: &[(&str, &str)],
+        field: &str,
+        pagination: &Pagination,
+    ) -> Result<Vec<Value>, ComponentError> {
+        let mut items = Vec::new();
+        for number in 1..=PAGES_MAX {
+            let (name, position) = (pagination.position)(number, items.len());
+            let position = position.to_string();
+            let mut parameters = parameters.to_vec();
+            parameters.push((name, &position));
+            let url = below(&self.url, path, &parameters)?;
+            let response = self.send(&url).await?;
+            let page = read(&url, &response)?;
+            let found = array(&page[field], field)?;
+            items.extend_from_slice(found);
+            if found.is_empty() || !(pagination.has_next)(response.headers(), &page, items.len()) {
+                return Ok(items);
+            }
+        }
+        Err(format!("{path} has more than {PAGES_MAX} pages").into())
+    }
+}
+
+fn retry_delay(response: &Response<Bytes>) -> Option<Duration> {
+    let seconds: u64 = match response.headers().get(header::RETRY_AFTER) {
+        Some(value) => value.to_str().ok()?.parse().ok()?,
+        None => 1,
+    };
+    let is_throttled = response.status() == StatusCode::TOO_MANY_REQUESTS;
+    (is_throttled && seconds <= RETRY_AFTER_SECONDS_MAX).then_some(Duration::from_secs(seconds))
+}

@@ -1,0 +1,164 @@
+//! Discovers Scaleway instances or Elastic Metal servers.
+//!
+//! This component is tested against a mock API, not against the real service.
+//!
+//! ```alloy
+//! discovery.scaleway "instances" {
+//!     role            = "instance"
+//!     project_id      = "11111111-1111-1111-1111-111111111111"
+//!     access_key      = "SCWXXXXXXXXXXXXXXXXX"
+//!     secret_key_file = "/etc/corten/token"
+//! }
+//! ```
+
+mod baremetal;
+mod instance;
+
+use std::time::Duration;
+
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
+use engine::{
+    discovery::Target,
+    graph::{ComponentError, ErrorContext},
+};
+use syntax::Secret;
+
+use super::{
+    json_api::{JsonApi, Pagination},
+    require,
+    source::{PollingDiscovery, TargetSource},
+};
+
+const PAGINATION: Pagination = Pagination {
+    position: |number, _| ("page", number),
+    // The instance API returns the total in a header, and the other APIs in the body.
+    has_next: |headers, page, count| {
+        let header = headers.get("x-total-count");
+        let total = header.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        total.or(page["total_count"].as_u64()) > Some(count as u64)
+    },
+};
+
+/// The largest page that the APIs allow.
+const PAGE_SIZE: &str = "100";
+
+/// Arguments of `discovery.scaleway`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// Type of server to discover.
+    #[attr]
+    role: ScalewayRole,
+    /// ID of the project. As in Prometheus, it is not a filter: the API key determines which
+    /// servers are discovered.
+    #[attr]
+    project_id: String,
+    /// ID of the API key. As in Prometheus, only the secret key is sent.
+    #[attr]
+    access_key: String,
+    /// Secret of the API key.
+    #[attr]
+    secret_key: Option<Secret>,
+    /// File containing the secret of the API key. It is read on every refresh.
+    #[attr(file, default)]
+    secret_key_file: String,
+    /// URL of the API.
+    #[attr(default = "https://api.scaleway.com")]
+    api_url: String,
+    /// Availability zone to discover servers in.
+    #[attr(default = "fr-par-1")]
+    zone: String,
+    /// String that a server's name must contain.
+    #[attr(default)]
+    name_filter: String,
+    /// Tags that a server must have.
+    #[attr(default)]
+    tags_filter: Vec<String>,
+    /// Port to use in target addresses.
+    #[attr(default = 80)]
+    port: u16,
+    /// How often to refresh the targets.
+    #[attr(default = "60s")]
+    refresh_interval: Duration,
+    #[squash]
+    client: HttpClientArguments,
+}
+
+/// The type of server to discover.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScalewayRole {
+    /// Virtual instances.
+    #[keyword("instance")]
+    Instance,
+    /// Elastic Metal servers.
+    #[keyword("baremetal")]
+    Baremetal,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        require::not_empty("project_id", &self.project_id)?;
+        require::not_empty("access_key", &self.access_key)?;
+        require::http_url("api_url", &self.api_url)?;
+        if self.inline_key().is_empty() == self.secret_key_file.is_empty() {
+            return Err(ArgumentError::new(
+                "secret_key",
+                "or secret_key_file must be set, but not both",
+            ));
+        }
+        if self.zone.split('-').count() != 3 {
+            return Err(ArgumentError::new(
+                "zone",
+                "must be an availability zone such as \"fr-par-1\"",
+            ));
+        }
+        require::positive("refresh_interval", self.refresh_interval)
+    }
+
+    fn inline_key(&self) -> &str {
+        self.secret_key.as_ref().map_or("", Secret::expose)
+    }
+}
+
+/// A Scaleway client.
+#[derive(Debug)]
+pub struct ScalewayDiscovery {
+    arguments: Arguments,
+    api: JsonApi,
+}
+
+/// The `discovery.scaleway` component.
+pub type Component = PollingDiscovery<ScalewayDiscovery>;
+
+impl TargetSource for ScalewayDiscovery {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_scaleway_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
+        let (url, client) = arguments.client.at(&arguments.api_url)?;
+        let api = JsonApi::new(url, HttpClient::new(&client)?);
+        Ok(Self { arguments, api })
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.arguments.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
+        let key = match self.arguments.secret_key_file.as_str() {
+            "" => self.arguments.inline_key().to_owned(),
+            path => tokio::fs::read_to_string(path)
+                .await
+                .with_context(|| format!("failed to read secret_key_file {path}"))?,
+        };
+        let key = key.trim_start_matches('\u{feff}').trim();
+        let api = self.api.clone().with_header("x-auth-token", key)?;
+        match self.arguments.role {
+            ScalewayRole::Instance => instance::targets(&api, &self.arguments).await,
+            ScalewayRole::Baremetal => baremetal::targets(&api, &self.arguments).await,
+        }
+    }
+}
