@@ -1,5 +1,7 @@
 //! Discovers targets by polling a Docker Swarm manager for services, tasks or nodes.
 //!
+//! This component is tested against a mock API, not against the real service.
+//!
 //! ```alloy
 //! discovery.dockerswarm "tasks" {
 //!     host = "unix:///var/run/docker.sock"
@@ -28,6 +30,7 @@ use serde_json::{Value, json};
 use super::{
     docker::DockerFilter,
     json::{PrefixedLabels, list, text},
+    require,
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -72,12 +75,7 @@ pub enum SwarmRole {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        if self.refresh_interval.is_zero() {
-            return Err(ArgumentError::new(
-                "refresh_interval",
-                "must be greater than 0",
-            ));
-        }
+        require::positive("refresh_interval", self.refresh_interval)?;
         let host = DockerHost::parse(&self.host);
         host.map(drop)
             .map_err(|why| ArgumentError::new("host", why))
@@ -172,7 +170,8 @@ impl SwarmDiscovery {
         let body = body.map_err(|error| failed(error.to_string()))?.to_bytes();
         let answer = serde_json::from_slice::<Value>(&body);
         match (head.status.is_success(), answer) {
-            (true, Ok(answer)) => Ok(answer),
+            (true, Ok(answer @ (Value::Array(_) | Value::Null))) => Ok(answer),
+            (true, Ok(_)) => Err(failed(format!("the response has no list of {what}"))),
             (true, Err(error)) => Err(failed(error.to_string())),
             (false, answer) => {
                 let why = answer

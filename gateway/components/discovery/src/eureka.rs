@@ -1,5 +1,7 @@
 //! Discovers targets by polling Eureka for application instances.
 //!
+//! This component is tested against a mock API, not against the real service.
+//!
 //! ```alloy
 //! discovery.eureka "apps" {
 //!     server = "http://eureka:8761/eureka"
@@ -18,6 +20,7 @@ use serde_json::Value;
 
 use super::{
     json::{PrefixedLabels, below, fetch, text},
+    require,
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -37,16 +40,8 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        if self.refresh_interval.is_zero() {
-            return Err(ArgumentError::new(
-                "refresh_interval",
-                "must be greater than 0",
-            ));
-        }
-        let place = self.client.at(&self.server);
-        place
-            .map(drop)
-            .map_err(|why| ArgumentError::new("server", why))
+        require::positive("refresh_interval", self.refresh_interval)?;
+        require::http_url("server", &self.server)
     }
 }
 
@@ -81,6 +76,9 @@ impl TargetSource for EurekaDiscovery {
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let found = fetch(&self.client, &self.url).await?;
+        if found["applications"].is_null() {
+            return Err("the response has no list of applications".into());
+        }
         let apps = some(&found["applications"]["application"]);
         let instances = apps.flat_map(|app| {
             let instances = some(&app["instance"]);
@@ -103,8 +101,8 @@ fn some(value: &Value) -> impl Iterator<Item = &Value> {
 fn target(app: &Value, instance: &Value) -> Target {
     let mut labels = PrefixedLabels::new("__meta_eureka_app_");
     labels.set("name", app);
+    labels.set_integer("instance_country_id", &instance["countryId"]);
     for (name, field) in [
-        ("country_id", "countryId"),
         ("healthcheck_url", "healthCheckUrl"),
         ("homepage_url", "homePageUrl"),
         ("hostname", "hostName"),

@@ -1,5 +1,7 @@
 //! Discovers targets by polling Marathon for application tasks.
 //!
+//! This component is tested against a mock API, not against the real service.
+//!
 //! ```alloy
 //! discovery.marathon "apps" {
 //!     servers = ["http://marathon:8080"]
@@ -23,7 +25,8 @@ use serde_json::Value;
 use syntax::Secret;
 
 use super::{
-    json::{PrefixedLabels, below, list, read, text},
+    json::{PrefixedLabels, array, below, list, read, text},
+    require,
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -49,12 +52,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        if self.refresh_interval.is_zero() {
-            return Err(ArgumentError::new(
-                "refresh_interval",
-                "must be greater than 0",
-            ));
-        }
+        require::positive("refresh_interval", self.refresh_interval)?;
         if self.servers.is_empty() {
             return Err(ArgumentError::new("servers", "must not be empty"));
         }
@@ -126,7 +124,10 @@ impl TargetSource for MarathonDiscovery {
         *request.uri_mut() = url.clone();
         let answer = client.deliver(request, &private, Duration::MAX, SOURCE_BYTES_MAX);
         let found = read(url, &answer.await?)?;
-        Ok(list(&found["apps"]).iter().flat_map(targets).collect())
+        Ok(array(&found["apps"], "applications")?
+            .iter()
+            .flat_map(targets)
+            .collect())
     }
 }
 

@@ -17,7 +17,8 @@ use http::Uri;
 use serde_json::Value;
 
 use super::{
-    json::{PrefixedLabels, below, fetch, joined, list, text},
+    json::{PrefixedLabels, array, below, fetch, joined, list, text},
+    require,
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -49,16 +50,8 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        if self.refresh_interval.is_zero() {
-            return Err(ArgumentError::new(
-                "refresh_interval",
-                "must be greater than 0",
-            ));
-        }
-        let place = self.client.at(&self.server);
-        place
-            .map(drop)
-            .map_err(|why| ArgumentError::new("server", why))
+        require::positive("refresh_interval", self.refresh_interval)?;
+        require::http_url("server", &self.server)
     }
 }
 
@@ -128,7 +121,12 @@ impl NomadDiscovery {
             parameters.push(("stale", ""));
         }
         let url = below(&self.url, path, &parameters)?;
-        fetch(&self.client, &url).await
+        let response = fetch(&self.client, &url).await?;
+        // Go encodes some empty lists as null.
+        if !response.is_null() {
+            array(&response, "services")?;
+        }
+        Ok(response)
     }
 
     fn target(&self, instance: &Value) -> Target {

@@ -1,5 +1,7 @@
 //! Discovers targets by polling PuppetDB for resources.
 //!
+//! This component is tested against a mock API, not against the real service.
+//!
 //! ```alloy
 //! discovery.puppetdb "hosts" {
 //!     url   = "http://puppetdb:8080"
@@ -23,7 +25,8 @@ use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::{Value, json};
 
 use super::{
-    json::{PrefixedLabels, below, joined, list, read, text},
+    json::{PrefixedLabels, array, below, joined, list, read, text},
+    require,
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -52,16 +55,8 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        if self.refresh_interval.is_zero() {
-            return Err(ArgumentError::new(
-                "refresh_interval",
-                "must be greater than 0",
-            ));
-        }
-        let place = self.client.at(&self.url);
-        place
-            .map(drop)
-            .map_err(|why| ArgumentError::new("url", why))
+        require::positive("refresh_interval", self.refresh_interval)?;
+        require::http_url("url", &self.url)
     }
 }
 
@@ -102,7 +97,7 @@ impl TargetSource for PuppetDb {
         let (url, client) = (&self.url, &self.client);
         let answer = client.post_whole(url, &headers, body, Duration::MAX, SOURCE_BYTES_MAX);
         let found = read(url, &answer.await?)?;
-        Ok(list(&found)
+        Ok(array(&found, "resources")?
             .iter()
             .map(|found| self.target(found))
             .collect())
