@@ -34,12 +34,17 @@ const TABLE: &[Definition] = &[
     Definition::component::<discovery::http::Component>("discovery.http", STABLE),
     Definition::component::<discovery::kubelet::Component>("discovery.kubelet", STABLE),
     Definition::component::<discovery::kubernetes::Component>("discovery.kubernetes", STABLE),
+    Definition::component::<discovery::kuma::Component>("discovery.kuma", STABLE),
     Definition::component::<discovery::lightsail::Component>("discovery.lightsail", STABLE),
     Definition::component::<discovery::marathon::Component>("discovery.marathon", STABLE),
+    Definition::component::<discovery::nerve::Component>("discovery.nerve", STABLE),
     Definition::component::<discovery::nomad::Component>("discovery.nomad", STABLE),
     Definition::component::<discovery::process::Component>("discovery.process", STABLE),
     Definition::component::<discovery::puppetdb::Component>("discovery.puppetdb", STABLE),
     Definition::component::<discovery::relabel::Component>("discovery.relabel", STABLE),
+    Definition::component::<discovery::scaleway::Component>("discovery.scaleway", STABLE),
+    Definition::component::<discovery::serverset::Component>("discovery.serverset", STABLE),
+    Definition::component::<discovery::uyuni::Component>("discovery.uyuni", STABLE),
     Definition::component::<TargetSink>("test.sink", STABLE),
 ];
 

@@ -53,6 +53,10 @@ class Component:
         targets = json.loads(get(self.url))["exports"][0]["value"]["value"]
         return normalize({label["key"]: label["value"]["value"] for label in target["value"]} for target in targets)
 
+    def values(self, name: str) -> list[str]:
+        """Returns one label of each target."""
+        return [labels.get(name, "") for labels in self.targets()]
+
     def error(self) -> str:
         """Returns the health message if the component is unhealthy."""
         health = json.loads(get(self.url))["health"]

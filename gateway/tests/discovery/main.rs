@@ -7,5 +7,6 @@ mod client;
 mod docker;
 mod graph;
 mod kubernetes;
+mod providers;
 mod sources;
 mod stories;

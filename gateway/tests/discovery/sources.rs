@@ -8,7 +8,7 @@ use crate::graph::{
 };
 
 /// Runs a discovery component until it has these addresses, and returns its targets.
-async fn find(kind: &str, arguments: &str, addresses: &[&str]) -> Vec<Target> {
+pub(crate) async fn find(kind: &str, arguments: &str, addresses: &[&str]) -> Vec<Target> {
     let _graph = TestGraph::run(&format!(
         "discovery.{kind} \"x\" {{\n {arguments}\n}}\n\
          test.sink \"{kind}\" {{\n targets = discovery.{kind}.x.targets\n}}"
@@ -19,7 +19,7 @@ async fn find(kind: &str, arguments: &str, addresses: &[&str]) -> Vec<Target> {
 }
 
 /// A target's labels with this prefix, sorted by name and with the prefix removed.
-fn labels(target: &Target, beginning: &str) -> String {
+pub(crate) fn labels(target: &Target, beginning: &str) -> String {
     let own = target.iter().filter_map(|(name, value)| {
         let name = name.strip_prefix(beginning)?;
         Some(format!("{name}={value}"))
