@@ -250,6 +250,12 @@ impl PipelineState {
         self.done.len()
     }
 
+    /// Whether the latest fully processed entry has a map as its body.
+    #[must_use]
+    pub fn has_map_body(&self) -> bool {
+        self.done.last().is_some_and(|entry| entry.body.is_object())
+    }
+
     /// Removes and returns the errors since the last call.
     pub fn take_failures(&mut self) -> Vec<OperatorError> {
         std::mem::take(&mut self.failures)

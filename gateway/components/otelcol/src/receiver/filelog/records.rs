@@ -21,6 +21,10 @@ use crate::{
 /// Maximum number of records per batch.
 const BATCH_RECORDS: usize = 2000;
 
+/// Replaces [`BATCH_RECORDS`] for bodies that are maps. Each takes kilobytes until it is encoded, and
+/// many files hold their records while they wait for the next read.
+const BATCH_MAP_RECORDS: usize = 32;
+
 /// Approximate maximum size of a batch, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -278,7 +282,12 @@ impl LineForwarder for PendingRecords {
     }
 
     async fn forward_full(&mut self) -> bool {
-        let is_full = self.state.done() >= BATCH_RECORDS || self.bytes >= BATCH_BYTES;
+        let records_max = if self.state.has_map_body() {
+            BATCH_MAP_RECORDS
+        } else {
+            BATCH_RECORDS
+        };
+        let is_full = self.state.done() >= records_max || self.bytes >= BATCH_BYTES;
         if is_full {
             self.offer().await;
         }
