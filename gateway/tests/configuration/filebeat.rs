@@ -207,6 +207,24 @@ plain
 }
 
 #[tokio::test]
+async fn timestamps_use_the_first_matching_layout() {
+    let source = "
+filebeat.inputs: [paths: [DIR/a.txt]]
+processors:
+- timestamp:
+    field: message
+    layouts: ['2006-01-02 15:04:05', '2006-01-02T15:04:05.999Z07:00', UNIX_MS]
+    timezone: '+0200'
+";
+    let lines = "2026-01-02 05:04:05.123\n2026-01-02T03:04:05.123Z\n1767323045123\n";
+    let found = run_on(&[("a.txt", lines)], source, 3).await;
+    assert_eq!(
+        column(&found, "/@timestamp"),
+        Value::from(vec!["2026-01-02T03:04:05.123Z"; 3])
+    );
+}
+
+#[tokio::test]
 async fn files_resume_at_the_offsets_in_the_registry() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);

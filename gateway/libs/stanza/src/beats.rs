@@ -9,6 +9,7 @@ pub(crate) mod event;
 mod fields;
 pub(crate) mod processors;
 pub(crate) mod select;
+mod time;
 
 use protos::{lenient::repair_json, otlp::Message};
 
@@ -72,11 +73,12 @@ fn timestamp(nanoseconds: i64) -> jiff::Timestamp {
     jiff::Timestamp::from_nanosecond(nanoseconds.into()).unwrap_or_default()
 }
 
+fn format_time(nanoseconds: i64) -> Value {
+    format!("{:.3}", timestamp(nanoseconds)).into()
+}
+
 fn set_time(event: &mut Event, nanoseconds: i64) {
-    event.insert(
-        TIMESTAMP.to_owned(),
-        format!("{:.3}", timestamp(nanoseconds)).into(),
-    );
+    event.insert(TIMESTAMP.to_owned(), format_time(nanoseconds));
 }
 
 fn required_text(settings: &OperatorSettings<'_>, name: &str) -> Result<String, SettingError> {

@@ -12,7 +12,7 @@ use crate::{table::Converter, yaml::YamlNode};
 const VERSION: &str = "${FILEBEAT_VERSION:8.19.0}";
 
 /// Alternatives for common processors that have no equivalent.
-const ALTERNATIVES: [(&str, &str); 5] = [
+const ALTERNATIVES: [(&str, &str); 4] = [
     (
         "add_cloud_metadata",
         "remove it, or use `otelcol.processor.resourcedetection`",
@@ -26,10 +26,6 @@ const ALTERNATIVES: [(&str, &str); 5] = [
         "remove it, or use `otelcol.processor.k8sattributes`",
     ),
     ("script", "use `otelcol.processor.transform`"),
-    (
-        "timestamp",
-        "set `@timestamp` in an ingest pipeline or with `otelcol.processor.transform`",
-    ),
 ];
 
 /// Returns the operator for all processing of an input, in Filebeat's order. `beat` is the value of

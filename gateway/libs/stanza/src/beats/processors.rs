@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     DEPTH_MAX, Event, METADATA, TIMESTAMP, condition, deny_unknown, dissect, elements,
-    event::JsonMerge, fields, finish, required_text,
+    event::JsonMerge, fields, finish, required_text, time,
 };
 use crate::{
     SettingError, Value, build::string_list, pipeline::OperatorKind, settings::OperatorSettings,
@@ -131,6 +131,7 @@ fn action(
         "include_fields" => include_fields(settings),
         "rename" => all_or_none(settings, "from", &|step| transfer(step, true)),
         "replace" => all_or_none(settings, "field", &|step| replace(step, compile)),
+        "timestamp" => time::build(settings),
         _ => Err(SettingError::invalid("unsupported processor")),
     }
 }
