@@ -28,6 +28,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "`query_fingerprint` values differ from Alloy's",
     ),
     (
+        "discovery.aws",
+        "resources without an address are omitted, and `clusters` excludes all other ElastiCache caches",
+    ),
+    (
         "discovery.azure",
         "`sdk_auth` supports no certificates or Azure CLI login, and a machine without a \
          private address is skipped instead of failing the refresh",
@@ -36,10 +40,15 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "discovery.consul",
         "Consul is polled instead of watched, and `server` cannot be a Unix socket",
     ),
+    ("discovery.consulagent", "`server` cannot be a Unix socket"),
     ("discovery.gce", GOOGLE_SOURCES),
     (
         "discovery.kubernetes",
         "lists without a label, node or name selector are paginated, and bypass the watch cache",
+    ),
+    (
+        "discovery.openstack",
+        "version 2 of the Identity API is not supported",
     ),
     (
         "import.git",
@@ -137,6 +146,14 @@ const DIFFERENCES: &[(&str, &str)] = &[
          are decided early instead of dropped",
     ),
     ("otelcol.processor.transform", EDGE_CASES),
+    (
+        "otelcol.receiver.awscloudwatch",
+        "events are read after `delay` so that late ones are not lost, and Alloy's checkpoints are not imported",
+    ),
+    (
+        "otelcol.receiver.awsecscontainermetrics",
+        "metrics have a scope name, and empty resource attributes are omitted",
+    ),
     (
         "otelcol.receiver.awss3",
         "a restart continues the replay instead of repeating it, and `sqs` is not supported",

@@ -1,287 +1,201 @@
-//! The region, credentials and API client shared by the AWS discovery components.
+//! Discovers targets by polling EC2, ECS, ElastiCache, Lightsail, MSK or RDS.
+//!
+//! Targets have Prometheus's `__meta_ROLE_*` labels. Resources without an address are omitted.
+//!
+//! | Role | Permissions |
+//! |---|---|
+//! | `ec2` | `ec2:DescribeInstances`, `DescribeAvailabilityZones` |
+//! | `ecs` | `ecs:ListClusters`, `ListTasks`, `DescribeClusters`, `DescribeContainerInstances`, `DescribeServices`, `DescribeTasks`; `ec2:DescribeInstances`, `DescribeNetworkInterfaces` |
+//! | `elasticache` | `elasticache:DescribeCacheClusters`, `DescribeServerlessCaches`, `ListTagsForResource` |
+//! | `lightsail` | `lightsail:GetInstances` |
+//! | `msk` | `kafka:ListClustersV2`, `DescribeClusterV2`, `ListNodes` |
+//! | `rds` | `rds:DescribeDBClusters`, `DescribeDBInstances` |
+//!
+//! With the `ecs` role, `endpoint` applies only to ECS. Set `AWS_ENDPOINT_URL_EC2` for EC2.
+//!
+//! This component is tested against moto and mocks, but not against AWS.
+//!
+//! ```alloy
+//! discovery.aws "tasks" {
+//!     role   = "ecs"
+//!     region = "eu-central-1"
+//!     port   = 9100
+//! }
+//! ```
 
-use std::{
-    env,
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, SystemTime},
+mod client;
+mod ecs;
+mod elasticache;
+mod labels;
+mod msk;
+mod rds;
+mod session;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use common::ArgumentError;
+use engine::{discovery::Target, graph::ComponentError};
+
+pub use self::client::AwsAccount;
+pub(crate) use self::{
+    client::AwsClient,
+    session::{AwsService, AwsSession},
+};
+use crate::{
+    ec2::{self, Ec2Discovery, Ec2Filter},
+    lightsail::{self, LightsailDiscovery},
+    source::{PollingDiscovery, TargetSource},
 };
 
-use bytes::Bytes;
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    sigv4::{CredentialScope, Sigv4, Sigv4Signer, endpoint},
-};
-use engine::{discovery::SOURCE_BYTES_MAX, graph::ComponentError};
-use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
-use syntax::Secret;
-
-/// Maximum number of attempts per request. Matches the SDKs' standard retry mode.
-const ATTEMPTS: u32 = 3;
-
-/// Maximum delay before the first retry. It doubles for each further one.
-const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-
-/// Parts of the error codes with which AWS reports throttling, often with status 400.
-const THROTTLING_CODES: [&str; 3] = ["Throttl", "RequestLimitExceeded", "TooManyRequests"];
-
-/// The AWS account and region to discover instances in.
+/// Arguments of `discovery.aws`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
-pub struct AwsAccount {
-    /// AWS access key ID. Without it and `secret_key`, credentials come from the environment, a
-    /// profile, or the role of the pod, task or instance.
-    #[attr(default)]
-    pub access_key: String,
-    /// Custom API endpoint URL.
-    #[attr(default)]
-    pub endpoint: String,
-    /// Port to use in target addresses.
-    #[attr(default = 80)]
-    pub port: u16,
-    /// Named profile in the shared AWS configuration files. Defaults to `AWS_PROFILE`.
-    #[attr(default)]
-    pub profile: String,
-    /// How often to refresh the targets.
-    #[attr(default = "60s")]
-    pub refresh_interval: Duration,
-    /// AWS region. Defaults to `AWS_REGION`, `AWS_DEFAULT_REGION`, the profile's region or the
-    /// instance's region, in this order.
-    #[attr(default)]
-    pub region: String,
-    /// ARN of a role to assume.
-    #[attr(default)]
-    pub role_arn: String,
-    /// AWS secret access key.
+pub struct Arguments {
+    /// The service to discover targets in.
     #[attr]
-    pub secret_key: Option<Secret>,
+    role: AwsRole,
+    /// ARNs of the ECS, ElastiCache, MSK or RDS clusters to discover. If empty, all are discovered.
+    #[attr(default)]
+    clusters: Vec<String>,
+    /// Maximum number of requests in flight. `0` means 20 for `ecs`, and 10 for `elasticache`, `msk`
+    /// and `rds`.
+    #[attr(default = 0)]
+    request_concurrency: u16,
     #[squash]
-    pub client: HttpClientArguments,
+    account: AwsAccount,
+    /// Filters the instances of the `ec2` and `rds` roles. All filters must match.
+    #[block]
+    filter: Vec<Ec2Filter>,
 }
 
-impl AwsAccount {
-    /// # Errors
-    /// Fails if an argument is invalid.
-    pub fn check(&self) -> Result<(), ArgumentError> {
-        if self.refresh_interval.is_zero() {
-            return Err(ArgumentError::new(
-                "refresh_interval",
-                "must be greater than 0",
-            ));
+/// The service to discover targets in.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum AwsRole {
+    /// EC2 instances.
+    Ec2,
+    /// ECS tasks.
+    Ecs,
+    /// Serverless caches and cache nodes.
+    Elasticache,
+    /// Lightsail instances.
+    Lightsail,
+    /// Brokers and controllers of provisioned clusters.
+    Msk,
+    /// Instances of DB clusters.
+    Rds,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if !self.filter.is_empty() && !matches!(self.role, AwsRole::Ec2 | AwsRole::Rds) {
+            return Err(ArgumentError::new("filter", "requires the role ec2 or rds"));
         }
-        if self.endpoint.is_empty() {
-            return Ok(());
+        for (name, is_set) in [
+            ("clusters", !self.clusters.is_empty()),
+            ("request_concurrency", self.request_concurrency != 0),
+        ] {
+            if is_set && matches!(self.role, AwsRole::Ec2 | AwsRole::Lightsail) {
+                return Err(ArgumentError::new(
+                    name,
+                    "requires the role ecs, elasticache, msk or rds",
+                ));
+            }
         }
-        let place = self.client.at(&self.endpoint);
-        place
-            .map(drop)
-            .map_err(|why| ArgumentError::new("endpoint", why))
+        Ok(())
     }
 
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
-        let signed = "has no effect: AWS requests are authenticated with SigV4";
-        let credentials = self.client.credentials().map(|name| (name, signed));
-        let (name, key) = (!self.access_key.is_empty(), self.key().is_some());
-        let half = match (name, key) {
-            (true, false) => Some(("access_key", "has no effect without secret_key")),
-            (false, true) => Some(("secret_key", "has no effect without access_key")),
-            _ => None,
-        };
-        credentials.chain(half).collect()
+        let is_ignored = self.role == AwsRole::Elasticache && self.account.port != DEFAULT_PORT;
+        Vec::from_iter(is_ignored.then_some((
+            "port",
+            "has no effect: ElastiCache targets have the port of their cache",
+        )))
     }
 
-    fn key(&self) -> Option<&Secret> {
-        let key = self.secret_key.as_ref();
-        key.filter(|key| !key.expose().is_empty())
-    }
-}
-
-/// An AWS service that lists instances.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct AwsService {
-    /// Its name in environment variables.
-    pub(super) name: &'static str,
-    /// Its host name prefix and signing name.
-    pub(super) host: &'static str,
-}
-
-/// A client for one AWS service.
-#[derive(Debug)]
-pub(super) struct AwsClient {
-    pub(super) account: AwsAccount,
-    service: AwsService,
-    client: HttpClient,
-    session: Mutex<Option<Arc<AwsSession>>>,
-}
-
-/// The resolved endpoint and signer.
-#[derive(Debug)]
-pub(super) struct AwsSession {
-    signer: Sigv4Signer,
-    scope: CredentialScope,
-    url: Uri,
-}
-
-impl AwsSession {
-    pub(super) fn region(&self) -> &str {
-        &self.scope.region
-    }
-}
-
-impl AwsClient {
-    /// Creates a client without resolving credentials.
-    pub(super) fn new(account: AwsAccount, service: AwsService) -> Result<Self, ComponentError> {
-        Ok(Self {
-            client: HttpClient::new(&account.client.without_credentials())?,
-            account,
-            service,
-            session: Mutex::default(),
-        })
-    }
-
-    /// Returns the cached session, or opens a new one.
-    pub(super) async fn session(&self) -> Result<Arc<AwsSession>, ComponentError> {
-        let kept = self.lock().clone();
-        if let Some(session) = kept {
-            return Ok(session);
-        }
-        let session = Arc::new(self.open().await?);
-        *self.lock() = Some(session.clone());
-        Ok(session)
-    }
-
-    /// Discards the session after a failure, in case the credentials have changed.
-    pub(super) fn forget(&self) {
-        *self.lock() = None;
-    }
-
-    async fn open(&self) -> Result<AwsSession, ComponentError> {
-        let variable = |name: &str| env::var(name).ok();
-        let account = &self.account;
-        let (name, key) = match account.key() {
-            Some(key) if !account.access_key.is_empty() => (&*account.access_key, Some(key)),
-            _ => ("", None),
-        };
-        let block = Sigv4 {
-            access_key: name.to_owned(),
-            profile: account.profile.clone(),
-            region: account.region.clone(),
-            role_arn: account.role_arn.clone(),
-            secret_key: key.cloned(),
-            ..Sigv4::default()
-        };
-        let signer = Sigv4Signer::anywhere(&block, variable)?;
-        let region = signer.find_region().await?;
-        let AwsService { name, host } = self.service;
-        let url = match account.endpoint.as_str() {
-            "" => endpoint((name, host), &region, variable),
-            url => url.to_owned(),
-        };
-        let url = format!("{}/", url.trim_end_matches('/'));
-        let (url, _) = account.client.at(&url)?;
-        Ok(AwsSession {
-            signer,
-            url,
-            scope: CredentialScope {
-                region,
-                service: host.to_owned(),
-            },
-        })
-    }
-
-    /// Sends a signed POST request with the given content type and headers. Like the AWS SDKs, it
-    /// retries throttling, server errors and connection failures with jittered backoff.
-    pub(super) async fn send_signed(
+    fn client(
         &self,
-        session: &AwsSession,
-        headers: (&'static str, HeaderMap),
-        question: String,
-    ) -> Result<Response<Bytes>, ComponentError> {
-        let mut backoff = FIRST_BACKOFF;
-        for _ in 1..ATTEMPTS {
-            match self.send(session, headers.clone(), question.clone()).await {
-                Ok(response) if !is_retryable(&response) => return Ok(response),
-                _ => tokio::time::sleep(backoff.mul_f64(rand::random())).await,
+        service: AwsService,
+        default_concurrency: u16,
+    ) -> Result<AwsClient, ComponentError> {
+        let mut client = AwsClient::new(self.account.clone(), service)?;
+        client.concurrency = match self.request_concurrency {
+            0 => default_concurrency,
+            concurrency => concurrency,
+        };
+        Ok(client)
+    }
+}
+
+/// As in Alloy, `port = 0` also selects this port.
+const DEFAULT_PORT: u16 = 80;
+
+#[derive(Debug)]
+enum RoleClient {
+    Ec2(Ec2Discovery),
+    Ecs(AwsClient),
+    Elasticache(AwsClient),
+    Lightsail(LightsailDiscovery),
+    Msk(AwsClient),
+    Rds(AwsClient),
+}
+
+/// A client for one service in one region.
+#[derive(Debug)]
+pub struct AwsDiscovery {
+    arguments: Arguments,
+    client: RoleClient,
+}
+
+/// The `discovery.aws` component.
+pub type Component = PollingDiscovery<AwsDiscovery>;
+
+impl TargetSource for AwsDiscovery {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_aws_failures";
+
+    fn new(mut arguments: Arguments) -> Result<Self, ComponentError> {
+        if arguments.account.port == 0 {
+            arguments.account.port = DEFAULT_PORT;
+        }
+        let (account, filter) = (arguments.account.clone(), arguments.filter.clone());
+        let client = match arguments.role {
+            AwsRole::Ec2 => RoleClient::Ec2(Ec2Discovery::new(ec2::Arguments { account, filter })?),
+            AwsRole::Ecs => RoleClient::Ecs(arguments.client(ecs::SERVICE, 20)?),
+            AwsRole::Elasticache => {
+                RoleClient::Elasticache(arguments.client(elasticache::SERVICE, 10)?)
             }
-            backoff *= 2;
-        }
-        self.send(session, headers, question).await
-    }
-
-    async fn send(
-        &self,
-        session: &AwsSession,
-        (kind, mut headers): (&'static str, HeaderMap),
-        question: String,
-    ) -> Result<Response<Bytes>, ComponentError> {
-        let AwsSession { signer, scope, url } = session;
-        let question = Bytes::from(question);
-        let signed = signer.sign_for(scope, url, &question, SystemTime::now());
-        let signed = signed.await?;
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-        let mut request = Request::new(question);
-        *request.method_mut() = http::Method::POST;
-        *request.uri_mut() = url.clone();
-        *request.headers_mut() = headers;
-        let answer = self
-            .client
-            .deliver(request, &signed, Duration::MAX, SOURCE_BYTES_MAX);
-        Ok(answer.await?)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<AwsSession>>> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn is_retryable(response: &Response<Bytes>) -> bool {
-    match response.status().as_u16() {
-        429 | 500 | 502..=504 => true,
-        400 | 403 => {
-            let body = String::from_utf8_lossy(response.body());
-            THROTTLING_CODES.iter().any(|code| body.contains(code))
-        }
-        _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use common::testing::{decode, mock_server};
-
-    use super::*;
-
-    /// Returns the status of one request to a server with these responses.
-    async fn final_status(responses: &[(u16, &str)]) -> u16 {
-        let responses = responses
-            .iter()
-            .map(|(status, body)| (*status, (*body).to_owned()));
-        let address = mock_server(responses.collect()).await;
-        let account = decode(&format!(
-            "region = \"r\"\naccess_key = \"a\"\nsecret_key = \"b\"\nendpoint = \"http://{address}\""
-        ));
-        let service = AwsService {
-            name: "EC2",
-            host: "ec2",
+            AwsRole::Lightsail => {
+                RoleClient::Lightsail(LightsailDiscovery::new(lightsail::Arguments { account })?)
+            }
+            AwsRole::Msk => RoleClient::Msk(arguments.client(msk::SERVICE, 10)?),
+            AwsRole::Rds => RoleClient::Rds(arguments.client(rds::SERVICE, 10)?),
         };
-        let aws = AwsClient::new(account.unwrap(), service).unwrap();
-        let session = aws.session().await.unwrap();
-        let response = aws.send_signed(&session, ("text/plain", HeaderMap::new()), String::new());
-        response.await.unwrap().status().as_u16()
+        Ok(Self { arguments, client })
     }
 
-    #[tokio::test]
-    async fn only_throttling_and_server_errors_are_retried_three_times() {
-        let (ok, unavailable) = ((200, ""), (503, "RequestLimitExceeded"));
-        let throttled = (400, r#"{"__type": "ThrottlingException"}"#);
-        assert_eq!(final_status(&[unavailable, throttled, ok]).await, 200);
-        assert_eq!(
-            final_status(&[unavailable, unavailable, unavailable, ok]).await,
-            503
-        );
-        assert_eq!(
-            final_status(&[(403, "UnauthorizedOperation"), ok]).await,
-            403
-        );
+    fn refresh_interval(&self) -> Duration {
+        self.arguments.account.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
+        let arguments = &self.arguments;
+        let (aws, found) = match &self.client {
+            RoleClient::Ec2(source) => return source.targets().await,
+            RoleClient::Lightsail(source) => return source.targets().await,
+            RoleClient::Ecs(aws) => {
+                let session = aws.session().await?;
+                let ec2 = aws.sibling(&session, ec2::EC2)?;
+                (aws, ecs::targets(&session, &ec2, arguments).await)
+            }
+            RoleClient::Elasticache(aws) => (
+                aws,
+                elasticache::targets(&*aws.session().await?, &arguments.clusters).await,
+            ),
+            RoleClient::Msk(aws) => (aws, msk::targets(&*aws.session().await?, arguments).await),
+            RoleClient::Rds(aws) => (aws, rds::targets(&*aws.session().await?, arguments).await),
+        };
+        found.inspect_err(|_| aws.forget())
     }
 }

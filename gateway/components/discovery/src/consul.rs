@@ -31,7 +31,7 @@ const CONCURRENT_REQUESTS_MAX: usize = 16;
 const TOKEN: &str = "X-Consul-Token";
 
 /// Arguments of `discovery.consul`.
-#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// Address of the Consul server, as `host:port` or as a URL with a scheme and an optional path
@@ -155,7 +155,7 @@ pub type Component = PollingDiscovery<ConsulWithEnvironment>;
 /// Adds defaults from the environment. `ScrapeConfig` resources do not get them, because their
 /// authors could direct Corten's own token to any server.
 #[derive(Debug)]
-pub struct ConsulWithEnvironment(ConsulDiscovery);
+pub struct ConsulWithEnvironment(pub(crate) ConsulDiscovery);
 
 impl TargetSource for ConsulWithEnvironment {
     type Arguments = Arguments;
@@ -222,7 +222,7 @@ impl TargetSource for ConsulDiscovery {
 }
 
 impl ConsulDiscovery {
-    async fn query(&self, path: &str, tags: &[String]) -> Result<Value, ComponentError> {
+    pub(crate) async fn query(&self, path: &str, tags: &[String]) -> Result<Value, ComponentError> {
         let arguments = &self.arguments;
         let nodes: Vec<String> = arguments
             .node_meta

@@ -15,8 +15,6 @@
 //! }
 //! ```
 
-pub(crate) mod xml;
-
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
@@ -28,7 +26,6 @@ use engine::{
     discovery::{TARGETS_MAX, Target, sanitize},
     graph::ComponentError,
 };
-use http::HeaderMap;
 use serde_json::Value;
 
 use super::{
@@ -41,15 +38,13 @@ use super::{
 /// accounts.
 const PAGE: &str = "1000";
 
-/// The EC2 API version.
-const VERSION: &str = "2016-11-15";
-
 /// Maximum network interface index, far above any real one.
 const CARDS_MAX: usize = 1000;
 
-const EC2: AwsService = AwsService {
+pub(crate) const EC2: AwsService = AwsService {
     name: "EC2",
     host: "ec2",
+    version: "2016-11-15",
 };
 
 /// Arguments of `discovery.ec2`.
@@ -62,11 +57,11 @@ pub struct Arguments {
     pub filter: Vec<Ec2Filter>,
 }
 
-/// An EC2 API filter.
+/// An EC2 or RDS API filter.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Ec2Filter {
-    /// Name of the filter in the EC2 API, such as `tag:team` or `instance-state-name`.
+    /// Name of the filter in the API, such as `tag:team` or `instance-state-name`.
     #[attr]
     pub name: String,
     /// Values to filter by. Any of them matches.
@@ -144,7 +139,7 @@ impl Ec2Discovery {
             if !next.is_empty() {
                 parameters.push(("NextToken".to_owned(), &next));
             }
-            let page = self.query(session, "DescribeInstances", parameters).await?;
+            let page = session.query("DescribeInstances", &parameters).await?;
             for reservation in list(&page["reservationSet"]) {
                 let instances = list(&reservation["instancesSet"]).iter();
                 targets.extend(instances.filter_map(|instance| {
@@ -169,7 +164,7 @@ impl Ec2Discovery {
         if let Some(kept) = kept {
             return kept;
         }
-        let found = self.query(session, "DescribeAvailabilityZones", Vec::new());
+        let found = session.query("DescribeAvailabilityZones", &[]);
         match found.await {
             Ok(found) => {
                 let zones = list(&found["availabilityZoneInfo"]).iter();
@@ -183,36 +178,6 @@ impl Ec2Discovery {
                 Arc::default()
             }
         }
-    }
-
-    async fn query(
-        &self,
-        session: &AwsSession,
-        action: &str,
-        parameters: Vec<(String, &str)>,
-    ) -> Result<Value, ComponentError> {
-        let question = url::form_urlencoded::Serializer::new(String::new())
-            .append_pair("Action", action)
-            .append_pair("Version", VERSION)
-            .extend_pairs(parameters)
-            .finish();
-        let kind = "application/x-www-form-urlencoded; charset=utf-8";
-        let asked = self
-            .aws
-            .send_signed(session, (kind, HeaderMap::new()), question);
-        let answer = asked.await?;
-        let said = xml::read(&String::from_utf8_lossy(answer.body()));
-        if !answer.status().is_success() {
-            let error = &said.unwrap_or_default()["Errors"]["Error"];
-            return Err(format!(
-                "EC2 returned {} for {action}: {} {}",
-                answer.status(),
-                text(&error["Code"]),
-                text(&error["Message"])
-            )
-            .into());
-        }
-        Ok(said.map_err(|why| format!("invalid EC2 response to {action}: {why}"))?)
     }
 }
 

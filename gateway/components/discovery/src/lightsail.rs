@@ -15,7 +15,6 @@ use engine::{
     discovery::{TARGETS_MAX, Target, sanitize},
     graph::ComponentError,
 };
-use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value, json};
 
 use super::{
@@ -24,12 +23,10 @@ use super::{
     source::{PollingDiscovery, TargetSource},
 };
 
-/// The header that names the API action.
-const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
-
 const LIGHTSAIL: AwsService = AwsService {
-    name: "LIGHTSAIL",
+    name: "Lightsail",
     host: "lightsail",
+    version: "Lightsail_20161128",
 };
 
 /// Arguments of `discovery.lightsail`.
@@ -70,7 +67,7 @@ impl LightsailDiscovery {
         let mut targets = Vec::new();
         let mut question = json!({});
         while targets.len() <= TARGETS_MAX {
-            let page = self.query(session, &question).await?;
+            let page = session.call("GetInstances", &question).await?;
             let instances = list(&page["instances"]).iter();
             targets.extend(instances.filter_map(|instance| {
                 let mut labels = PrefixedLabels::new("__meta_lightsail_");
@@ -83,29 +80,6 @@ impl LightsailDiscovery {
             }
         }
         Ok(targets)
-    }
-
-    async fn query(&self, session: &AwsSession, question: &Value) -> Result<Value, ComponentError> {
-        let wanted = HeaderValue::from_static("Lightsail_20161128.GetInstances");
-        let headers = HeaderMap::from_iter([(TARGET, wanted)]);
-        let head = ("application/x-amz-json-1.1", headers);
-        let answer = self
-            .0
-            .send_signed(session, head, question.to_string())
-            .await?;
-        let said = serde_json::from_slice::<Value>(answer.body());
-        if !answer.status().is_success() {
-            let error = said.unwrap_or_default();
-            // Both spellings occur.
-            let why = [&error["message"], &error["Message"]].map(text).concat();
-            return Err(format!(
-                "Lightsail returned {}: {} {why}",
-                answer.status(),
-                text(&error["__type"])
-            )
-            .into());
-        }
-        Ok(said.map_err(|error| format!("invalid Lightsail response: {error}"))?)
     }
 }
 

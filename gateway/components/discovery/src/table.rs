@@ -3,15 +3,19 @@
 use engine::graph::{Definition, component};
 
 use crate::{
-    azure, consul, dns, docker, dockerswarm, ec2, eureka, file, gce, http, ionos, kubelet,
-    kubernetes, kuma, lightsail, linode, local, marathon, nerve, nomad, ovhcloud, process,
-    puppetdb, relabel, scaleway, serverset, triton, uyuni,
+    aws, azure, consul, consulagent, digitalocean, dns, docker, dockerswarm, ec2, eureka, file,
+    gce, hetzner, http, ionos, kubelet, kubernetes, kuma, lightsail, linode, local, marathon,
+    nerve, nomad, openstack, ovhcloud, process, puppetdb, relabel, scaleway, serverset, triton,
+    uyuni,
 };
 
 /// One definition per component.
 pub static TABLE: &[Definition] = &[
+    component::<aws::Component>("discovery.aws"),
     component::<azure::Component>("discovery.azure"),
     component::<consul::Component>("discovery.consul"),
+    component::<consulagent::Component>("discovery.consulagent"),
+    component::<digitalocean::Component>("discovery.digitalocean"),
     component::<dns::Component>("discovery.dns"),
     component::<docker::Component>("discovery.docker"),
     component::<dockerswarm::Component>("discovery.dockerswarm"),
@@ -19,6 +23,7 @@ pub static TABLE: &[Definition] = &[
     component::<eureka::Component>("discovery.eureka"),
     component::<file::Component>("discovery.file"),
     component::<gce::Component>("discovery.gce"),
+    component::<hetzner::Component>("discovery.hetzner"),
     component::<http::Component>("discovery.http"),
     component::<ionos::Component>("discovery.ionos"),
     component::<kubelet::Component>("discovery.kubelet"),
@@ -29,6 +34,7 @@ pub static TABLE: &[Definition] = &[
     component::<marathon::Component>("discovery.marathon"),
     component::<nerve::Component>("discovery.nerve"),
     component::<nomad::Component>("discovery.nomad"),
+    component::<openstack::Component>("discovery.openstack"),
     component::<ovhcloud::Component>("discovery.ovhcloud"),
     component::<process::Component>("discovery.process"),
     component::<puppetdb::Component>("discovery.puppetdb"),

@@ -13,8 +13,8 @@ use quick_xml::escape::escape;
 use serde_json::Value;
 
 use crate::{
-    ec2::xml,
     json::{list, text},
+    xml,
 };
 
 const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
@@ -48,7 +48,7 @@ impl XmlRpcClient {
             return Err(format!("{} returned {}", self.url, response.status()).into());
         }
         let document = String::from_utf8_lossy(response.body());
-        let root = xml::read_with_lists(&document, &["data", "struct"])
+        let root = xml::read(&document, &["data", "struct"])
             .with_context(|| format!("invalid response from {}", self.url))?;
         if let Some(fault) = root.get("fault") {
             let reason = text(&decode(&fault["value"])["faultString"]);

@@ -158,6 +158,7 @@ impl AwsFields {
         };
         let name = read(&self.access_key)?;
         let account = AwsAccount {
+            external_id: String::new(),
             access_key: name.map_or_else(String::new, |name| name.expose().to_owned()),
             endpoint: self.endpoint.clone(),
             port: self.port.unwrap_or(80),

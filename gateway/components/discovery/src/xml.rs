@@ -1,4 +1,4 @@
-//! Converts EC2's XML responses to JSON values.
+//! Converts XML responses to JSON values.
 
 use quick_xml::{Reader, escape::unescape, events::Event};
 use serde_json::{Map, Value};
@@ -48,17 +48,12 @@ impl OpenElement {
     }
 }
 
-/// Parses the root element. Elements with `item` children become arrays, those with other children
-/// objects, and the rest strings.
+/// Parses the root element. Elements that are in `lists` or have `item` children become arrays,
+/// those with other children objects, and the rest strings.
 ///
 /// # Errors
 /// Fails on invalid XML.
-pub(super) fn read(text: &str) -> Result<Value, XmlError> {
-    read_with_lists(text, &[])
-}
-
-/// Like [`read`], with the names of the elements that are lists.
-pub(crate) fn read_with_lists(text: &str, lists: &[&str]) -> Result<Value, XmlError> {
+pub(crate) fn read(text: &str, lists: &[&str]) -> Result<Value, XmlError> {
     let mut open: Vec<OpenElement> = Vec::new();
     let mut reader = Reader::from_str(text);
     loop {
@@ -122,9 +117,9 @@ mod tests {
         let expected = json!({
             "set": [{ "a": "1", "b": null }, { "a": " x <&A " }], "none": null, "empty": "",
         });
-        assert_eq!(read(text).unwrap(), expected);
+        assert_eq!(read(text, &[]).unwrap(), expected);
         let text = "<a b='>'>x<!-- <c> --><![CDATA[<&]]></a>";
-        assert_eq!(read(text).unwrap(), json!("x<&"));
+        assert_eq!(read(text, &[]).unwrap(), json!("x<&"));
     }
 
     #[test]
@@ -141,7 +136,7 @@ mod tests {
             "<a",
             &deep,
         ] {
-            assert!(read(text).is_err(), "{text:.20}");
+            assert!(read(text, &[]).is_err(), "{text:.20}");
         }
     }
 }

@@ -1,0 +1,190 @@
+use common::testing::{decode, mock_server};
+use serde_json::json;
+
+use super::*;
+
+/// Arguments for a server that sends these responses in order.
+async fn arguments(role: &str, extra: &str, responses: Vec<(u16, String)>) -> Arguments {
+    let address = mock_server(responses).await;
+    let account = "region = \"r\"\naccess_key = \"a\"\nsecret_key = \"b\"";
+    decode(&format!("role = {role:?}\nendpoint = \"http://{address}\"\nrequest_concurrency = 1\n{account}\n{extra}")).unwrap()
+}
+
+async fn discover(
+    role: &str,
+    extra: &str,
+    responses: Vec<(u16, String)>,
+) -> Result<Vec<Target>, ComponentError> {
+    AwsDiscovery::new(arguments(role, extra, responses).await)?
+        .targets()
+        .await
+}
+
+fn ok(body: impl ToString) -> (u16, String) {
+    (200, body.to_string())
+}
+
+fn result(action: &str, body: &str) -> (u16, String) {
+    ok(format!(
+        "<Response><{action}Result>{body}</{action}Result></Response>"
+    ))
+}
+
+fn error(code: &str) -> (u16, String) {
+    (
+        400,
+        format!("<ErrorResponse><Error><Code>{code}</Code></Error></ErrorResponse>"),
+    )
+}
+
+/// Each expectation is an address followed by `label=value` pairs.
+#[track_caller]
+fn assert_targets(targets: &[Target], role: &str, expected: &[&str]) {
+    assert_eq!(targets.len(), expected.len(), "{targets:?}");
+    for (target, expected) in targets.iter().zip(expected) {
+        let mut words = expected.split_whitespace();
+        assert_eq!(target.get("__address__"), words.next());
+        for (name, value) in words.map(|word| word.split_once('=').unwrap()) {
+            assert_eq!(
+                target.get(&format!("__meta_{role}_{name}")),
+                Some(value),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn ecs_task_has_the_address_of_its_interface_or_host() {
+    let details = json!([{"name": "privateIPv4Address", "value": "10.0.0.1"}, {"name": "networkInterfaceId", "value": "eni"}]);
+    let responses = vec![
+        ok(json!({"clusterArns": [], "nextToken": "2"})),
+        ok(json!({"clusterArns": ["c"]})),
+        ok(json!({"clusters": [{"clusterArn": "c", "clusterName": "shop"}]})),
+        ok(json!({"taskArns": ["1", "2", "3"]})),
+        ok(json!({"tasks": [
+            {"group": "service:web", "attachments": [{"type": "ElasticNetworkInterface", "details": details}]},
+            {"containerInstanceArn": "host"},
+            {"lastStatus": "PROVISIONING"},
+        ]})),
+        ok(json!({"services": [{"serviceName": "web", "tags": [{"key": "a-b", "value": "c"}]}]})),
+        ok(json!({"containerInstances": [{"containerInstanceArn": "host", "ec2InstanceId": "i"}]})),
+        ok(
+            "<R><reservationSet><item><instancesSet><item><instanceId>i</instanceId>\
+            <privateIpAddress>10.0.0.2</privateIpAddress></item></instancesSet></item></reservationSet></R>",
+        ),
+        ok(
+            "<R><networkInterfaceSet><item><networkInterfaceId>eni</networkInterfaceId>\
+            <association><publicIp>192.0.2.1</publicIp></association></item></networkInterfaceSet></R>",
+        ),
+    ];
+    let arguments = arguments("ecs", "", responses).await;
+    let session = arguments
+        .client(ecs::SERVICE, 1)
+        .unwrap()
+        .session()
+        .await
+        .unwrap();
+    let targets = ecs::targets(&session, &session, &arguments).await.unwrap();
+    assert_targets(
+        &targets,
+        "ecs",
+        &[
+            "10.0.0.1:80 network_mode=awsvpc public_ip=192.0.2.1 service=web tag_service_a_b=c",
+            "10.0.0.2:80 network_mode=bridge ec2_instance_id=i cluster=shop",
+        ],
+    );
+}
+
+#[tokio::test]
+async fn elasticache_selects_replication_groups_and_serverless_caches() {
+    let endpoint = "<Endpoint><Address>cache</Address><Port>6379</Port></Endpoint>";
+    let nodes = format!(
+        "<CacheClusters><CacheCluster><CacheClusterId>other</CacheClusterId></CacheCluster>\
+         <CacheCluster><ReplicationGroupId>group</ReplicationGroupId>\
+         <CacheNodes><CacheNode>{endpoint}</CacheNode></CacheNodes></CacheCluster></CacheClusters>"
+    );
+    let serverless = format!(
+        "<ServerlessCaches><member><ServerlessCacheName>carts</ServerlessCacheName>{endpoint}\
+         <CreateTime>2026-01-02T03:04:05.678Z</CreateTime>\
+         <SubnetIds><SubnetId>a</SubnetId><SubnetId>b</SubnetId></SubnetIds></member></ServerlessCaches>"
+    );
+    let responses = vec![
+        result("DescribeCacheClusters", &nodes),
+        result("DescribeServerlessCaches", &serverless),
+        result(
+            "ListTagsForResource",
+            "<TagList><Tag><Key>a</Key><Value>b</Value></Tag></TagList>",
+        ),
+        error("InvalidServerlessCacheStateFault"),
+    ];
+    let clusters = r#"clusters = ["arn:aws:elasticache:r:1:replicationgroup:group", "carts"]"#;
+    assert_targets(
+        &discover("elasticache", clusters, responses).await.unwrap(),
+        "elasticache",
+        &[
+            "cache:6379 deployment_option=node cache_cluster_tag_a=b",
+            "cache:6379 serverless_cache_subnet_id_1=b serverless_cache_create_time=2026-01-02T03:04:05Z",
+        ],
+    );
+}
+
+#[tokio::test]
+async fn msk_lists_brokers_and_controllers_of_provisioned_clusters() {
+    let responses = vec![
+        ok(
+            json!({"clusterInfoList": [{"clusterType": "SERVERLESS"}, {"clusterType": "PROVISIONED", "tags": {"a": "b"}}]}),
+        ),
+        ok(
+            json!({"nodeInfoList": [{"brokerNodeInfo": {"brokerId": 1.0, "endpoints": ["b"]}}], "nextToken": "2"}),
+        ),
+        ok(json!({"nodeInfoList": [{"controllerNodeInfo": {"endpoints": ["c"]}}]})),
+    ];
+    assert_targets(
+        &discover("msk", "port = 11001", responses).await.unwrap(),
+        "msk",
+        &[
+            "b:11001 node_type=BROKER broker_id=1 cluster_tag_a=b",
+            "c:11001 node_type=CONTROLLER controller_endpoint_index=0",
+        ],
+    );
+}
+
+#[tokio::test]
+async fn rds_omits_instances_without_an_address() {
+    let clusters = "<DBClusters><DBCluster><Engine>aurora</Engine></DBCluster></DBClusters>";
+    let instances = "<DBInstances><DBInstance><Engine>aurora</Engine></DBInstance>\
+        <DBInstance><Endpoint><Address>db</Address><Port>5432</Port></Endpoint></DBInstance></DBInstances>";
+    let responses = vec![
+        result("DescribeDBClusters", clusters),
+        result("DescribeDBInstances", instances),
+    ];
+    assert_targets(
+        &discover("rds", "", responses).await.unwrap(),
+        "rds",
+        &["db:80 cluster_engine=aurora instance_endpoint_port=5432"],
+    );
+}
+
+#[tokio::test]
+async fn errors_name_their_cause() {
+    for (responses, cause) in [
+        (
+            vec![error("AccessDenied")],
+            "for DescribeDBClusters: AccessDenied",
+        ),
+        (vec![ok("<a>")], "invalid RDS response"),
+        (
+            vec![result("DescribeDBClusters", "<Marker>1</Marker>"); 2],
+            "same page token",
+        ),
+    ] {
+        let error = discover("rds", "", responses)
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+    let error = decode::<Arguments>("role = \"ec2\"\nclusters = [\"a\"]").unwrap_err();
+    assert!(error.contains("requires the role ecs"), "{error}");
+}
