@@ -2,6 +2,8 @@
 
 mod clouds;
 
+use std::collections::HashMap;
+
 use crate::{
     body::{BlockBody, GeneratedBlock, quote},
     http_client::{CLIENT, TLS},
@@ -41,6 +43,8 @@ const KINDS: &[DiscoveryKind] = &[
         DOCKERSWARM,
     ),
     kind("ec2_sd_configs", "discovery.ec2", EC2),
+    kind("ecs_sd_configs", "discovery.aws", ECS),
+    kind("elasticache_sd_configs", "discovery.aws", ELASTICACHE),
     kind("eureka_sd_configs", "discovery.eureka", EUREKA),
     kind("file_sd_configs", "discovery.file", FILE),
     kind("gce_sd_configs", "discovery.gce", clouds::GCE),
@@ -49,9 +53,10 @@ const KINDS: &[DiscoveryKind] = &[
     kind("ionos_sd_configs", "discovery.ionos", clouds::IONOS),
     kind("kubernetes_sd_configs", "discovery.kubernetes", KUBERNETES),
     kind("kuma_sd_configs", "discovery.kuma", KUMA),
-    kind("lightsail_sd_configs", "discovery.lightsail", LIGHTSAIL),
+    kind("lightsail_sd_configs", "discovery.lightsail", AWS),
     kind("linode_sd_configs", "discovery.linode", clouds::LINODE),
     kind("marathon_sd_configs", "discovery.marathon", MARATHON),
+    kind("msk_sd_configs", "discovery.aws", MSK),
     kind("nerve_sd_configs", "discovery.nerve", ZOOKEEPER),
     kind("nomad_sd_configs", "discovery.nomad", NOMAD),
     kind(
@@ -65,6 +70,7 @@ const KINDS: &[DiscoveryKind] = &[
         clouds::OVHCLOUD,
     ),
     kind("puppetdb_sd_configs", "discovery.puppetdb", PUPPETDB),
+    kind("rds_sd_configs", "discovery.aws", RDS),
     kind(
         "scaleway_sd_configs",
         "discovery.scaleway",
@@ -107,12 +113,8 @@ const KIND_KEYS: [FieldMapping; KINDS.len()] = {
 pub(crate) const KEYS: &[FieldMapping] = &[
     elsewhere("static_configs"),
     also(&KIND_KEYS),
-    unsupported("ecs_sd_configs", MISSING),
-    unsupported("elasticache_sd_configs", MISSING),
-    unsupported("msk_sd_configs", MISSING),
     unsupported("oci_sd_configs", MISSING),
     unsupported("outscale_sd_configs", MISSING),
-    unsupported("rds_sd_configs", MISSING),
     unsupported("stackit_sd_configs", MISSING),
     unsupported("vultr_sd_configs", MISSING),
 ];
@@ -203,6 +205,7 @@ const AWS: &[FieldMapping] = &[
     text("secret_key"),
     text("profile"),
     text("role_arn"),
+    text("external_id"),
     duration("refresh_interval").default("60s"),
     number("port").default("80"),
     also(CLIENT),
@@ -210,25 +213,24 @@ const AWS: &[FieldMapping] = &[
 
 const AWS_ROLES: &[FieldMapping] = &[
     text("role"),
-    text("external_id"),
     texts("clusters"),
     also(AWS),
     blocks("filters", FILTER).named("filter"),
 ];
 
-const EXTERNAL_ID: FieldMapping = unsupported(
-    "external_id",
-    "there is no equivalent argument; put `role_arn` and `external_id` in a profile in the \
-         shared AWS config file and set `profile`",
-);
+const AWS_CLUSTERS: &[FieldMapping] =
+    &[texts("clusters"), number("request_concurrency"), also(AWS)];
 
-const LIGHTSAIL: &[FieldMapping] = &[also(AWS), EXTERNAL_ID];
-
-const EC2: &[FieldMapping] = &[
-    also(AWS),
-    EXTERNAL_ID,
+const ECS: &[FieldMapping] = &[text("role").absent("ecs"), also(AWS_CLUSTERS)];
+const ELASTICACHE: &[FieldMapping] = &[text("role").absent("elasticache"), also(AWS_CLUSTERS)];
+const MSK: &[FieldMapping] = &[text("role").absent("msk"), also(AWS_CLUSTERS)];
+const RDS: &[FieldMapping] = &[
+    text("role").absent("rds"),
+    also(AWS_CLUSTERS),
     blocks("filters", FILTER).named("filter"),
 ];
+
+const EC2: &[FieldMapping] = &[also(AWS), blocks("filters", FILTER).named("filter")];
 
 const EUREKA: &[FieldMapping] = &[
     text("server"),
@@ -315,6 +317,8 @@ pub(crate) fn components(
     mut finish: impl FnMut(&str, &YamlNode, &mut BlockBody),
 ) -> (Vec<GeneratedBlock>, Vec<String>) {
     let (mut blocks, mut targets) = (Vec::new(), Vec::new());
+    // Several keys can become the same component.
+    let mut counts: HashMap<&str, usize> = HashMap::new();
     for kind in KINDS.iter().filter(|kind| except != Some(kind.key)) {
         let Some(entry) = job.entry(kind.key) else {
             continue;
@@ -323,8 +327,10 @@ pub(crate) fn components(
         if sources.is_empty() || !converter.has(kind.component, entry, ALTERNATIVES) {
             continue;
         }
-        for (at, source) in sources.iter().enumerate() {
-            let label = numbered(label, at);
+        for source in sources {
+            let count = counts.entry(kind.component).or_default();
+            let label = numbered(label, *count);
+            *count += 1;
             let mut body = converter.convert(kind.fields, source);
             finish(kind.component, source, &mut body);
             blocks.push(GeneratedBlock::new(kind.component, &label, body));

@@ -5,7 +5,7 @@ use crate::{
     http_client::{CLIENT, TLS, TRANSPORT},
     table::{
         Converter, FieldMapping, also, block, boolean, custom, duration, elsewhere, group, number,
-        text, texts, unsupported,
+        text, texts,
     },
     yaml::YamlNode,
 };
@@ -79,10 +79,7 @@ pub(super) const GCE: &[FieldMapping] = &[
 
 pub(super) const HETZNER: &[FieldMapping] = &[
     text("role"),
-    unsupported(
-        "label_selector",
-        "select servers with a relabel rule on `__meta_hetzner_hcloud_label_NAME`",
-    ),
+    text("label_selector"),
     INTERVAL,
     PORT,
     also(CLIENT),

@@ -1,5 +1,6 @@
 //! Converts Collector receivers.
 
+mod cloudwatch;
 mod hostmetrics;
 mod kubernetes;
 mod lines;
@@ -16,6 +17,18 @@ use crate::table::{
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
+    receiver(
+        &["awscloudwatch", "aws_cloudwatch"],
+        "otelcol.receiver.awscloudwatch",
+        cloudwatch::CLOUDWATCH,
+        LOGS,
+    ),
+    receiver(
+        &["awsecscontainermetrics", "aws_ecs_container_metrics"],
+        "otelcol.receiver.awsecscontainermetrics",
+        &[duration("collection_interval").default("20s")],
+        METRICS,
+    ),
     super::stores::S3_RECEIVER,
     receiver(&["datadog"], "otelcol.receiver.datadog", DATADOG, SIGNALS),
     receiver(
