@@ -93,7 +93,7 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let logs = arguments.logs.clone().unwrap_or_default();
         let start = match logs.initial_lookback {
-            Duration::ZERO => clock::of_rfc3339(&logs.start_from).unwrap_or(0) / 1_000_000,
+            Duration::ZERO => 0,
             lookback => milliseconds_ago(lookback),
         };
         let outputs = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
@@ -190,16 +190,14 @@ impl Component {
                 .delay
                 .unwrap_or(self.logs.poll_interval.saturating_mul(2)),
         );
-        let start = position
-            .get()
-            .map_or(Checkpoint::before(self.start), |[stored]| {
-                Checkpoint(stored)
-            });
+        let [stored] = position.get().unwrap_or([Checkpoint::before(self.start).0]);
+        // A restart must not move the start of `initial_lookback`.
+        position.set([stored]);
+        let start_from = clock::of_rfc3339(&self.logs.start_from).unwrap_or(0) / 1_000_000;
+        let start = Checkpoint(stored).max(Checkpoint::before(start_from));
         if start.time() >= end {
             return Ok(());
         }
-        // A restart must not move the start of `initial_lookback`.
-        position.set([start.0]);
         let output = SourceOutput::to(&self.ctx, self.outputs.clone());
         let mut request = selection.request(start.time(), end, self.logs.max_events_per_request);
         let mut current = Checkpoint::before(start.time());

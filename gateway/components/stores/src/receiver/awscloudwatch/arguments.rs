@@ -70,7 +70,7 @@ pub(super) struct LogsBlock {
     /// How often to poll for new events.
     #[attr(default = "1m")]
     pub(super) poll_interval: Duration,
-    /// The RFC 3339 time at which to start without a checkpoint.
+    /// The RFC 3339 time of the oldest event to read.
     #[attr(default)]
     pub(super) start_from: String,
     /// The log groups to read. Defaults to the first 50.
