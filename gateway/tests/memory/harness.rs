@@ -96,6 +96,10 @@ pub(crate) async fn assert_bounded(
     assert!(!gateway.log().contains("panicked"), "{}", gateway.log());
 }
 
+pub(crate) fn is_long_form() -> bool {
+    std::env::var(BUDGET_VARIABLE).is_ok()
+}
+
 pub(crate) fn budget_mib() -> u64 {
     std::env::var(BUDGET_VARIABLE).map_or(SHORT_BUDGET_MIB, |mib| mib.parse().unwrap())
 }
@@ -115,7 +119,7 @@ pub(crate) async fn start_gateway(
     let flags = [&*budget, &*state_budget, "--stability.level=experimental"];
     let mut environment = vec![("TOKIO_WORKER_THREADS", "2")];
     environment.extend_from_slice(variables);
-    if std::env::var(BUDGET_VARIABLE).is_err() {
+    if !is_long_form() {
         // The gateway purges freed memory from a thread, so its peak depends on the scheduler.
         // Purging at once tests only the charging, and gives the same result on a busy host.
         environment.push(("MIMALLOC_PURGE_DELAY", "0"));

@@ -1,7 +1,7 @@
 //! Translators, processors and connectors whose output or state can be much larger than their input.
 
 use crate::{
-    harness::{assert_bounded, budget_mib, peak_mib, start_gateway},
+    harness::{assert_bounded, budget_mib, is_long_form, peak_mib, start_gateway},
     inputs::*,
     pipelines::*,
 };
@@ -174,7 +174,8 @@ async fn kafka_exporter_that_partitions_by_trace() {
         cluster.bootstrap_servers()
     );
     let pipeline = otlp_receiver("traces", "otelcol.exporter.kafka.test.input") + &exporter;
-    assert_bounded(&pipeline, TRACES, COPIES / 16, spans).await;
+    let count = if is_long_form() { COPIES / 4 } else { 160 };
+    assert_bounded(&pipeline, TRACES, count, spans).await;
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use test_support::{Gateway, free_address, wait_until};
 use tokio::net::UdpSocket;
 
 use crate::{
-    harness::{budget_mib, peak_mib, start_gateway},
+    harness::{budget_mib, is_long_form, peak_mib, start_gateway},
     inputs::*,
     pipelines::*,
     transport::Transport,
@@ -18,15 +18,16 @@ async fn has_refused_state(gateway: &Gateway) -> bool {
     !count.starts_with('0')
 }
 
-/// Calls `send` with an address, once for each MiB of twice the budget. Every call must ask for at
-/// least 1 MiB of new state.
+/// Calls `send` with an address until state is refused. Every call must add at least 1 MiB, and the
+/// long form continues until that exceeds twice the budget.
 async fn assert_state_bounded(pipeline: &str, send: impl AsyncFn(&Gateway, &str, u64)) {
     let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
     let pipeline = pipeline.replace("PORT", &address.port().to_string());
     let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+    let rounds_min = if is_long_form() { 2 * budget_mib() } else { 0 };
     let mut round = 0;
     // UDP can lose packets, and connectors read their input later.
-    while round < 2 * budget_mib() || !gateway.log().contains("raise --memory.state-budget") {
+    while round < rounds_min || !gateway.log().contains("raise --memory.state-budget") {
         send(&gateway, &address.to_string(), round).await;
         assert!(peak_mib(&gateway) <= 2 * budget_mib(), "{pipeline}");
         assert!(round < 200 * budget_mib(), "{}", gateway.log());
@@ -96,6 +97,39 @@ async fn temporality_processors() {
         let pipeline = through("metrics", name, "", "metrics");
         assert_requests_bounded(&pipeline, METRICS, |id| wide_histogram(temporality, id)).await;
     }
+}
+
+#[tokio::test]
+async fn full_state_drops_only_new_series_of_the_large_tenant() {
+    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let pipeline = through(
+        "metrics",
+        "otelcol.processor.deltatocumulative",
+        "",
+        "metrics",
+    )
+    .replace("PORT", &address.port().to_string());
+    let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+    let address = address.to_string();
+    let send = async |tenant: &str, id: u64| {
+        let body = wide_histogram(1, id).into();
+        METRICS
+            .send(&gateway, &address, tenant, body)
+            .await
+            .unwrap();
+    };
+    let mut id = 0;
+    while !has_refused_state(&gateway).await {
+        assert!(id < budget_mib());
+        send("noisy", id).await;
+        id += 1;
+    }
+    send("noisy", 0).await;
+    send("quiet", id).await;
+    let dropped = "tenant=\"noisy\",outcome=\"dropped\",reason=\"too_many_series\"} 1\n";
+    gateway.until("/metrics", dropped).await.unwrap();
+    let (_, page) = gateway.get("/metrics").await.unwrap();
+    assert!(page.contains("\ncorten_memory_state_refusals_total 1\n"));
 }
 
 #[tokio::test]
