@@ -188,6 +188,8 @@ fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         );
         body.block("multiline", multiline);
         group.push(r#"replace_pattern(body, "\r?\n$", "")"#);
+    } else {
+        body.set("preserve_empty_lines", "true");
     }
     if let Some(path) = source.text("pos_file") {
         let mut positions = BlockBody::default();
