@@ -21,16 +21,25 @@ use crate::{
 #[derive(Clone, Copy)]
 pub(crate) struct MetricHeader<'a> {
     pub(crate) name: &'a str,
+    pub(crate) description: &'a str,
+    pub(crate) unit: &'a str,
+    pub(crate) temporality: i32,
+    pub(crate) is_monotonic: bool,
     /// Whether it is a monotonic, cumulative sum.
     pub(crate) is_counter: bool,
 }
 
 impl<'a> MetricHeader<'a> {
     pub(crate) fn of(metric: Metric<'a>) -> Self {
-        let is_cumulative = metric.temporality() == AggregationTemporality::Cumulative as i32;
+        let (temporality, is_monotonic) = (metric.temporality(), metric.is_monotonic());
+        let is_cumulative = temporality == AggregationTemporality::Cumulative as i32;
         Self {
             name: metric.name(),
-            is_counter: is_cumulative && metric.is_monotonic(),
+            description: metric.description(),
+            unit: metric.unit(),
+            temporality,
+            is_monotonic,
+            is_counter: is_cumulative && is_monotonic,
         }
     }
 }
@@ -96,6 +105,6 @@ impl PointValues {
     }
 }
 
-fn message<M: Message + Default>(point: DataPoint<'_>) -> Result<M, EncodeError> {
+pub(crate) fn message<M: Message + Default>(point: DataPoint<'_>) -> Result<M, EncodeError> {
     M::decode(point.bytes()).map_err(|_| EncodeError::Invalid("the data point is malformed"))
 }

@@ -9,8 +9,8 @@ use engine::graph::{
 use crate::{
     connector::failover,
     exporter::{
-        awss3, elasticsearch, file, influxdb, jaeger, logstash, opensearch, splunkhec, syslog,
-        zipkin,
+        awss3, clickhouse, elasticsearch, file, influxdb, jaeger, logstash, opensearch, splunkhec,
+        syslog, zipkin,
     },
     queued::QueuedExporter,
     receiver,
@@ -23,6 +23,7 @@ pub static TABLE: &[Definition] = &[
         "otelcol.exporter.awss3",
         Experimental,
     ),
+    component::<QueuedExporter<clickhouse::Arguments>>("otelcol.exporter.clickhouse"),
     component::<QueuedExporter<elasticsearch::Arguments>>("otelcol.exporter.elasticsearch"),
     component::<QueuedExporter<file::Arguments>>("otelcol.exporter.file"),
     component::<QueuedExporter<influxdb::Arguments>>("otelcol.exporter.influxdb"),

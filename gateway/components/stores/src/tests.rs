@@ -14,7 +14,7 @@ use protos::{Budget, Signal};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    exporter::{elasticsearch, file, influxdb, opensearch, splunkhec, syslog, zipkin},
+    exporter::{clickhouse, elasticsearch, file, influxdb, opensearch, splunkhec, syslog, zipkin},
     item::working_memory,
     queued::ExporterArguments,
     records::{RecordBackend, RecordStore, encode_request},
@@ -407,4 +407,28 @@ async fn grouped_files_stay_in_their_directory() {
             (vec![0, 1], vec![])
         );
     }
+}
+
+#[test]
+fn clickhouse_rows_have_the_collectors_columns() {
+    let row = |request: &ExportRequest| {
+        let record = encoded(backend::<clickhouse::Arguments>(CLIENT), request);
+        json_lines(&record[1..]).remove(0)
+    };
+    let log = row(&logs("shop", 1, &[("b", "1"), ("a", "2")]));
+    assert_eq!(log["LogAttributes"].to_string(), r#"{"a":"2","b":"1"}"#);
+    assert_eq!(log["ServiceName"], "shop");
+    assert_eq!(log["Timestamp"], "1970-01-01T00:00:02Z");
+    assert_eq!(row(&span())["Events.Name"], json!(["retry"]));
+    assert_eq!(row(&histogram())["BucketCounts"], json!([1, 2]));
+}
+
+#[tokio::test]
+async fn clickhouse_retries_only_the_table_that_failed() {
+    let points = json!({ "dataPoints": [{ "asInt": "1" }] });
+    let metrics = json!([{ "name": "a", "sum": points }, { "name": "b", "gauge": points }]);
+    let request = request(Signal::Metrics, "shop", metrics);
+    let responses = [(200, json!({})), (503, json!({}))];
+    let verdict = send::<clickhouse::Arguments>("create_schema = false", &responses, request);
+    assert_eq!(itemized(verdict.await), (vec![], vec![0]));
 }

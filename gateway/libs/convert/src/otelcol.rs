@@ -6,6 +6,7 @@
 //! which has a port, only once.
 
 mod agent;
+mod clickhouse;
 mod connectors;
 mod exporters;
 mod extensions;

@@ -578,3 +578,30 @@ fn fluentd_directives() {
         check(Format::Fluentd, &source.replace(';', "\r\n"), cause);
     }
 }
+
+#[test]
+fn clickhouse_needs_its_http_interface() {
+    let source = |endpoint: &str| {
+        format!(
+            "receivers: {{zipkin: {{}}}}\nexporters: {{clickhouse: {{endpoint: '{endpoint}'}}}}\n\
+             service: {{pipelines: {{traces: {{receivers: [zipkin], exporters: [clickhouse]}}}}}}"
+        )
+    };
+    check(Format::Otelcol, &source("http://a:8123/otel"), "");
+    check(Format::Otelcol, &source("tcp://a:19000"), "native protocol");
+    check(
+        Format::Otelcol,
+        &source("http://a?database=b"),
+        "`database`",
+    );
+    check_inexact(
+        Format::Otelcol,
+        &source("tcp://a:9000?compress=lz4"),
+        "port 8123",
+    );
+    check_inexact(
+        Format::Otelcol,
+        &source("clickhouse://a:9440?secure=true"),
+        "port 8443",
+    );
+}

@@ -1,6 +1,7 @@
 //! The `otelcol.exporter.*` components.
 
 pub(crate) mod awss3;
+pub(crate) mod clickhouse;
 pub(crate) mod elasticsearch;
 pub(crate) mod file;
 pub(crate) mod influxdb;

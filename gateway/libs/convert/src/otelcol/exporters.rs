@@ -1,7 +1,7 @@
 //! Converts Collector exporters.
 
 use super::{
-    CollectorComponent, agent, kafka, loki, prometheus, stores,
+    CollectorComponent, agent, clickhouse, kafka, loki, prometheus, stores,
     transport::{CLIENT_TLS, GRPC_CLIENT, HTTP_CLIENT, QUEUE, READ_ONLY_SERVER, RETRY},
 };
 use crate::{
@@ -16,6 +16,7 @@ use crate::{
 pub(super) const ALL: &[CollectorComponent] = &[
     agent::METRICS,
     agent::LOGS,
+    clickhouse::EXPORTER,
     stores::ELASTICSEARCH,
     stores::FILE,
     stores::INFLUXDB,
