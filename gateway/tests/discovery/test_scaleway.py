@@ -13,9 +13,9 @@ IPV6 = {"version": "IPv6", "address": "2001:db8::1"}
 LISTS = {
     "/instance/v1/zones/fr-par-1/servers": [
         INSTANCE | {"id": "1", "private_ip": "10.0.0.1", "public_ip": {"address": "192.0.2.1"}, "ipv6": {"address": "2001:db8::1"}},
-        INSTANCE | {"id": "2", "public_ip": {"address": "192.0.2.2"}, "location": {"cluster_id": "4", "hypervisor_id": "5", "node_id": "6"}},
+        INSTANCE | {"id": "2", "private_ip": "10.0.0.2", "location": {"cluster_id": "4", "hypervisor_id": "5", "node_id": "6"}},
         INSTANCE | {"id": "no-address", "private_ip": None, "public_ip": None},
-        INSTANCE | {"id": "4", "ipv6": {"address": "2001:db8::4"}},
+        INSTANCE | {"id": "4", "private_ip": "10.0.0.4"},
     ],
     "/baremetal/v1/zones/fr-par-1/servers": [
         METAL | {"id": "1", "install": {"os_id": "s"}, "ips": [IPV6, *({"version": "IPv4", "address": f"192.0.2.{n}"} for n in (1, 2))]},
@@ -43,7 +43,12 @@ class ScalewayTest(DiscoveryTest):
         api = self.serve(scaleway, "api.scaleway.com")
         (self.directory / "key").write_text(f"{UUID}\r\n")
         settings = SETTINGS | api.proxy_settings | {"role": "instance", "secret_key_file": str(self.directory / "key")}
-        self.check_failures(api, self.compare("scaleway", settings, 3), only="page=2")
+        component = self.compare("scaleway", settings, 3)
+        self.check_failures(api, component, only="page=2")
+        # Only later versions of Prometheus discover instances without a private address.
+        ipv6 = INSTANCE | {"ipv6": {"address": "2001:db8::1"}}
+        api.handler = lambda _: {"servers": [ipv6, ipv6 | {"public_ip": {"address": "192.0.2.1"}}]}
+        self.wait_until(lambda: component.values("__address__") == ["192.0.2.1:80", "[2001:db8::1]:80"])
 
     def test_baremetal(self) -> None:
         api = self.serve(scaleway)
