@@ -21,6 +21,8 @@ const TEMPORALITY: &str = "retries and some edge cases have other results; see d
 const PERSISTENT_CONNECTION: &str =
     "the connection is persistent, so scrapes do not increase the server's connection counters";
 
+const ZOOKEEPER_MEMBERS: &str = "a node without a host and a port is not a target";
+
 /// Differences by component name, sorted.
 const DIFFERENCES: &[(&str, &str)] = &[
     (
@@ -43,13 +45,31 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("discovery.consulagent", "`server` cannot be a Unix socket"),
     ("discovery.gce", GOOGLE_SOURCES),
     (
+        "discovery.ionos",
+        "every page of servers is read, not only the first",
+    ),
+    (
         "discovery.kubernetes",
         "lists without a label, node or name selector are paginated, and bypass the watch cache",
     ),
     (
+        "discovery.kuma",
+        "the client ID is the host name, which may not be fully qualified; set `client_id`",
+    ),
+    (
+        "discovery.linode",
+        "every refresh lists the instances instead of first checking the account's events",
+    ),
+    ("discovery.nerve", ZOOKEEPER_MEMBERS),
+    (
         "discovery.openstack",
         "version 2 of the Identity API is not supported",
     ),
+    (
+        "discovery.ovhcloud",
+        "a temporary error for one server fails the refresh instead of removing its target",
+    ),
+    ("discovery.serverset", ZOOKEEPER_MEMBERS),
     (
         "import.git",
         "symbolic links, submodules and `git://` are not supported",

@@ -69,10 +69,6 @@ const INSTEAD: &[(&str, &str)] = &[
         "database_observability.",
         "keep it in Alloy and forward to `loki.source.api` and `prometheus.receive_http`",
     ),
-    (
-        "discovery.",
-        "serve the targets to `discovery.http`, or write them to a file for `discovery.file`",
-    ),
     ("loki.", "keep it in Alloy and forward to `loki.source.api`"),
     (
         "otelcol.",

@@ -353,7 +353,7 @@ declare \"c\" {
 	}
 }
 
-discovery.azure \"e\" { }
+beyla.ebpf \"e\" { }
 ";
     let files = [SourceFile::new("t.alloy", text)];
     let found = app::check(Stability::GenerallyAvailable, &files);
@@ -365,7 +365,7 @@ discovery.azure \"e\" { }
         "t.alloy:1: loki.source.file.a: different from Alloy: files are identified",
         "t.alloy:6: loki.relabel.b: same as Alloy",
         "t.alloy:11: prometheus.scrape.d: different from Alloy: unknown attribute",
-        "t.alloy:18: discovery.azure.e: missing in Corten: serve the targets",
+        "t.alloy:18: beyla.ebpf.e: missing in Corten: run Beyla standalone",
     ];
     assert_eq!(lines.len(), expected.len(), "{lines:#?}");
     for (line, expected) in lines.iter().zip(expected) {
