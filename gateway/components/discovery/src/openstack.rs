@@ -1,9 +1,9 @@
-//! Discovers targets by polling OpenStack for instances or hypervisors.
+//! Discovers targets by polling OpenStack for instances, hypervisors or load balancers.
 //!
 //! It authenticates with version 3 of the Identity API. An instance has one target per fixed IP
 //! address, and its floating IP is in `__meta_openstack_public_ip`.
 //!
-//! This component is compared with Prometheus on a mock, but not tested against OpenStack.
+//! This component is tested against a mock, but not against OpenStack.
 //!
 //! ```alloy
 //! discovery.openstack "instances" {
@@ -16,6 +16,7 @@
 //! ```
 
 mod credentials;
+mod loadbalancer;
 mod session;
 
 use std::{
@@ -53,7 +54,7 @@ pub struct Arguments {
     /// Which endpoints of the service catalog to use.
     #[attr(default = "public")]
     availability: EndpointInterface,
-    /// Port to use in target addresses.
+    /// Port to use in target addresses. Load balancers have the port of their listener.
     #[attr(default = 80)]
     port: u16,
     /// How often to refresh the targets.
@@ -73,6 +74,8 @@ enum OpenStackRole {
     Hypervisor,
     /// Virtual machines.
     Instance,
+    /// Load balancers with a Prometheus listener.
+    Loadbalancer,
 }
 
 /// A kind of endpoint in the service catalog.
@@ -121,32 +124,37 @@ impl TargetSource for OpenStackDiscovery {
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let session = OpenStackSession::open(&self.arguments, &self.client).await?;
         let port = self.arguments.port;
-        if self.arguments.role == OpenStackRole::Hypervisor {
-            let hosts = session
-                .list("compute", "/os-hypervisors/detail", "hypervisors")
-                .await?;
-            return Ok(hosts
-                .iter()
-                .map(|host| hypervisor_target(host, port))
-                .collect());
+        match self.arguments.role {
+            OpenStackRole::Hypervisor => {
+                let hosts = session
+                    .list("compute", "/os-hypervisors/detail", "hypervisors")
+                    .await?;
+                Ok(hosts
+                    .iter()
+                    .map(|host| hypervisor_target(host, port))
+                    .collect())
+            }
+            OpenStackRole::Instance => {
+                let path = if self.arguments.all_tenants {
+                    "/servers/detail?all_tenants=true"
+                } else {
+                    "/servers/detail"
+                };
+                let servers = session.list("compute", path, "servers").await?;
+                let ports = session
+                    .list("network", "/v2.0/ports?fields=id&fields=device_id", "ports")
+                    .await?;
+                let floating = session
+                    .list("network", "/v2.0/floatingips", "floatingips")
+                    .await?;
+                Ok(instance_targets(
+                    &servers,
+                    &floating_ips(&ports, &floating),
+                    port,
+                ))
+            }
+            OpenStackRole::Loadbalancer => loadbalancer::targets(&session).await,
         }
-        let path = if self.arguments.all_tenants {
-            "/servers/detail?all_tenants=true"
-        } else {
-            "/servers/detail"
-        };
-        let servers = session.list("compute", path, "servers").await?;
-        let ports = session
-            .list("network", "/v2.0/ports?fields=id&fields=device_id", "ports")
-            .await?;
-        let floating = session
-            .list("network", "/v2.0/floatingips", "floatingips")
-            .await?;
-        Ok(instance_targets(
-            &servers,
-            &floating_ips(&ports, &floating),
-            port,
-        ))
     }
 }
 
