@@ -1,0 +1,29 @@
+"""Compares discovery.digitalocean with Prometheus."""
+
+from harness import DiscoveryTest
+from mock_api import Request, Response
+
+URL = "https://api.digitalocean.com/v2/droplets"
+DROPLET = {"name": "web", "status": "active", "size_slug": "s-1", "region": {"slug": "fra1"}, "image": {"name": "Backup", "slug": None}}
+PRIVATE = {"type": "private", "ip_address": "10.0.0.1"}
+NETWORKS = {"v4": [PRIVATE, {"type": "public", "ip_address": "192.0.2.1"}], "v6": [{"type": "public", "ip_address": "2001:db8::1"}]}
+
+
+def digitalocean(request: Request) -> object:
+    if request.headers["Authorization"] != "Bearer token":
+        return Response(401, {"id": "unauthorized"})
+    if request.path != "/v2/droplets":
+        return None
+    if request.query.get("page", "1") == "1":
+        full = {"id": 1, "networks": NETWORKS, "tags": ["a", "b"], "features": ["ipv6"], "vpc_uuid": "v", "image": {"slug": "debian"}}
+        return {"droplets": [DROPLET | full], "links": {"pages": {"next": f"{URL}?page=2", "last": f"{URL}?page=2"}}}
+    droplets = [DROPLET | {"id": 2, "networks": {"v4": [PRIVATE]}, "tags": []}, DROPLET | {"id": 3, "networks": {"v4": []}}]
+    return {"droplets": droplets, "links": {"pages": {"prev": f"{URL}?page=1"}}}
+
+
+class DigitalOceanTest(DiscoveryTest):
+    def test_droplets(self) -> None:
+        api = self.serve(digitalocean, "api.digitalocean.com")
+        self.environment["SSL_CERT_FILE"] = api.ca_file
+        settings = {"authorization": {"credentials": "token"}, "proxy_url": api.url, "refresh_interval": "2s"}
+        self.check_failures(api, self.compare("digitalocean", settings, 2), only="page=2")
