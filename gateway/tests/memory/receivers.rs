@@ -158,6 +158,21 @@ async fn jaeger() {
 }
 
 #[tokio::test]
+async fn faro_as_otlp() {
+    let pipeline = to_otlp("otelcol.receiver.faro", ENDPOINT, "logs");
+    let input = |count: usize| {
+        json(
+            r#"{"meta":{"app":{"name":"LONG"}},"logs":[...]}"#,
+            "{}",
+            count,
+        )
+    };
+    assert_bounded(&pipeline, Http("/", JSON), COPIES, input).await;
+    let input = |count: usize| json(r#"{"logs":[...]}"#, "{}", count);
+    assert_bounded(&pipeline, Http("/", JSON), TINY, input).await;
+}
+
+#[tokio::test]
 async fn splunk_hec() {
     let pipeline = to_otlp("otelcol.receiver.splunkhec", ENDPOINT, "logs");
     assert_bounded(

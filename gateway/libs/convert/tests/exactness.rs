@@ -416,10 +416,10 @@ fn collector_store_exporters() {
             "does not support metrics",
         ),
         (
-            "logs",
+            "traces",
             "elasticsearch",
             "mapping: {mode: ecs}",
-            "`otel` or `bodymap`",
+            "only logs in the `ecs` mode",
         ),
         ("logs", "awss3", "marshaler: sumo_ic", "`marshaler`"),
         (
