@@ -16,7 +16,12 @@ fn check(format: &str, source: &str, test: &str) {
         format!("test \"a\" {{\nconfig = \"source\"\n{test}\n}}\n"),
     )
     .unwrap();
-    let arguments = ["test", "--config.format", format];
+    let arguments = [
+        "test",
+        "--stability.level=experimental",
+        "--config.format",
+        format,
+    ];
     let (status, report) = capture(corten().args(arguments).arg(path));
     assert!(status.success(), "{report}");
 }

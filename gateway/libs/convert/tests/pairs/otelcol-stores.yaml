@@ -3,6 +3,7 @@ receivers:
     starttime: "2026-01-01 01:00"
     endtime: "2026-01-02"
     s3downloader: {region: eu-west-1, s3_bucket: old, s3_prefix: archive, s3_partition: minute}
+  faro: {endpoint: "0.0.0.0:8081"}
 connectors:
   failover:
     retry_interval: 1m
@@ -31,9 +32,15 @@ exporters:
   awss3:
     marshaler: otlp_proto
     s3uploader: {s3_bucket: new, compression: gzip}
+  jaeger: {endpoint: "jaeger.example:14250", insecure: true}
+  clickhouse:
+    endpoint: http://clickhouse.example:8123/otel?dial_timeout=10s
+    ttl: 12h
+    table_engine: {name: ReplicatedMergeTree}
+    metrics_tables: {gauge: {name: gauges}}
 service:
   pipelines:
-    traces: {receivers: [awss3], exporters: [file, zipkin, influxdb, awss3]}
+    traces: {receivers: [awss3, faro], exporters: [file, zipkin, influxdb, awss3, jaeger, clickhouse]}
     logs: {receivers: [awss3], exporters: [failover]}
     logs/first: {receivers: [failover], exporters: [elasticsearch]}
     logs/second: {receivers: [failover], exporters: [opensearch]}
