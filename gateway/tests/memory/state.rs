@@ -7,7 +7,7 @@ use crate::{
     harness::{budget_mib, is_long_form, peak_mib, start_gateway},
     inputs::*,
     pipelines::*,
-    transport::Transport,
+    transport::{Transport, until_packets_are_read},
 };
 
 async fn has_refused_state(gateway: &Gateway) -> bool {
@@ -52,17 +52,6 @@ async fn assert_requests_bounded(
         let tenant = (round % 8).to_string();
         let sent = transport.send(gateway, address, &tenant, input(round).into());
         sent.await.unwrap();
-    })
-    .await;
-}
-
-async fn assert_packets_bounded(pipeline: &str, packets: u64, input: impl Fn(u64) -> Vec<u8>) {
-    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    assert_state_bounded(pipeline, async |_, address, round| {
-        for id in round * packets..(round + 1) * packets {
-            socket.send_to(&input(id), address).await.unwrap();
-        }
-        crate::transport::until_packets_are_read(address).await;
     })
     .await;
 }
@@ -181,8 +170,29 @@ async fn loki_metrics_stage() {
 #[tokio::test]
 async fn incomplete_gelf_messages() {
     let pipeline = forwarding("loki.source.gelf", LISTEN_ADDRESS, LOKI);
+    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let pipeline = pipeline.replace("PORT", &address.port().to_string());
+    let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let first_of_128 = |id: u64| [&[0x1e, 0x0f][..], &id.to_be_bytes(), &[0, 128]].concat();
-    assert_packets_bounded(&pipeline, 256, first_of_128).await;
+    // The empty chunk lists of 256 messages take 1 MiB.
+    let mut round = 0;
+    while round < 2 * budget_mib()
+        || !gateway
+            .get("/metrics")
+            .await
+            .unwrap()
+            .1
+            .contains("reason=\"incomplete\"")
+    {
+        for id in 256 * round..256 * (round + 1) {
+            socket.send_to(&first_of_128(id), address).await.unwrap();
+        }
+        until_packets_are_read(&address.to_string()).await;
+        assert!(peak_mib(&gateway) <= 2 * budget_mib());
+        assert!(round < 200 * budget_mib(), "{}", gateway.log());
+        round += 1;
+    }
 }
 
 #[tokio::test]
@@ -191,7 +201,12 @@ async fn statsd() {
     let lines = |id: u64| {
         (0..1000)
             .flat_map(|line| format!("m{id}_{line}:1|c|#a:b\n").into_bytes())
-            .collect()
+            .collect::<Vec<_>>()
     };
-    assert_packets_bounded(pipeline, 1, lines).await;
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    assert_state_bounded(pipeline, async |_, address, round| {
+        socket.send_to(&lines(round), address).await.unwrap();
+        until_packets_are_read(address).await;
+    })
+    .await;
 }
