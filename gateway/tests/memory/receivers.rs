@@ -12,11 +12,14 @@ use crate::{
 
 /// Sources that fetch their input from a system that the operator chose.
 const PULLING: &[&str] = &[
+    "loki.source.azure_event_hubs",
     "loki.source.docker",
     "loki.source.journal",
     "loki.source.kubernetes",
     "loki.source.kubernetes_events",
     "loki.source.podlogs",
+    "otelcol.receiver.awscloudwatch",
+    "otelcol.receiver.awsecscontainermetrics",
     "otelcol.receiver.hostmetrics",
     "otelcol.receiver.httpcheck",
     "otelcol.receiver.k8s_cluster",
