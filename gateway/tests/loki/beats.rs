@@ -64,7 +64,11 @@ async fn acknowledged_events_survive_a_kill_and_invalid_ones_are_skipped() {
     let config = receiver("processor.attributes.hints") + &way(&address, "none");
     let holding = config.replace("batch_wait = \"20ms\"", "batch_wait = \"1h\"");
     let gateway = ReceiverGateway::start(directory.path(), &holding, free_port()).await;
+    let mut no_checksum = Codec::Deflate.compress(&event(1, "{}")).to_vec();
+    no_checksum.truncate(no_checksum.len() - 4);
     for invalid in [
+        frame(b"2W", 1, &frame(b"2C", no_checksum.len(), &no_checksum)),
+        frame(b"2W", 1, &compressed(&event(1, "{}").repeat(2))),
         b"GET / HTTP/1.1\r\n".to_vec(),
         frame(b"1W", 1, b""),
         frame(b"2W", 1, &frame(b"2C", 4, b"junk")),

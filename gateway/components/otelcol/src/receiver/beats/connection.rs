@@ -197,6 +197,9 @@ impl BeatsListener {
                     self.read_event(frames, length, &mut batch).await?;
                     (sequence, events) = (number, events - 1);
                 }
+                if events == 0 {
+                    frames.end_window().await?;
+                }
                 Ok(())
             })
             .await;

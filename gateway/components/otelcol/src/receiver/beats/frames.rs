@@ -60,6 +60,17 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
+    /// Reads the checksum of a window's last compressed frame, which can arrive after its last event.
+    pub(super) async fn end_window(&mut self) -> Result<(), Refusal> {
+        while self.compressed.is_some() {
+            if self.read(&mut [0]).await? > 0 {
+                let message = "a compressed frame continues after the last event of its window";
+                return Err(Refusal::invalid("malformed", message));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn read_exact(&mut self, out: &mut [u8]) -> Result<(), Refusal> {
         let mut filled = 0;
         while filled < out.len() {
