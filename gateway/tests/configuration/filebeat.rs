@@ -313,3 +313,29 @@ fn settings_without_an_exact_translation_are_errors() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_empty_index_means_the_default() {
+    let source =
+        "filebeat.inputs: [{paths: [DIR/a.txt], index: ''}]\noutput.elasticsearch.index: ''";
+    let found = run_on(&[("a.txt", "line\n")], source, 1).await;
+    assert_eq!(found[0]["_index"], "filebeat-8.1.2");
+}
+
+#[test]
+fn each_input_keeps_its_pipeline() {
+    let source = "
+filebeat.inputs:
+- {paths: [/a], pipeline: a-b}
+- {paths: [/b], pipeline: a_b}
+- {paths: [/c], pipeline: a-b}
+- {paths: [/d], pipeline: ''}
+output.elasticsearch: {hosts: [a], pipeline: rest}
+";
+    let result = convert::convert(Format::Filebeat, source, &[], |_| true);
+    let config = result.runnable(false).unwrap();
+    for (label, inputs) in [("a_b", 2), ("a_b_", 1), ("rest", 1)] {
+        let consumer = format!(".pipeline_{label}.input");
+        assert_eq!(config.matches(&consumer).count(), inputs, "{config}");
+    }
+}

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     operators::{check, to_json},
-    settings::{check_references, duration, flag, list_at},
+    settings::{check_references, duration, flag, list_at, non_empty},
 };
 use crate::{
     body::{BlockBody, GeneratedBlock, label, list, quote},
@@ -41,6 +41,8 @@ pub(super) struct FilebeatOutput<'a> {
     body: BlockBody,
     /// The additional arguments of each exporter by label. Each ingest pipeline needs its own.
     instances: BTreeMap<String, BlockBody>,
+    /// The ingest pipeline of each label. Names that differ only in punctuation must not share one.
+    pipelines: BTreeMap<String, String>,
 }
 
 impl<'a> FilebeatOutput<'a> {
@@ -93,7 +95,7 @@ impl<'a> FilebeatOutput<'a> {
         Self {
             exporter: Some((kind, settings)),
             body,
-            instances: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -114,12 +116,11 @@ impl<'a> FilebeatOutput<'a> {
     ) -> Option<String> {
         let (kind, settings) = self.exporter?;
         let (mut name, mut arguments) = (label(""), BlockBody::default());
-        let own_index = input
-            .get("index")
-            .map(|index| vec![json!({ "value": index.text() })]);
+        let own_index =
+            non_empty(input, "index").map(|index| vec![json!({ "value": index.text() })]);
         if kind == "elasticsearch" {
             let mut indices = rules(converter, settings, "indices", "index");
-            if settings.get("index").is_none() {
+            if non_empty(settings, "index").is_none() {
                 indices.push(json!({ "value": "filebeat-%{[@metadata.version]}" }));
             }
             let indices = own_index.unwrap_or(indices);
@@ -131,12 +132,17 @@ impl<'a> FilebeatOutput<'a> {
                 true,
             ));
             operators.push(json!({ "type": "remove", "field": r#"body["@metadata"]"#, "on_error": "send_quiet" }));
-            if let Some(pipeline) = input.get("pipeline").or(settings.get("pipeline")) {
+            if let Some(pipeline) = non_empty(input, "pipeline").or(non_empty(settings, "pipeline"))
+            {
                 let text = pipeline.text().unwrap_or_default();
                 if text.contains("%{") {
                     converter.report.error(pipeline.line, "a format string in `pipeline` is not converted: set `pipeline` on each input");
                 }
                 name = label(&format!("pipeline_{text}"));
+                while self.pipelines.get(&name).is_some_and(|other| other != text) {
+                    name.push('_');
+                }
+                self.pipelines.insert(name.clone(), text.to_owned());
                 arguments.set("pipeline", converter.text(pipeline));
             }
         } else if let Some(index) = own_index {
@@ -207,11 +213,7 @@ fn rules(
             rules.push(json!({ "value": value.text(), "when": rule.get("when").map(to_json) }));
         }
     }
-    rules.extend(
-        settings
-            .get(singular)
-            .map(|value| json!({ "value": value.text() })),
-    );
+    rules.extend(non_empty(settings, singular).map(|value| json!({ "value": value.text() })));
     rules
 }
 

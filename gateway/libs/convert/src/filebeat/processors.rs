@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     operators::{HOSTNAME, check, to_json},
-    settings::{check_references, flag, list_at},
+    settings::{check_references, flag, list_at, non_empty},
 };
 use crate::{table::Converter, yaml::YamlNode};
 
@@ -37,9 +37,8 @@ pub(super) fn operator(
     kind: &str,
     beat: &str,
 ) -> Value {
-    let pipeline = input
-        .get("pipeline")
-        .map(|_| json!({ "pipeline": input.text_of("pipeline") }));
+    let pipeline =
+        non_empty(input, "pipeline").map(|_| json!({ "pipeline": input.text_of("pipeline") }));
     let own = json!({ "input": { "type": kind }, "@metadata": pipeline });
     let mut processors = vec![json!({ "add_fields": { "target": "", "fields": own } })];
     for level in [root, input] {

@@ -76,6 +76,11 @@ pub(super) fn at<'a>(map: &'a YamlNode, path: &str) -> Option<&'a YamlNode> {
     path.split('.').try_fold(map, |map, key| map.get(key))
 }
 
+/// Returns a setting for which an empty string means the default.
+pub(super) fn non_empty<'a>(map: &'a YamlNode, key: &str) -> Option<&'a YamlNode> {
+    map.get(key).filter(|value| value.text() != Some(""))
+}
+
 pub(super) fn list_at<'a>(map: &'a YamlNode, path: &str) -> &'a [YamlNode] {
     at(map, path).map(YamlNode::elements).unwrap_or_default()
 }
