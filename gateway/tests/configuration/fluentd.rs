@@ -73,3 +73,12 @@ async fn indexes_the_same_documents_as_fluentd() {
     })
     .await;
 }
+
+#[test]
+fn wildcards_skip_hidden_files() {
+    for (path, skips) in [("/a/*", true), ("/.a/*.log", true), ("/a/.*", false)] {
+        let source = format!("<source>\n@type tail\npath {path}\ntag a\nformat none\n</source>");
+        let result = convert::convert(convert::Format::Fluentd, &source, &[], |_| true);
+        assert_eq!(result.runnable(false).unwrap().contains("**/.*"), skips);
+    }
+}

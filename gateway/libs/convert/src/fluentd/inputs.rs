@@ -207,7 +207,7 @@ fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
 }
 
 fn file_selection(source: &Directive) -> BlockBody {
-    let (path, excluded) = (source.required_text("path"), source.array("exclude_path"));
+    let (path, mut excluded) = (source.required_text("path"), source.array("exclude_path"));
     if path.contains('%') || excluded.iter().any(|it| it.contains('%')) {
         source.reject("path", "replace the date directives with `*`");
     }
@@ -230,6 +230,13 @@ fn file_selection(source: &Directive) -> BlockBody {
         )
     };
     body.set("include", include);
+    // In Ruby, a wildcard does not match the dot that starts a name, such as an editor's swap file.
+    let mut names = path
+        .split(delimiter)
+        .filter_map(|it| it.trim().rsplit('/').next());
+    if path.contains("/*") && !names.any(|name| name.starts_with('.')) {
+        excluded.push("**/.*".to_owned());
+    }
     if !excluded.is_empty() {
         body.set(
             "exclude",

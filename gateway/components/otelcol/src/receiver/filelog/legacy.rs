@@ -8,7 +8,7 @@ use std::{
     fs::File,
     io,
     os::unix::fs::{FileExt, MetadataExt},
-    path::Path,
+    path::{Path, PathBuf},
     time::SystemTime,
 };
 
@@ -48,11 +48,21 @@ enum FileIdentity {
     InodeOnDevice(u64, u64),
     /// Still matches if the device number has changed after a reboot or in another container.
     InodeAtPath(u64, String),
+    /// Still matches after a rotation has renamed the file, if the agent stores no device number.
+    InodeInDirectory(u64, PathBuf),
     Path(String),
     /// Any other file at this path, which a rotation has put there.
-    Successor(String),
+    Successor(PathBuf),
     /// The hexadecimal SHA-256 of the first [`FINGERPRINT_BYTES`].
     Fingerprint(String),
+}
+
+impl FileIdentity {
+    fn in_directory_of(inode: u64, file: &str) -> Self {
+        let mut directory = Path::new(".").join(file);
+        directory.pop();
+        Self::InodeInDirectory(inode, directory)
+    }
 }
 
 /// The imported offsets.
@@ -117,10 +127,11 @@ impl LegacyPositions {
             identities.extend([
                 FileIdentity::InodeOnDevice(metadata.ino(), metadata.dev()),
                 FileIdentity::InodeAtPath(metadata.ino(), path.to_owned()),
+                FileIdentity::in_directory_of(metadata.ino(), path),
                 FileIdentity::Path(path.to_owned()),
             ]);
         }
-        identities.push(FileIdentity::Successor(path.to_owned()));
+        identities.push(FileIdentity::Successor(path.into()));
         let offset = *identities
             .iter()
             .find_map(|identity| self.offsets.get(identity))?;

@@ -1,7 +1,7 @@
 //! Reads the `pos_file` of Fluentd's `tail` input. Each line has a path, an offset and an inode,
 //! separated by tabs, with the numbers in hexadecimal.
 
-use std::{io, path::Path};
+use std::{collections::HashMap, io, path::Path};
 
 use super::{FileIdentity, LegacyPositions};
 
@@ -19,9 +19,16 @@ pub(super) fn read(path: &Path, positions: &mut LegacyPositions) -> io::Result<(
             "not a Fluentd position file: expected a path, an offset and an inode on each line",
         ));
     }
-    for (file, offset, inode) in entries.into_iter().filter(|entry| entry.1 != UNWATCHED) {
+    // Until Fluentd compacts the file, a later line replaces an earlier one.
+    let latest: HashMap<_, _> = entries
+        .into_iter()
+        .filter(|entry| entry.1 != UNWATCHED)
+        .map(|(file, offset, inode)| ((file, inode), offset))
+        .collect();
+    for ((file, inode), offset) in latest {
+        positions.insert(FileIdentity::in_directory_of(inode, file), offset);
         positions.insert(FileIdentity::InodeAtPath(inode, file.to_owned()), offset);
-        positions.insert(FileIdentity::Successor(file.to_owned()), 0);
+        positions.insert(FileIdentity::Successor(file.into()), 0);
     }
     Ok(())
 }
@@ -38,6 +45,27 @@ mod tests {
     use std::{fs, os::unix::fs::MetadataExt};
 
     use super::*;
+
+    #[test]
+    fn the_latest_offset_follows_a_renamed_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().display();
+        let (log, pos) = (format!("{directory}/a.1"), format!("{directory}/pos"));
+        fs::write(&log, "1\n2\n3\n").unwrap();
+        let inode = fs::metadata(&log).unwrap().ino();
+        for (name, expected) in [
+            ("a.1", Some(4)),
+            ("/a.1", Some(4)),
+            ("a", Some(4)),
+            ("other/a.1", None),
+        ] {
+            let lines = [2, 4].map(|offset| format!("{directory}/{name}\t{offset}\t{inode:x}\n"));
+            fs::write(&pos, lines.concat()).unwrap();
+            let mut positions = LegacyPositions::default();
+            read(pos.as_ref(), &mut positions).unwrap();
+            assert_eq!(positions.offset(&log), expected, "{name}");
+        }
+    }
 
     #[test]
     fn offsets_apply_only_to_the_same_inode() {
