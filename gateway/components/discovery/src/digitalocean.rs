@@ -29,22 +29,22 @@ use super::{
 };
 
 const PAGINATION: Pagination = Pagination {
-    position: |number, _| ("page", number),
+    position: |number, _, _| ("page", number.to_string()),
     has_next: |_, page, _| page["links"]["pages"]["next"].is_string(),
 };
 
-/// Arguments of `discovery.digitalocean`.
+/// Arguments of `discovery.digitalocean` and `discovery.vultr`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// Port to use in target addresses.
     #[attr(default = 80)]
-    port: u16,
+    pub(super) port: u16,
     /// How often to refresh the targets.
     #[attr(default = "60s")]
-    refresh_interval: Duration,
+    pub(super) refresh_interval: Duration,
     #[squash]
-    client: HttpClientArguments,
+    pub(super) client: HttpClientArguments,
 }
 
 impl Arguments {

@@ -34,7 +34,7 @@ use super::{
 };
 
 const PAGINATION: Pagination = Pagination {
-    position: |number, _| ("page", number),
+    position: |number, _, _| ("page", number.to_string()),
     has_next: |_, page, _| page["meta"]["pagination"]["next_page"].is_number(),
 };
 

@@ -30,7 +30,7 @@ use super::{
 };
 
 const PAGINATION: Pagination = Pagination {
-    position: |_, count| ("offset", count),
+    position: |_, count, _| ("offset", count.to_string()),
     has_next: |_, page, _| page["_links"]["next"].is_string(),
 };
 

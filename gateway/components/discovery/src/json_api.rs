@@ -20,8 +20,9 @@ const RETRY_AFTER_SECONDS_MAX: u64 = 4;
 
 /// How an API paginates its lists.
 pub(super) struct Pagination {
-    /// Returns the parameter that selects a page, given its number and the item count before it.
-    pub(super) position: fn(usize, usize) -> (&'static str, usize),
+    /// Returns the parameter that selects a page, given its number, the item count before it and
+    /// the previous response. An empty value is not sent.
+    pub(super) position: fn(usize, usize, &Value) -> (&'static str, String),
     /// Whether another page follows, given a response and the item count so far.
     pub(super) has_next: fn(&HeaderMap, &Value, usize) -> bool,
 }
@@ -93,15 +94,16 @@ impl JsonApi {
         field: &str,
         pagination: &Pagination,
     ) -> Result<Vec<Value>, ComponentError> {
-        let mut items = Vec::new();
+        let (mut items, mut page) = (Vec::new(), Value::Null);
         for number in 1..=PAGES_MAX {
-            let (name, position) = (pagination.position)(number, items.len());
-            let position = position.to_string();
+            let (name, position) = (pagination.position)(number, items.len(), &page);
             let mut parameters = parameters.to_vec();
-            parameters.push((name, &position));
+            if !position.is_empty() {
+                parameters.push((name, &position));
+            }
             let url = below(&self.url, path, &parameters)?;
             let response = self.send(&url).await?;
-            let page = read(&url, &response)?;
+            page = read(&url, &response)?;
             let found = array(&page[field], field)?;
             items.extend_from_slice(found);
             if found.is_empty() || !(pagination.has_next)(response.headers(), &page, items.len()) {

@@ -39,6 +39,7 @@ mod source;
 pub mod table;
 pub mod triton;
 pub mod uyuni;
+pub mod vultr;
 mod xml;
 pub mod zookeeper;
 

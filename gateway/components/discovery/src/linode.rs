@@ -27,7 +27,7 @@ use super::{
 };
 
 const PAGINATION: Pagination = Pagination {
-    position: |number, _| ("page", number),
+    position: |number, _, _| ("page", number.to_string()),
     has_next: |_, page, _| page["page"].as_u64() < page["pages"].as_u64(),
 };
 

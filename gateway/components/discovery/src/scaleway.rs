@@ -33,7 +33,7 @@ use super::{
 };
 
 const PAGINATION: Pagination = Pagination {
-    position: |number, _| ("page", number),
+    position: |number, _, _| ("page", number.to_string()),
     // The instance API returns the total in a header, and the other APIs in the body.
     has_next: |headers, page, count| {
         let header = headers.get("x-total-count");

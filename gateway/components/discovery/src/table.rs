@@ -6,7 +6,7 @@ use crate::{
     aws, azure, consul, consulagent, digitalocean, dns, docker, dockerswarm, ec2, eureka, file,
     gce, hetzner, http, ionos, kubelet, kubernetes, kuma, lightsail, linode, local, marathon,
     nerve, nomad, openstack, ovhcloud, process, puppetdb, relabel, scaleway, serverset, triton,
-    uyuni,
+    uyuni, vultr,
 };
 
 /// One definition per component.
@@ -43,6 +43,7 @@ pub static TABLE: &[Definition] = &[
     component::<serverset::Component>("discovery.serverset"),
     component::<triton::Component>("discovery.triton"),
     component::<uyuni::Component>("discovery.uyuni"),
+    component::<vultr::Component>("discovery.vultr"),
     component::<local::file::Component>("local.file").serves_in_tests(),
     component::<local::file_match::Component>("local.file_match"),
 ];

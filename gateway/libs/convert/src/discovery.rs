@@ -79,6 +79,7 @@ const KINDS: &[DiscoveryKind] = &[
     kind("serverset_sd_configs", "discovery.serverset", ZOOKEEPER),
     kind("triton_sd_configs", "discovery.triton", clouds::TRITON),
     kind("uyuni_sd_configs", "discovery.uyuni", UYUNI),
+    kind("vultr_sd_configs", "discovery.vultr", clouds::VULTR),
 ];
 
 const fn kind(
@@ -116,7 +117,6 @@ pub(crate) const KEYS: &[FieldMapping] = &[
     unsupported("oci_sd_configs", MISSING),
     unsupported("outscale_sd_configs", MISSING),
     unsupported("stackit_sd_configs", MISSING),
-    unsupported("vultr_sd_configs", MISSING),
 ];
 
 const CONSUL: &[FieldMapping] = &[

@@ -85,6 +85,8 @@ pub(super) const HETZNER: &[FieldMapping] = &[
     also(CLIENT),
 ];
 
+pub(super) const VULTR: &[FieldMapping] = &[INTERVAL, PORT, also(CLIENT)];
+
 pub(super) const IONOS: &[FieldMapping] = &[text("datacenter_id"), INTERVAL, PORT, also(CLIENT)];
 
 pub(super) const LINODE: &[FieldMapping] = &[

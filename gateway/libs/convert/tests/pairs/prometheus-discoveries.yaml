@@ -64,6 +64,8 @@ scrape_configs:
       - {role: baremetal, project_id: shop, access_key: key, secret_key: secret, zone: nl-ams-1}
     triton_sd_configs:
       - {account: shop, role: cn, dns_suffix: cmon.example, endpoint: cmon.example}
+    vultr_sd_configs:
+      - bearer_token: token
   - job_name: registries
     consulagent_sd_configs:
       - services: [shop]

@@ -31,7 +31,7 @@ scrape_configs:
         action: drop
 
   - job_name: machines
-    vultr_sd_configs:
+    stackit_sd_configs:
       - port: 9100
     dns_sd_configs:
       - names: [_metrics._tcp.example]
