@@ -138,7 +138,7 @@ fn literals(folder: &Path, found: &mut BTreeSet<String>) {
             literals(&path, found);
         } else if path.extension().is_some_and(|kind| kind == "rs") {
             let source = fs::read_to_string(path).unwrap();
-            let source = source.split("#[cfg(test)]\nmod tests").next().unwrap();
+            let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
             let is_word = |text: &&str| {
                 text.bytes()
                     .all(|letter| letter.is_ascii_alphanumeric() || letter == b'_')

@@ -2,14 +2,14 @@
 //!
 //! Targets have Prometheus's `__meta_ROLE_*` labels. Resources without an address are omitted.
 //!
-//! | Role | Permissions |
-//! |---|---|
-//! | `ec2` | `ec2:DescribeInstances`, `DescribeAvailabilityZones` |
-//! | `ecs` | `ecs:ListClusters`, `ListTasks`, `DescribeClusters`, `DescribeContainerInstances`, `DescribeServices`, `DescribeTasks`; `ec2:DescribeInstances`, `DescribeNetworkInterfaces` |
-//! | `elasticache` | `elasticache:DescribeCacheClusters`, `DescribeServerlessCaches`, `ListTagsForResource` |
-//! | `lightsail` | `lightsail:GetInstances` |
-//! | `msk` | `kafka:ListClustersV2`, `DescribeClusterV2`, `ListNodes` |
-//! | `rds` | `rds:DescribeDBClusters`, `DescribeDBInstances` |
+//! Each role needs these permissions:
+//!
+//! - `ec2`: `ec2:DescribeInstances`, `DescribeAvailabilityZones`
+//! - `ecs`: `ecs:ListClusters`, `ListTasks`, `DescribeClusters`, `DescribeContainerInstances`, `DescribeServices`, `DescribeTasks`; `ec2:DescribeInstances`, `DescribeNetworkInterfaces`
+//! - `elasticache`: `elasticache:DescribeCacheClusters`, `DescribeServerlessCaches`, `ListTagsForResource`
+//! - `lightsail`: `lightsail:GetInstances`
+//! - `msk`: `kafka:ListClustersV2`, `DescribeClusterV2`, `ListNodes`
+//! - `rds`: `rds:DescribeDBClusters`, `DescribeDBInstances`
 //!
 //! With the `ecs` role, `endpoint` applies only to ECS. Set `AWS_ENDPOINT_URL_EC2` for EC2.
 //!
