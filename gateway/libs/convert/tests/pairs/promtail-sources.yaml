@@ -47,3 +47,8 @@ scrape_configs:
           password: ${KAFKA_PASSWORD}
           use_tls: true
           ca_file: /etc/kafka/ca.pem
+  - job_name: hub
+    azure_event_hubs:
+      fully_qualified_namespace: shop.servicebus.example:9093
+      connection_string: ${EVENT_HUBS_CONNECTION}
+      event_hubs: [logs]
