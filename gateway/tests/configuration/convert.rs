@@ -18,6 +18,7 @@ const FILES: &[(Format, &str)] = &[
     (Format::Otelcol, "otelcol.yaml"),
     (Format::Otelcol, "otelcol-aws.yaml"),
     (Format::Otelcol, "otelcol-components.yaml"),
+    (Format::Otelcol, "otelcol-gcp.yaml"),
     (Format::Otelcol, "otelcol-routing.yaml"),
     (Format::Otelcol, "otelcol-scrapers.yaml"),
     (Format::Otelcol, "otelcol-stores.yaml"),
@@ -59,7 +60,9 @@ const NOT_CONVERTED: &[&str] = &[
     "otelcol.auth.google",
     "otelcol.auth.sigv4",
     "otelcol.processor.metric_start_time",
+    "prometheus.exporter.azure",
     "prometheus.exporter.cloudwatch",
+    "prometheus.exporter.gcp",
 ];
 
 fn converted() -> impl Iterator<Item = (&'static str, ConversionResult)> {

@@ -605,3 +605,13 @@ fn clickhouse_needs_its_http_interface() {
         "port 8443",
     );
 }
+
+#[test]
+fn cloud_integration_error_names_its_component() {
+    let source = "integrations: {gcp_exporter: {enabled: true}}";
+    check(
+        Format::Static,
+        source,
+        "configure `prometheus.exporter.gcp`",
+    );
+}

@@ -30,6 +30,7 @@ fn conversions_match_golden_files() {
         (Format::Otelcol, "otelcol.yaml"),
         (Format::Otelcol, "otelcol-aws.yaml"),
         (Format::Otelcol, "otelcol-components.yaml"),
+        (Format::Otelcol, "otelcol-gcp.yaml"),
         (Format::Otelcol, "otelcol-routing.yaml"),
         (Format::Otelcol, "otelcol-scrapers.yaml"),
         (Format::Otelcol, "otelcol-stores.yaml"),

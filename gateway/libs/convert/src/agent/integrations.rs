@@ -60,9 +60,13 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
         }
         let Some((_, component, fields)) = exporters::ALL.iter().find(|(key, ..)| *key == name)
         else {
-            let message = format!(
-                "`{name}` is not converted: there is no equivalent component; {ALTERNATIVES}"
-            );
+            let advice = match name.strip_suffix("_exporter") {
+                Some(cloud @ ("azure" | "cloudwatch" | "gcp")) => {
+                    format!("configure `prometheus.exporter.{cloud}` by hand")
+                }
+                _ => format!("there is no equivalent component; {ALTERNATIVES}"),
+            };
+            let message = format!("`{name}` is not converted: {advice}");
             converter.report.error(entry.line, message);
             continue;
         };
