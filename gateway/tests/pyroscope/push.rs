@@ -305,6 +305,25 @@ async fn rejected_profile_is_dead_lettered_alone() {
 }
 
 #[tokio::test]
+async fn expired_backlog_does_not_pause_delivery() {
+    let folder = tempfile::tempdir().unwrap();
+    let (pyroscope, address) = Pyroscope::start().await;
+    pyroscope.set(ResponseMode::Strict);
+    let gateway =
+        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
+    for time in -40..0 {
+        let answer = gateway.post(PUSH, &[PROTO], request(&CPU, [time])).await;
+        assert_eq!(answer.0, StatusCode::OK);
+    }
+    let lost = "outcome=\"dead_lettered\",reason=\"not_in_ingestion_window\"} 40";
+    assert!(
+        gateway.says("/metrics", lost).await,
+        "{}",
+        gateway.page("/metrics").await
+    );
+}
+
+#[tokio::test]
 async fn retried_push_is_deduplicated() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;

@@ -7,7 +7,7 @@ use engine::{
     batch::{RequestMetadata, Tenant},
     delivery::{
         DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
-        classify::{self, pyroscope::reason_in},
+        classify::{self, pyroscope::reason_in, rejections::ValidItemsOutcome},
     },
     graph::ComponentError,
     net::{body::media_type, tenant::TENANT_HEADER},
@@ -209,7 +209,7 @@ fn classify_response(
         DeliveryVerdict::Refused(Rejection {
             message, reason, ..
         }) => match reason_in(&message) {
-            Some(reason) => DeliveryVerdict::refused(reason, message),
+            Some(reason) => invalid_profile(reason, message),
             None if status == StatusCode::UNPROCESSABLE_ENTITY => DeliveryVerdict::Failed {
                 after: None,
                 message,
@@ -217,11 +217,22 @@ fn classify_response(
             None => DeliveryVerdict::refused(reason, message),
         },
         DeliveryVerdict::Failed { after, message } => match reason_in(&message) {
-            Some(reason) => DeliveryVerdict::refused(reason, message),
+            Some(reason) => invalid_profile(reason, message),
             None => DeliveryVerdict::Failed { after, message },
         },
         verdict => verdict,
     }
+}
+
+/// A rejection with a known reason. Unlike a run of unknown ones, a run of these does not pause the
+/// queue, which an expired backlog would block indefinitely.
+fn invalid_profile(reason: &'static str, message: String) -> DeliveryVerdict {
+    DeliveryVerdict::Refused(Rejection {
+        reason,
+        message,
+        rest: ValidItemsOutcome::Refused,
+        ..Rejection::default()
+    })
 }
 
 /// Converts a Connect error code to a gRPC code.
