@@ -243,8 +243,8 @@ pub struct RunOptions {
     #[arg(long = "memory.budget", default_value = "256MiB", value_name = "BYTES", value_parser = bytes)]
     pub memory_budget: u64,
 
-    /// Maximum memory for the series and buffers that components keep between requests. The default
-    /// is the memory of the container or host less twice --memory.budget, and at least half of it
+    /// Maximum memory for the series and buffers that components keep between requests. At the limit,
+    /// new series are dropped and scrapes fail. By default there is no limit
     #[arg(long = "memory.state-budget", value_name = "BYTES", value_parser = bytes)]
     pub state_budget: Option<u64>,
 

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CommandError, allocator, cluster::membership, ephemeral_storage::warn_if_ephemeral, fail,
-    huge_pages, log_settings, memory_limit::default_state_budget, sources::ConfigSources,
+    huge_pages, log_settings, sources::ConfigSources,
 };
 use crate::{
     admin,
@@ -115,10 +115,9 @@ async fn gateway(
     allocator::purge_under_pressure(options.memory_budget);
     tokio::spawn(huge_pages::enable_under_load(memory.clone()));
     let services = Services::new(memory, logs);
-    let state_budget = options
-        .state_budget
-        .unwrap_or_else(|| default_state_budget(options.memory_budget));
-    services.state_budget().set_limit(state_budget);
+    if let Some(bytes) = options.state_budget {
+        services.state_budget().set_limit(bytes);
+    }
     let log = tokio::select! {
         log = open_wal(&options) => log?,
         // Nothing has been written yet, and the next start recovers the WAL as it would after a
