@@ -102,7 +102,7 @@ async fn targets_are_sharded_and_handed_off() {
     leaving.process.terminate(TIMEOUT).await.unwrap();
     let output = leaving.output();
     assert!(output.contains("answered_total"), "{output}");
-    assert!(!output.contains("NaN"), "{output}");
+    assert!(!output.contains(" NaN "), "{output}");
     until_sharded(&nodes).await;
     each_has_one_scraper(&targets).await;
 

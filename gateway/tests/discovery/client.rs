@@ -75,14 +75,14 @@ async fn credential_file_is_reloaded_and_missing_file_is_reported() {
     let server = MockServer::start(|_| json(TARGETS)).await;
     let arguments = format!("bearer_token_file = \"{}\"", secret.display());
     let graph = find("changed", &server.url, &arguments).await;
-    std::fs::write(&secret, "two").unwrap();
-    let is_new = |asked: &ReceivedRequest| asked.header("authorization") == "Bearer two";
+    std::fs::write(&secret, "new-key").unwrap();
+    let is_new = |asked: &ReceivedRequest| asked.header("authorization") == "Bearer new-key";
     eventually(async || server.asked().iter().any(is_new)).await;
     std::fs::remove_file(&secret).unwrap();
     eventually(async || !graph.health("discovery.http.changed").await.0).await;
     let (_, message) = graph.health("discovery.http.changed").await;
     assert!(
-        message.contains("secret") && !message.contains("two"),
+        message.contains("secret") && !message.contains("new-key"),
         "{message}"
     );
 }
