@@ -29,6 +29,10 @@ const AMPLIFICATION_MAX: f64 = 1.15;
 /// empty.
 const BACKLOG_MIN: u64 = 512 << 20;
 
+/// Further samples of the disk usage, of which the smallest counts. The input and output files of a
+/// compaction coexist for a few seconds.
+const DISK_SAMPLES: usize = 40;
+
 /// The maximum lag of the other backend, as time at the ingestion rate.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
@@ -105,6 +109,11 @@ async fn play(
     }
     let now = rig.test_bed.sent();
     let (owed, bytes) = (rig.acked() - acked, now.bytes - sent.bytes);
+    if bytes >= BACKLOG_MIN {
+        for _ in 0..DISK_SAMPLES {
+            seen.disk = seen.disk.min(watch(rig, SAMPLE).await?.disk);
+        }
+    }
     evaluate(
         options,
         outcome,
