@@ -14,6 +14,8 @@
 mod report;
 mod stall;
 mod takeover;
+#[cfg(test)]
+mod tests;
 mod times;
 
 use std::{
@@ -23,7 +25,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use ring::{Cluster, View};
+use ring::{Cluster, GOSSIP_INTERVAL, State, View};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -45,6 +47,11 @@ use super::{
 /// How long a node waits for the others to apply the same ring. Clients wait too, and SDKs time out
 /// after ten seconds.
 pub(super) const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a node that has just started waits for the first report of other joining members. Nodes
+/// that start together would otherwise each agree with themselves, and scrape every target. A member
+/// that starts later than this finds this node's report, and waits in turn.
+const FIRST_REPORT_TIMEOUT: Duration = GOSSIP_INTERVAL.saturating_mul(4);
 
 /// How often leases are checked during a handover.
 const LEASE_INTERVAL: Duration = Duration::from_millis(50);
@@ -128,7 +135,7 @@ impl Handovers {
         mut owners: watch::Receiver<Arc<OwnershipSnapshot>>,
         mut stalls: StallDetector,
     ) {
-        let mut views = self.cluster.views();
+        let (mut views, started) = (self.cluster.views(), Instant::now());
         let mut current = owners.borrow_and_update().clone();
         let mut pending = Some(PendingHandover::new());
         let mut report = HandoverReport::default();
@@ -143,7 +150,8 @@ impl Handovers {
                 let pending = pending.get_or_insert_with(PendingHandover::new);
                 pending.replaced.push(replaced);
             }
-            let peers = peer_reports(&views.borrow_and_update());
+            let view = views.borrow_and_update().clone();
+            let peers = peer_reports(&view);
             self.schedule.send_if_modified(|schedule| {
                 let backlogs = HandoverReport::merge(&peers);
                 std::mem::replace(&mut schedule.peers, backlogs) != schedule.peers
@@ -171,8 +179,11 @@ impl Handovers {
             if let Some(handover) = &pending {
                 let ring = current.fingerprint();
                 let is_released = !handover.replaced.iter().any(|old| old.is_leased());
-                let is_agreed =
-                    is_released && peers.iter().all(|peer| stalls.is_confirmed(peer, ring));
+                let awaits_report =
+                    started.elapsed() < FIRST_REPORT_TIMEOUT && has_unreported_joiner(&view);
+                let is_agreed = is_released
+                    && !awaits_report
+                    && peers.iter().all(|peer| stalls.is_confirmed(peer, ring));
                 let is_over = is_agreed || is_stopped || Instant::now() >= handover.deadline;
                 if is_released || is_over {
                     report.ring = Some(ring);
@@ -250,4 +261,15 @@ fn peer_reports(view: &View) -> Vec<HandoverReport> {
         Some(if is_running { report } else { report.stopped() })
     });
     reports.collect()
+}
+
+/// Whether another member is joining and has published no report yet.
+fn has_unreported_joiner(view: &View) -> bool {
+    let has_reported = |member: &str| {
+        view.handovers()
+            .any(|(name, _, is_running)| name == member && is_running)
+    };
+    view.members().any(|member| {
+        member.state == State::Joining && member.name != view.me() && !has_reported(&member.name)
+    })
 }

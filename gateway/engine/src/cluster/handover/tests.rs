@@ -1,0 +1,65 @@
+use std::net::SocketAddr;
+
+use chitchat::transport::ChannelTransport;
+use ring::Ring;
+
+use super::*;
+
+async fn join(name: &str, port: u16, transport: &ChannelTransport) -> Arc<Cluster> {
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let options = ring::Options {
+        cluster: "test".to_owned(),
+        name: name.to_owned(),
+        listen: address(port),
+        advertise: Some(address(port)),
+        join: vec![address(1)],
+        peer: None,
+        certificate: None,
+        version: String::new(),
+    };
+    Arc::new(Cluster::join(options, transport).await.unwrap())
+}
+
+/// How long a starting node waits before it uses a ring that contains only itself, beside a member
+/// that is in this state and never reports.
+async fn first_handover_duration(peer_state: State) -> Duration {
+    let transport = ChannelTransport::default();
+    let (cluster, peer) = tokio::join!(join("a", 1, &transport), join("b", 2, &transport));
+    peer.set_state(peer_state).await;
+    let is_visible = |view: &Arc<View>| view.member("b").is_some_and(|b| b.state == peer_state);
+    cluster.views().wait_for(is_visible).await.unwrap();
+
+    let directory = tempfile::tempdir().unwrap();
+    let frozen = watch::Sender::new(false);
+    let handovers = Handovers {
+        cluster,
+        wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
+        file: directory.path().join(HANDOVERS_FILE),
+        schedule: watch::Sender::default(),
+        stopped: CancellationToken::new(),
+        frozen: frozen.subscribe(),
+    };
+    let alone = OwnershipSnapshot::member("a".to_owned(), Ring::new(["a".to_owned()]), true);
+    let owners = watch::Sender::new(Arc::new(alone.clone()));
+    let (stalls, _gate) = StallDetector::with_gate();
+    let started = Instant::now();
+    tokio::select! {
+        () = handovers.follow(owners.subscribe(), stalls) => unreachable!(),
+        () = alone.agreed() => started.elapsed(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn starting_node_waits_for_the_report_of_a_joining_member() {
+    let waited = first_handover_duration(State::Joining).await;
+    assert!(
+        (FIRST_REPORT_TIMEOUT..AGREEMENT_TIMEOUT).contains(&waited),
+        "{waited:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn starting_node_does_not_wait_for_a_version_without_handovers() {
+    let waited = first_handover_duration(State::Active).await;
+    assert_eq!(waited, Duration::ZERO);
+}
