@@ -243,8 +243,13 @@ pub struct RunOptions {
     #[arg(long = "memory.budget", default_value = "256MiB", value_name = "BYTES", value_parser = bytes)]
     pub memory_budget: u64,
 
-    /// Maximum memory for the series and buffers that components keep between requests. At the limit,
-    /// new series are dropped and scrapes fail. By default there is no limit
+    /// Memory that the process may use. A tenant whose series would exhaust it cannot add more. The
+    /// default is the memory limit of the container, or the memory of the host
+    #[arg(long = "memory.limit", value_name = "BYTES", value_parser = bytes, conflicts_with = "state_budget")]
+    pub memory_limit: Option<u64>,
+
+    /// Fixed maximum for the series and buffers that components keep between requests. Unlike
+    /// --memory.limit, which it replaces, it also applies to scrapes
     #[arg(long = "memory.state-budget", value_name = "BYTES", value_parser = bytes)]
     pub state_budget: Option<u64>,
 

@@ -24,6 +24,8 @@ pub struct StateCharge {
     meter: Option<Box<dyn StateMeter>>,
     used: usize,
     reserved: usize,
+    may_exceed: bool,
+    is_over_limit: bool,
 }
 
 impl StateCharge {
@@ -33,6 +35,16 @@ impl StateCharge {
             self.meter = Some(meter());
             self.set(self.used);
         }
+    }
+
+    /// Starts a request. If it `may_exceed` the limit, all of its charges succeed.
+    pub fn begin_request(&mut self, may_exceed: bool) {
+        (self.may_exceed, self.is_over_limit) = (may_exceed, false);
+    }
+
+    /// Whether the current request has needed more memory than was available.
+    pub fn is_over_limit(&self) -> bool {
+        self.is_over_limit
     }
 
     /// Adds `bytes`. If this returns false, nothing has changed, and the state must not grow.
@@ -47,7 +59,13 @@ impl StateCharge {
         if let Some(meter) = self.meter.as_mut().filter(|_| bytes > self.reserved) {
             match meter.reserve(bytes, bytes.saturating_add(bytes / GROWTH_DIVISOR)) {
                 Some(reserved) => self.reserved = reserved,
-                None => return false,
+                None => {
+                    self.is_over_limit = true;
+                    if !self.may_exceed {
+                        return false;
+                    }
+                    self.set(bytes);
+                }
             }
         }
         self.used = bytes;

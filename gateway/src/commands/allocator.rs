@@ -22,11 +22,12 @@ const INTERVAL_MIN: Duration = Duration::from_millis(2);
 const IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// Watches resident memory on its own thread, because large requests occupy the runtime's threads.
-pub(super) fn purge_under_pressure(budget: u64) {
+/// Each measurement is also passed to `report`.
+pub(super) fn purge_under_pressure(budget: u64, report: impl FnMut(u64) + Send + 'static) {
     let started = File::open("/proc/self/status").and_then(|status| {
         thread::Builder::new()
             .name("memory-purge".to_owned())
-            .spawn(move || watch(&status, budget.max(BUDGET_MIN)))
+            .spawn(move || watch(&status, budget.max(BUDGET_MIN), report))
     });
     if let Err(error) = started {
         tracing::warn!(
@@ -35,7 +36,7 @@ pub(super) fn purge_under_pressure(budget: u64) {
     }
 }
 
-fn watch(status: &File, budget: u64) {
+fn watch(status: &File, budget: u64, mut report: impl FnMut(u64)) {
     let mut history = ResidentHistory::new(Instant::now());
     while let Some(mut resident) = resident_bytes(status) {
         if history.needs_purge(budget, resident, Instant::now()) {
@@ -43,6 +44,7 @@ fn watch(status: &File, budget: u64) {
             resident = resident_bytes(status).unwrap_or(resident);
             history.in_use = resident;
         }
+        report(resident);
         let headroom = threshold(budget, history.in_use).saturating_sub(resident);
         thread::sleep(Duration::from_micros(headroom / BYTES_PER_MICROSECOND).max(INTERVAL_MIN));
     }

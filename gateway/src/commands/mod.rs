@@ -17,6 +17,7 @@ mod huge_pages;
 mod live_dead_letters;
 mod log_settings;
 mod lsp;
+mod memory_limit;
 mod offline;
 mod ottl;
 mod progress;

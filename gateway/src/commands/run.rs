@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CommandError, allocator, cluster::membership, ephemeral_storage::warn_if_ephemeral, fail,
-    huge_pages, log_settings, sources::ConfigSources,
+    huge_pages, log_settings, memory_limit, sources::ConfigSources,
 };
 use crate::{
     admin,
@@ -112,12 +112,10 @@ async fn gateway(
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = SignalStreams::install()?;
     let memory = MemoryBudget::new(options.memory_budget);
-    allocator::purge_under_pressure(options.memory_budget);
     tokio::spawn(huge_pages::enable_under_load(memory.clone()));
     let services = Services::new(memory, logs);
-    if let Some(bytes) = options.state_budget {
-        services.state_budget().set_limit(bytes);
-    }
+    let report = memory_limit::limit_state(services.state_budget().clone(), &options);
+    allocator::purge_under_pressure(options.memory_budget, report);
     let log = tokio::select! {
         log = open_wal(&options) => log?,
         // Nothing has been written yet, and the next start recovers the WAL as it would after a

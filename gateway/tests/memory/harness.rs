@@ -109,14 +109,24 @@ pub(crate) async fn start_gateway(
     pipeline: &str,
     variables: &[(&str, &str)],
 ) -> Gateway {
+    let state_budget = format!("--memory.state-budget={}MiB", budget_mib() / 2);
+    start_with_flags(directory, pipeline, variables, &[&state_budget]).await
+}
+
+pub(crate) async fn start_with_flags(
+    directory: &Path,
+    pipeline: &str,
+    variables: &[(&str, &str)],
+    more_flags: &[&str],
+) -> Gateway {
     let budget_mib = budget_mib();
     let config = format!("{pipeline}\n{EXPORTERS}")
         // The same proportion as between the defaults.
         .replace("BODY_LIMIT", &format!("{}MiB", budget_mib * 20 / 256))
         .replace("BACKEND", &start_backend().await);
     let budget = format!("--memory.budget={budget_mib}MiB");
-    let state_budget = format!("--memory.state-budget={}MiB", budget_mib / 2);
-    let flags = [&*budget, &*state_budget, "--stability.level=experimental"];
+    let mut flags = vec![&*budget, "--stability.level=experimental"];
+    flags.extend_from_slice(more_flags);
     let mut environment = vec![("TOKIO_WORKER_THREADS", "2")];
     environment.extend_from_slice(variables);
     if !is_long_form() {

@@ -4,7 +4,7 @@ use test_support::{Gateway, free_address, wait_until};
 use tokio::net::UdpSocket;
 
 use crate::{
-    harness::{budget_mib, is_long_form, peak_mib, start_gateway},
+    harness::{budget_mib, is_long_form, peak_mib, start_gateway, start_with_flags},
     inputs::*,
     pipelines::*,
     transport::{Transport, until_packets_are_read},
@@ -51,7 +51,9 @@ async fn assert_requests_bounded(
     assert_state_bounded(pipeline, async |gateway, address, round| {
         let tenant = (round % 8).to_string();
         let sent = transport.send(gateway, address, &tenant, input(round).into());
-        sent.await.unwrap();
+        if let Err(error) = sent.await {
+            assert!(error.starts_with("429"), "{error}");
+        }
     })
     .await;
 }
@@ -89,36 +91,108 @@ async fn temporality_processors() {
 }
 
 #[tokio::test]
-async fn full_state_drops_only_new_series_of_the_large_tenant() {
-    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+async fn memory_limit_refuses_only_new_series_of_the_large_tenant() {
     let pipeline = through(
         "metrics",
         "otelcol.processor.deltatocumulative",
         "",
         "metrics",
+    );
+    assert_refused_without_loss(&pipeline, 1, "--memory.limit=96MiB", true).await;
+}
+
+#[tokio::test]
+async fn queued_series_pass_the_limit_and_their_input_is_refused() {
+    let next = "otelcol.processor.metric_start_time";
+    let pipeline = through(
+        "metrics",
+        "otelcol.processor.interval",
+        "interval = \"10ms\"",
+        "metrics",
     )
-    .replace("PORT", &address.port().to_string());
-    let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+    .replace(OTLP, &format!("{next}.test.input"))
+        + &to_otlp(next, "", "metrics");
+    assert_refused_without_loss(&pipeline, 2, "--memory.state-budget=8MiB", false).await;
+}
+
+/// Adds series until the tenant is refused, and checks that all acknowledged points are delivered.
+async fn assert_refused_without_loss(
+    pipeline: &str,
+    temporality: u64,
+    flag: &str,
+    accepts_known: bool,
+) {
+    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let pipeline = pipeline.replace("PORT", &address.port().to_string());
+    let gateway = start_with_flags(directory.path(), &pipeline, &[], &[flag]).await;
     let address = address.to_string();
     let send = async |tenant: &str, id: u64| {
-        let body = wide_histogram(1, id).into();
-        METRICS
-            .send(&gateway, &address, tenant, body)
-            .await
-            .unwrap();
+        let body = wide_histogram(temporality, id).into();
+        METRICS.send(&gateway, &address, tenant, body).await
     };
-    let mut id = 0;
-    while !has_refused_state(&gateway).await {
-        assert!(id < budget_mib());
-        send("noisy", id).await;
-        id += 1;
-    }
-    send("noisy", 0).await;
-    send("quiet", id).await;
-    let dropped = "tenant=\"noisy\",outcome=\"dropped\",reason=\"too_many_series\"} 1\n";
-    gateway.until("/metrics", dropped).await.unwrap();
-    let (_, page) = gateway.get("/metrics").await.unwrap();
-    assert!(page.contains("\ncorten_memory_state_refusals_total 1\n"));
+    let mut accepted = 0;
+    let refusal = loop {
+        assert!(accepted < 5000);
+        match send("noisy", accepted).await {
+            Ok(()) => accepted += 1,
+            Err(refusal) => break refusal,
+        }
+    };
+    let name = flag.split_once('=').unwrap().0;
+    assert!(
+        refusal.starts_with("429") && refusal.contains(name),
+        "{refusal}"
+    );
+    let is_complete = |line: &str| {
+        ["otlphttp.out", "\"noisy\"", "\"delivered\""]
+            .iter()
+            .all(|part| line.contains(part))
+            && line.ends_with(&format!("}} {accepted}"))
+    };
+    let page = async || gateway.get("/metrics").await.unwrap().1;
+    assert!(wait_until(async || page().await.lines().any(is_complete)).await);
+    assert_eq!(send("noisy", 0).await.is_ok(), accepts_known);
+    send("quiet", 0).await.unwrap();
+}
+
+#[tokio::test]
+async fn state_is_limited_without_any_flag() {
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = start_with_flags(directory.path(), "", &[], &[]).await;
+    let host = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let kibibytes: f64 = host.split_whitespace().nth(1).unwrap().parse().unwrap();
+    let is_limited = async || {
+        let (_, page) = gateway.get("/metrics").await.unwrap();
+        let limit = page
+            .lines()
+            .find_map(|line| line.strip_prefix("corten_memory_state_limit_bytes "));
+        (1.0..1024.0 * kibibytes).contains(&limit.unwrap().parse::<f64>().unwrap())
+    };
+    assert!(wait_until(is_limited).await);
+}
+
+#[tokio::test]
+async fn scrapes_succeed_above_the_memory_limit() {
+    let next = "otelcol.processor.cumulativetodelta";
+    let pipeline = [
+        "prometheus.exporter.self \"test\" { }\n".to_owned(),
+        forwarding(
+            "prometheus.scrape",
+            "targets = prometheus.exporter.self.test.targets\nscrape_interval = \"1s\"\nscrape_timeout = \"1s\"",
+            "otelcol.receiver.prometheus.test.receiver",
+        ),
+        to_otlp("otelcol.receiver.prometheus", "", "metrics").replace(OTLP, &format!("{next}.test.input")),
+        to_otlp(next, "initial_value = \"drop\"", "metrics"),
+    ].concat();
+    let directory = tempfile::tempdir().unwrap();
+    let gateway =
+        start_with_flags(directory.path(), &pipeline, &[], &["--memory.limit=1MiB"]).await;
+    // Counted only when a scrape has succeeded and its counters are tracked.
+    gateway
+        .until("/metrics", "reason=\"initial\"")
+        .await
+        .unwrap();
+    assert!(wait_until(async || has_refused_state(&gateway).await).await);
 }
 
 #[tokio::test]

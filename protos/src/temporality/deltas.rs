@@ -108,21 +108,6 @@ impl DeltaState {
         (converted, parts)
     }
 
-    /// Removes from `totals` the series that did not fit when the request was `converted`. Returns
-    /// `None` if all did.
-    pub fn without_untracked(&self, totals: &[u8], converted: &Converted) -> Option<Vec<u8>> {
-        converted.dropped.get(TOO_MANY_SERIES)?;
-        let tracked = convert(totals, None, is_total, |point, series| {
-            let key = PointValue::read(point).map(|total| series_key(series, point, &total));
-            if key.is_some_and(|key| self.series.contains_key(&key)) {
-                PointOutcome::Kept
-            } else {
-                PointOutcome::Dropped(TOO_MANY_SERIES)
-            }
-        });
-        tracked.body
-    }
-
     fn point(
         &mut self,
         point: DataPoint<'_>,

@@ -96,6 +96,9 @@ pub struct BatchContext {
     pub is_dated: bool,
     /// Set by sources that shard their data over a cluster. It is not stored in the WAL.
     pub takeover: SeriesTakeover,
+    /// The component that submitted the batch, if there is no client that could retry it: the data is
+    /// already acknowledged, or comes from a source that cannot wait.
+    pub held_by: Option<Arc<str>>,
 }
 
 /// When this node last took over series from another cluster member. Times are Unix nanoseconds, or

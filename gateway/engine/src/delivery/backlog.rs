@@ -235,7 +235,8 @@ impl InputBacklog {
     /// Stages a body in the component's own format.
     ///
     /// # Errors
-    /// If there are too many tenants, or the queue cannot be opened.
+    /// If there are too many tenants, the tenant's series downstream are over their memory limit, or
+    /// the queue cannot be opened.
     #[boxed]
     pub async fn stage_as(
         &self,
@@ -244,6 +245,8 @@ impl InputBacklog {
         body: Bytes,
         items: u64,
     ) -> Result<StagedWrites, Refusal> {
+        let budget = self.ctx.services().state_budget();
+        budget.check_input(self.ctx.id(), context)?;
         let record = record_of(context, body, items);
         self.stage_record(signal, &context.tenant, record).await
     }
@@ -252,7 +255,7 @@ impl InputBacklog {
     /// destination also receives it unchanged, the WAL stores it only once.
     ///
     /// # Errors
-    /// As [`InputBacklog::stage_as`].
+    /// If there are too many tenants, or the queue cannot be opened.
     pub async fn stage_as_it_came(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
         let (context, frame) = (&batch.context, batch.payload.otlp()?.frame());
         let record = record::encode(frame, batch.items(), &context.metadata, context);

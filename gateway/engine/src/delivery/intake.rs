@@ -208,6 +208,8 @@ impl Intake {
         let (signal, items) = (batch.signal(), batch.items());
         let tenant = batch.context.tenant.clone();
         let bytes = batch.payload.uncompressed_bytes();
+        batch.context.held_by =
+            (self.backpressure != Backpressure::Retry).then(|| self.component.clone());
         // Held until the response, so that data in flight stays within the memory budget.
         let _reservation = batch.context.reservation.clone();
         // A batch that moves a read position is new, even if its bytes repeat.

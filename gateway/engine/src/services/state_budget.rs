@@ -1,10 +1,11 @@
-//! The budget for memory that components keep between requests (`--memory.state-budget`).
+//! The budget for memory that components keep between requests (`--memory.limit` or
+//! `--memory.state-budget`).
 //!
 //! It is separate from the budget for requests, because state is released only when it expires, and
-//! must not make receivers refuse data until then.
+//! must not make receivers refuse all data until then.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -18,11 +19,24 @@ use prometheus_client::{
 use protos::{StateCharge, StateMeter};
 use tokio::time::Instant;
 
-use crate::batch::Tenant;
+use crate::batch::{BatchContext, Refusal, RefusalKind, Tenant};
 
 /// A tenant may hold this multiple of the memory that is still free, which is seven eighths of the
 /// budget if it is alone.
-const SHARE_OF_FREE: usize = 7;
+const SHARE_OF_FREE: f64 = 7.0;
+
+/// The same for memory that is measured to be free. Up to three quarters of a tenant's estimate are
+/// for copies that exist only during a flush or while a table grows, and those must still fit.
+const SHARE_OF_MEASURED_FREE: f64 = 4.0 / 3.0;
+
+/// This fraction (1/n) of the process's limit is left for its code and for kernel buffers.
+const RESERVED_DIVISOR: u64 = 16;
+
+/// A blocked input opens again when the tenant's state can grow by this fraction (1/n).
+const REOPEN_DIVISOR: usize = 16;
+
+/// Series expire slowly, so an earlier retry would rarely succeed.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The minimum time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -34,8 +48,12 @@ pub struct StateBudget(Arc<Mutex<StateUsage>>);
 #[derive(Debug, Default)]
 struct StateUsage {
     limit: Option<usize>,
+    /// The memory limit of the process, if `limit` is derived from it.
+    process_limit: Option<u64>,
     used: usize,
     tenants: HashMap<Tenant, usize>,
+    /// The components whose queued data has taken a tenant over its share.
+    blocked_inputs: HashMap<Tenant, HashSet<Arc<str>>>,
     refusals: u64,
     last_warning: Option<Instant>,
 }
@@ -52,6 +70,69 @@ impl StateBudget {
     /// Sets the size of the budget.
     pub fn set_limit(&self, bytes: u64) {
         self.usage().limit = usize::try_from(bytes).ok();
+    }
+
+    /// Derives the budget from the resident memory of the process and its limit. Sizes of state are
+    /// upper estimates, so a limit on their sum would refuse series that fit.
+    pub fn follow_process(&self, resident: u64, limit: u64) {
+        let free = (limit - limit / RESERVED_DIVISOR).saturating_sub(resident);
+        let mut usage = self.usage();
+        usage.process_limit = Some(limit);
+        usage.limit = usize::try_from(free.saturating_add(usage.used as u64)).ok();
+    }
+
+    /// Whether the operator has set the size of the budget.
+    pub fn is_fixed(&self) -> bool {
+        let usage = self.usage();
+        usage.limit.is_some() && usage.process_limit.is_none()
+    }
+
+    /// Handles a batch whose series exceed its tenant's share. A batch without a client proceeds, so
+    /// that nothing is lost and no queue stalls. The component that held it refuses input instead.
+    ///
+    /// # Errors
+    /// If the batch has a client that can retry it.
+    pub fn push_back(&self, component: &str, context: &BatchContext) -> Result<(), Refusal> {
+        let (mut usage, tenant) = (self.usage(), &context.tenant);
+        if let Some(holder) = &context.held_by {
+            let blocked = usage.blocked_inputs.entry(tenant.clone()).or_default();
+            blocked.insert(holder.clone());
+            return Ok(());
+        }
+        let limit = usage
+            .process_limit
+            .unwrap_or(usage.limit.unwrap_or_default() as u64);
+        let message = format!(
+            "tenant \"{tenant}\" has used its share of {} = {limit} with about {} bytes of series, \
+             so {component} cannot accept new ones; reduce the cardinality, or retry later",
+            usage.flag(),
+            usage.held(tenant)
+        );
+        Err(Refusal {
+            kind: RefusalKind::Throttled {
+                retry_after: RETRY_AFTER,
+            },
+            reason: "state_memory",
+            message: message.into(),
+        })
+    }
+
+    /// Checks whether a component may queue a batch.
+    ///
+    /// # Errors
+    /// While the tenant is over its share because of data that the component queued earlier.
+    pub fn check_input(&self, component: &str, context: &BatchContext) -> Result<(), Refusal> {
+        let (mut usage, tenant) = (self.usage(), &context.tenant);
+        let blocked = usage.blocked_inputs.get(tenant);
+        if !blocked.is_some_and(|blocked| blocked.contains(component)) {
+            return Ok(());
+        }
+        if usage.available(tenant) >= usage.held(tenant) / REOPEN_DIVISOR {
+            usage.blocked_inputs.remove(tenant);
+            return Ok(());
+        }
+        drop(usage);
+        self.push_back(component, context)
     }
 
     /// Makes a component's state for one tenant count towards the budget, unless it already does.
@@ -79,12 +160,24 @@ impl StateBudget {
 }
 
 impl StateUsage {
+    /// The flag that determines the budget.
+    fn flag(&self) -> &'static str {
+        self.process_limit
+            .map_or("--memory.state-budget", |_| "--memory.limit")
+    }
+
+    fn held(&self, tenant: &Tenant) -> usize {
+        self.tenants.get(tenant).copied().unwrap_or_default()
+    }
+
     /// The bytes that a tenant may add.
     fn available(&self, tenant: &Tenant) -> usize {
         let free = self.limit.unwrap_or(usize::MAX).saturating_sub(self.used);
-        let held = self.tenants.get(tenant).copied().unwrap_or_default();
+        let share = self
+            .process_limit
+            .map_or(SHARE_OF_FREE, |_| SHARE_OF_MEASURED_FREE);
         // The largest n for which held + n <= share * (free - n).
-        free.saturating_mul(SHARE_OF_FREE).saturating_sub(held) / (SHARE_OF_FREE + 1)
+        ((share * free as f64 - self.held(tenant) as f64) / (share + 1.0)) as usize
     }
 
     fn replace(&mut self, tenant: &Tenant, old: usize, new: usize) {
@@ -92,6 +185,8 @@ impl StateUsage {
         let held = self.tenants.remove(tenant).unwrap_or_default() - old + new;
         if held > 0 {
             self.tenants.insert(tenant.clone(), held);
+        } else {
+            self.blocked_inputs.remove(tenant);
         }
     }
 }
@@ -111,11 +206,12 @@ impl StateMeter for StateReservation {
             .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
         {
             usage.last_warning = Some(Instant::now());
+            let flag = usage.flag();
             drop(usage);
             tracing::warn!(
                 component = %self.component, tenant = %self.tenant, bytes = self.bytes,
                 "no memory is available for more series or buffered data: reduce the cardinality, \
-                 or raise --memory.state-budget"
+                 or raise {flag}"
             );
         }
         None
@@ -144,7 +240,7 @@ impl Collector for StateBudget {
             ),
             (
                 "corten_memory_state_limit_bytes",
-                "Memory limit for the state of components (--memory.state-budget)",
+                "Memory limit for the state of components",
                 usage.limit.unwrap_or(usize::MAX),
             ),
         ] {
@@ -153,7 +249,7 @@ impl Collector for StateBudget {
         }
         ConstCounter::new(usage.refusals).encode(encoder.encode_descriptor(
             "corten_memory_state_refusals",
-            "Number of times that a component's state could not grow within --memory.state-budget",
+            "Number of times that a component's state reached its memory limit",
             None,
             MetricType::Counter,
         )?)
@@ -163,6 +259,50 @@ impl Collector for StateBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn default_budget_depends_on_measured_memory_and_not_on_the_sum_of_estimates() {
+        let budget = StateBudget::default();
+        let [mut first, mut second, mut third, mut quiet] = ["a", "b", "c", "quiet"]
+            .map(|tenant| budget.charge(&"a.b".into(), &Tenant::new(tenant).unwrap()));
+        for charge in [&mut first, &mut second, &mut third] {
+            budget.follow_process(300, 1600);
+            assert!(charge.grow(600));
+        }
+        budget.follow_process(1100, 1600);
+        assert!(!first.grow(100));
+        assert!(quiet.grow(100));
+        assert!(!budget.is_fixed());
+    }
+
+    #[test]
+    fn queued_data_blocks_only_its_own_input_until_series_expire() {
+        let budget = StateBudget::default();
+        budget.set_limit(800);
+        let context = |tenant: &str, holder: Option<&str>| BatchContext {
+            tenant: Tenant::new(tenant).unwrap(),
+            held_by: holder.map(Arc::from),
+            ..BatchContext::default()
+        };
+        let is_open = |component: &str, tenant: &str| {
+            budget
+                .check_input(component, &context(tenant, None))
+                .is_ok()
+        };
+        let queued = context("noisy", Some("second"));
+        let mut charge = budget.charge(&"series".into(), &queued.tenant);
+        charge.begin_request(true);
+        assert!(charge.grow(720) && charge.is_over_limit());
+        budget.push_back("series", &queued).unwrap();
+        assert!(!is_open("second", "noisy"));
+        assert!(is_open("second", "quiet") && is_open("first", "noisy"));
+        budget
+            .check_input("second", &context("noisy", Some("first")))
+            .unwrap();
+        assert!(!is_open("first", "noisy"));
+        charge.set(100);
+        assert!(is_open("first", "noisy") && is_open("second", "noisy"));
+    }
 
     #[test]
     fn tenant_leaves_memory_for_others_and_releases_its_own() {

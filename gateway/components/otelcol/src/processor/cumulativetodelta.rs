@@ -22,22 +22,27 @@
 
 mod journal;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use common::ArgumentError;
+use common::{ArgumentError, clock};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, Tenant},
     graph::{self, ComponentContext, ComponentError},
 };
-use protos::{DeltaState, FirstPointPolicy, Metric, MetricKind, totals};
+use protos::{DeltaState, ExpiringState, FirstPointPolicy, Metric, MetricKind, totals};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use self::journal::TenantJournals;
 use super::{
     super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
     matching::{MatchType, StringMatcher},
-    series::{PendingChange, TenantStates, convert, forward, lock},
+    series::{PendingChange, SWEEP, SeriesLimit, TenantStates, convert, forward, lock},
 };
 
 /// Arguments of `otelcol.processor.cumulativetodelta`. Only monotonic cumulative sums and
@@ -45,7 +50,8 @@ use super::{
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     /// How long a series is tracked after its last data point. `"0s"` tracks it until the process
-    /// exits; series of the last hour also survive a restart.
+    /// exits; series of the last hour also survive a restart. A tenant that reaches its memory limit
+    /// keeps only those series.
     #[attr(default = "0s")]
     max_staleness: Duration,
     /// What to do with the first data point of a series.
@@ -189,6 +195,25 @@ pub struct Component {
 struct ReloadState {
     tenants: TenantStates<DeltaState>,
     journals: TenantJournals,
+    /// The tenants that have reached their memory limit, until they have no series left.
+    over_limit: Mutex<HashSet<Tenant>>,
+}
+
+impl ReloadState {
+    /// Evicts the series that a restart would lose, for tenants at their limit. Without
+    /// `max_staleness`, these tenants could otherwise never add a series again.
+    fn evict_over_limit(&self) {
+        let before = clock::nanoseconds().saturating_sub(journal::RETENTION.as_nanos() as u64);
+        let tenants = lock(&self.over_limit).clone();
+        for tenant in tenants {
+            let deltas = self.tenants.of(&tenant);
+            let mut series = lock(&deltas);
+            series.forget(before);
+            if series.is_empty() {
+                lock(&self.over_limit).remove(&tenant);
+            }
+        }
+    }
 }
 
 impl graph::Component for Component {
@@ -216,7 +241,11 @@ impl graph::Component for Component {
         let sweep = async {
             match age {
                 Some(age) => self.state.tenants.sweep(age, stop).await,
-                None => stop.cancelled().await,
+                None => {
+                    while stop.run_until_cancelled(sleep(SWEEP)).await.is_some() {
+                        self.state.evict_over_limit();
+                    }
+                }
             }
         };
         tokio::join!(journals, sweep);
@@ -263,19 +292,25 @@ impl Component {
             InitialValue::Drop => FirstPointPolicy::Dropped,
         };
         let matchers = self.matchers.clone();
-        let (ctx, owner) = (self.ctx.clone(), batch.context.tenant.clone());
+        let (state, owner) = (self.state.clone(), tenant.clone());
+        let limit = SeriesLimit::new(&self.ctx, &batch);
         let converted = convert(&self.ctx, &batch, move |body| {
-            ctx.limit_state(lock(&deltas).charge(), &owner);
             let is_selected = |metric: Metric<'_>| is_selected(&matchers, metric);
             let totals = totals(&body, is_selected).map_or(body.clone(), Bytes::from);
-            let (converted, parts) = lock(&deltas).convert(&body, first, is_selected);
-            let tracked = lock(&deltas).without_untracked(&totals, &converted);
-            let totals = tracked.map_or(totals, Bytes::from);
+            let mut series = lock(&deltas);
+            limit.begin(series.charge());
+            let (converted, parts) = series.convert(&body, first, is_selected);
+            let checked = limit.check(series.charge());
+            if series.charge().is_over_limit() {
+                lock(&state.over_limit).insert(owner);
+            }
+            drop(series);
             // The guard is created here so that the change is rolled back if the caller is
             // cancelled.
-            (totals, converted, PendingChange::new(deltas, parts))
+            let change = PendingChange::new(deltas, parts);
+            checked.map(|()| (totals, converted, change))
         });
-        let (totals, converted, pending_change) = converted.await?;
+        let (totals, converted, pending_change) = converted.await??;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
         staged.merge(journal.stage(&tenant, totals));
         staged.effects.then(move || pending_change.commit());

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
-    series::{PendingChange, TenantStates, convert, forward, lock},
+    series::{PendingChange, SeriesLimit, TenantStates, convert, forward, lock},
 };
 
 /// Arguments of `otelcol.processor.deltatocumulative`. Cumulative metrics pass through unchanged.
@@ -136,17 +136,20 @@ impl Component {
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
         self.tenants.forget_moved(&batch.context);
         let requires_order = self.requires_order;
-        let (ctx, owner) = (self.ctx.clone(), batch.context.tenant.clone());
+        let limit = SeriesLimit::new(&self.ctx, &batch);
         let converted = convert(&self.ctx, &batch, move |body| {
-            ctx.limit_state(lock(&totals).charge(), &owner);
-            lock(&totals).require_order(requires_order);
-            let (converted, brought) =
-                lock(&totals).convert(&body, series_max, clock::nanoseconds());
+            let mut series = lock(&totals);
+            limit.begin(series.charge());
+            series.require_order(requires_order);
+            let (converted, applied) = series.convert(&body, series_max, clock::nanoseconds());
+            let checked = limit.check(series.charge());
+            drop(series);
             // The guard is created here so that the change is rolled back if the caller is
             // cancelled.
-            (converted, PendingChange::new(totals, brought))
+            let change = PendingChange::new(totals, applied);
+            checked.map(|()| (converted, change))
         });
-        let (converted, pending_change) = converted.await?;
+        let (converted, pending_change) = converted.await??;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
         staged.effects.then(move || pending_change.commit());
         Ok(staged)

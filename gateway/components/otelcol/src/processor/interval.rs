@@ -275,7 +275,7 @@ impl IntervalWorker {
                     worker.process_entry(&key, &entry)?;
                     if worker.is_full() {
                         let (component, tenant) = (worker.shared.ctx.id(), &key.tenant);
-                        tracing::warn!(%component, %tenant, "forwarding metrics early because they take a quarter of --memory.budget, or exceed --memory.state-budget");
+                        tracing::warn!(%component, %tenant, "forwarding metrics early because they take a quarter of --memory.budget, or the tenant's state is at its memory limit");
                         worker.forward(&stop).await;
                     }
                 }

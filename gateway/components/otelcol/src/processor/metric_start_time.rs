@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
-    series::{TenantStates, convert, forward, lock},
+    series::{SeriesLimit, TenantStates, convert, forward, lock},
 };
 
 /// Arguments of `otelcol.processor.metric_start_time`. Data points that already have a start time
@@ -166,10 +166,9 @@ impl Component {
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let starts = self.tenants.of(&batch.context.tenant);
         let (strategy, name) = (self.strategy, self.name.clone());
-        let (ctx, owner) = (self.ctx.clone(), batch.context.tenant.clone());
+        let limit = SeriesLimit::new(&self.ctx, &batch);
         // No rollback is needed if the request is refused: a retry gets the same start times.
         let converted = convert(&self.ctx, &batch, move |body| {
-            ctx.limit_state(lock(&starts).charge(), &owner);
             let begin = match strategy {
                 StartTimeStrategy::TrueResetPoint => StartTimePolicy::AtFirst,
                 StartTimeStrategy::SubtractInitialPoint => StartTimePolicy::BehindFirst,
@@ -177,9 +176,12 @@ impl Component {
                     StartTimePolicy::At(stated(&body, &name).unwrap_or(*BEGUN))
                 }
             };
-            lock(&starts).convert(&body, begin, clock::nanoseconds())
+            let mut series = lock(&starts);
+            limit.begin(series.charge());
+            let converted = series.convert(&body, begin, clock::nanoseconds());
+            limit.check(series.charge()).map(|()| converted)
         });
-        let converted = converted.await?;
+        let converted = converted.await??;
         forward(&self.ctx, &*self.output, batch, converted).await
     }
 }

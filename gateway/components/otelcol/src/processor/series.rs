@@ -16,14 +16,14 @@ use engine::{
     batch::{Batch, BatchContext, Consumer, Refusal, StagedWrites, Tenant, offload},
     graph::ComponentContext,
 };
-use protos::{Converted, ExpiringState, Signal, UndoableState, count_items};
+use protos::{Converted, ExpiringState, Signal, StateCharge, UndoableState, count_items};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::edited::{EditedRequest, replace, request};
 
 /// Maximum interval between sweeps for idle series.
-const SWEEP: Duration = Duration::from_secs(60);
+pub(super) const SWEEP: Duration = Duration::from_secs(60);
 
 /// The series state of each tenant.
 #[derive(Debug)]
@@ -115,6 +115,36 @@ impl<S: UndoableState> Drop for PendingChange<S> {
         if !*self.is_committed.get_mut() {
             lock(&self.series).take_back(mem::take(&mut self.parts));
         }
+    }
+}
+
+/// Applies the tenant's memory limit to the series of one request.
+pub(super) struct SeriesLimit {
+    ctx: ComponentContext,
+    context: BatchContext,
+}
+
+impl SeriesLimit {
+    pub(super) fn new(ctx: &ComponentContext, batch: &Batch) -> Self {
+        Self {
+            ctx: ctx.clone(),
+            context: batch.context.clone(),
+        }
+    }
+
+    /// Call this before the conversion, and keep the state locked until [`SeriesLimit::check`].
+    pub(super) fn begin(&self, charge: &mut StateCharge) {
+        self.ctx.limit_state(charge, &self.context.tenant);
+        charge.begin_request(self.context.held_by.is_some());
+    }
+
+    /// Refuses the request if some of its points did not fit.
+    pub(super) fn check(&self, charge: &StateCharge) -> Result<(), Refusal> {
+        if !charge.is_over_limit() {
+            return Ok(());
+        }
+        let budget = self.ctx.services().state_budget();
+        budget.push_back(self.ctx.id(), &self.context)
     }
 }
 

@@ -316,6 +316,8 @@ impl Component {
             );
             return Err(Refusal::invalid("unsupported", message));
         }
+        let budget = self.ctx.services().state_budget();
+        budget.check_input(self.ctx.id(), &batch.context)?;
         let Some(sharing) = &self.common.sharing else {
             return self.common.backlog.consume(batch).await;
         };

@@ -178,8 +178,11 @@ impl JobContext {
         time: i64,
     ) -> Result<(), ScrapeError> {
         let started = Instant::now();
-        self.ctx
-            .limit_state(&mut collector.charge, &Tenant::default());
+        // The operator chose the targets, so only a budget that the operator set may fail a scrape.
+        if self.ctx.services().state_budget().is_fixed() {
+            self.ctx
+                .limit_state(&mut collector.charge, &Tenant::default());
+        }
         collector.begin(time);
         let asked = async {
             if self.is_over {

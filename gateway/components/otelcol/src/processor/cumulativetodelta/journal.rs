@@ -29,7 +29,7 @@ use super::super::series::lock;
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Default retention of an idle series. A series that is idle for longer has usually ended.
-const RETENTION: Duration = Duration::from_secs(3600);
+pub(super) const RETENTION: Duration = Duration::from_secs(3600);
 
 /// How long to wait for a record before rechecking the record count, because a corrupt record never
 /// arrives.

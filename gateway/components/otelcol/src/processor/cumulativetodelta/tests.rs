@@ -190,3 +190,24 @@ async fn increase_on_another_node_is_not_counted_again() {
     assert_eq!(send("lags", 1, 0, takeover).await, "");
     assert_eq!(send("lags", 2, 1, takeover).await, "lags{}=+1");
 }
+
+#[tokio::test]
+async fn tenant_at_its_memory_limit_recovers_without_max_staleness() {
+    let (fixture, now) = (Fixture::new(""), clock::nanoseconds());
+    fixture.ctx.services().state_budget().set_limit(20_000);
+    fixture.send(total("active", 3, now)).await.unwrap();
+    let mut id = 0;
+    while fixture.send(total(&format!("old{id}"), 1, 1)).await.is_ok() {
+        assert!(id < 100);
+        id += 1;
+    }
+    let mixed = |name| sum(name, CUMULATIVE, true, vec![point(&[], 5, now + 1)]);
+    let mixed = metrics(vec![mixed("active"), mixed("new")]);
+    let refusal = fixture.send(mixed.clone()).await.unwrap_err();
+    assert!(refusal.is_retryable() && refusal.reason == "state_memory");
+    fixture.component.state.evict_over_limit();
+    assert_eq!(
+        fixture.send(mixed).await.unwrap(),
+        format!("active{{}}=+2@{}", now + 1)
+    );
+}
