@@ -284,3 +284,28 @@ async fn statsd() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn decoded_filelog_records() {
+    let (directory, files) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    // Each file has 32 KB, and takes more than 1 MiB when it is decoded.
+    let line = [json(r#"{"a":[...]}"#, "0", 1000), b"\n".to_vec()].concat();
+    for id in 0..16 {
+        std::fs::write(files.path().join(id.to_string()), line.repeat(16)).unwrap();
+    }
+    let arguments = format!(
+        "include = [\"{}/*\"]\nstart_at = \"beginning\"\noperators = [{{ type = \"json_parser\" }}]",
+        files.path().display()
+    );
+    let pipeline = to_otlp("otelcol.receiver.filelog", &arguments, "logs");
+    let flags = ["--memory.state-budget=512KiB"];
+    let gateway = start_with_flags(directory.path(), &pipeline, &[], &flags).await;
+    let is_complete = |line: &str| line.contains("\"delivered\"") && line.ends_with("} 256");
+    let page = async || gateway.get("/metrics").await.unwrap().1;
+    assert!(wait_until(async || page().await.lines().any(is_complete)).await);
+    assert!(has_refused_state(&gateway).await);
+    gateway
+        .until("/metrics", "\ncorten_memory_state_bytes 0")
+        .await
+        .unwrap();
+}

@@ -68,7 +68,28 @@ impl Severity {
     }
 }
 
+/// Estimates the memory that a value owns.
+fn heap_bytes(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.capacity(),
+        Value::Array(values) => {
+            values.capacity() * size_of::<Value>() + values.iter().map(heap_bytes).sum::<usize>()
+        }
+        Value::Object(map) => map
+            .iter()
+            .map(|(key, value)| 2 * size_of::<(String, Value)>() + key.len() + heap_bytes(value))
+            .sum(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    }
+}
+
 impl LogEntry {
+    /// Estimates the memory of the entry.
+    pub(crate) fn memory_size(&self) -> usize {
+        let values = [&self.body, &self.attributes, &self.resource];
+        size_of::<Self>() + values.into_iter().map(heap_bytes).sum::<usize>()
+    }
+
     /// Creates an entry that has only a body.
     #[must_use]
     pub fn new(body: impl Into<Value>, observed: i64, lines: (u64, u64)) -> Self {

@@ -59,6 +59,8 @@ pub struct PipelineState {
     /// Incomplete entries, by the index of the operator that holds them and by source.
     pub(crate) held: BTreeMap<(usize, String), PendingBatch>,
     done: Vec<LogEntry>,
+    /// The number of entries in `done` that have been measured, and their size.
+    measured: (usize, usize),
     dropped: BTreeMap<&'static str, u64>,
     failures: Vec<OperatorError>,
 }
@@ -250,6 +252,19 @@ impl PipelineState {
         self.done.len()
     }
 
+    /// Estimates the memory of the fully processed entries.
+    pub fn done_bytes(&mut self) -> usize {
+        let (count, bytes) = self.measured;
+        let added: usize = self
+            .done
+            .iter()
+            .skip(count)
+            .map(LogEntry::memory_size)
+            .sum();
+        self.measured = (self.done.len(), bytes + added);
+        bytes + added
+    }
+
     /// Whether the latest fully processed entry has a map as its body.
     #[must_use]
     pub fn has_map_body(&self) -> bool {
@@ -282,6 +297,9 @@ impl PipelineState {
         }
         let is_ready = |entry: &mut LogEntry| entry.lines.1 < bound;
         let ready = self.done.extract_if(.., is_ready).collect();
+        // An idle file would otherwise keep the capacity of its largest batch.
+        self.done.shrink_to(2 * self.done.len());
+        self.measured = (0, 0);
         (ready, bound)
     }
 }

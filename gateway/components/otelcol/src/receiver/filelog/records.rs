@@ -8,6 +8,7 @@ use common::{
     positions::TargetPosition,
     source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
+use protos::StateCharge;
 use stanza::{EntrySplitter, LogEntry, Map, Piece, PipelineState, Value};
 use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, TailStart, TailedLine, Tailer};
 use tokio::time::Instant;
@@ -27,6 +28,9 @@ const BATCH_MAP_RECORDS: usize = 32;
 
 /// Approximate maximum size of a batch, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// Maximum memory of the decoded records that a file holds until its next read.
+const DECODED_BYTES_MAX: usize = 4 << 20;
 
 /// The records of one file that have not been accepted yet.
 pub(super) struct PendingRecords {
@@ -53,6 +57,7 @@ pub(super) struct PendingRecords {
     /// The number of entries in the file so far.
     record: u64,
     bytes: usize,
+    charge: StateCharge,
     news: Instant,
 }
 
@@ -77,6 +82,7 @@ impl PendingRecords {
             starts: VecDeque::new(),
             record: 0,
             bytes: 0,
+            charge: files.outlet.buffer_charge(),
             news: Instant::now(),
         }
     }
@@ -229,7 +235,9 @@ impl PendingRecords {
             return;
         };
         self.bytes = 0;
+        let held_bytes = self.state.done_bytes();
         if entries.is_empty() {
+            self.charge.set(held_bytes);
             self.outlet.dropped(self.state.take_dropped());
             return self.position.set(end);
         }
@@ -238,7 +246,11 @@ impl PendingRecords {
             drops: self.state.take_dropped(),
             ..AttachedState::default()
         };
-        let forwarded = self.outlet.forward(payload(entries), attached).await;
+        let payload = payload(entries);
+        self.charge
+            .set(held_bytes + payload.uncompressed_bytes() as usize);
+        let forwarded = self.outlet.forward(payload, attached).await;
+        self.charge.set(held_bytes);
         forwarded.unwrap_or_else(PipelineRefused::skip);
     }
 
@@ -287,7 +299,10 @@ impl LineForwarder for PendingRecords {
         } else {
             BATCH_RECORDS
         };
-        let is_full = self.state.done() >= records_max || self.bytes >= BATCH_BYTES;
+        let is_full = self.state.done() >= records_max
+            || self.bytes >= BATCH_BYTES
+            || self.state.done_bytes() >= DECODED_BYTES_MAX
+            || !self.charge.resize(self.state.done_bytes());
         if is_full {
             self.offer().await;
         }
