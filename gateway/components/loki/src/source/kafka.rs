@@ -49,8 +49,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{super::LogsReceiver, labeler::EntryLabeler, source_output::SourceOutput};
 
-/// Maximum fetch size.
-const FETCH_BYTES: i32 = 4 << 20;
+/// Maximum fetch size. It is the only bound on the memory that librdkafka needs to decompress a
+/// response.
+const FETCH_BYTES: i32 = 1 << 20;
 
 /// Arguments of `loki.source.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
