@@ -175,3 +175,22 @@ async fn scraping_receivers() {
         assert_pull_bounded(&pipeline, json("[...]", "[0] ", TINY / 2), outcome).await;
     }
 }
+
+#[tokio::test]
+async fn pulled_data_belongs_to_the_default_tenant() {
+    let arguments = "pull {\nproject_id = \"p\"\nsubscription = \"s\"\n}";
+    let source = forwarding("loki.source.gcplog", arguments, LOKI);
+    let entry = STANDARD.encode(r#"{"textPayload":"a"}"#);
+    let body =
+        format!(r#"{{"receivedMessages":[{{"ackId":"1","message":{{"data":"{entry}"}}}}]}}"#);
+    for (policy, outcome) in [
+        (
+            "default_tenant = \"cloud\"\nlimits { items_per_second = 1 }",
+            "tenant=\"cloud\",outcome=\"refused\"",
+        ),
+        ("allowed_tenants = [\"other\"]", "\ncorten_queue_items{"),
+    ] {
+        let pipeline = format!("{source}tenancy {{\n{policy}\n}}\n");
+        assert_pull_bounded(&pipeline, body.clone().into(), outcome).await;
+    }
+}

@@ -29,6 +29,8 @@ pub struct SourceOutput {
     services: Services,
     /// Set if the tenancy policy applies to the source.
     tenant: Option<Tenant>,
+    /// Whether the policy also applies without `tenant`, if it has a default tenant.
+    uses_default_tenant: bool,
 }
 
 /// The number of lines that a source dropped itself, by reason.
@@ -78,6 +80,7 @@ impl SourceOutput {
             outputs,
             services: ctx.services().clone(),
             tenant: None,
+            uses_default_tenant: false,
         }
     }
 
@@ -97,6 +100,23 @@ impl SourceOutput {
             tenant: Some(tenant),
             ..self.clone()
         }
+    }
+
+    /// Assigns the data to the policy's `default_tenant`, and applies that tenant's limits. Without one,
+    /// the policy does not apply, because `allowed_tenants` would drop all data.
+    #[must_use]
+    pub fn for_default_tenant(self) -> Self {
+        Self {
+            uses_default_tenant: true,
+            ..self
+        }
+    }
+
+    fn has_tenant(&self) -> bool {
+        let policy = || self.intake.tenants().policy(self.intake.component());
+        self.tenant.is_some()
+            || self.uses_default_tenant
+                && policy().is_some_and(|policy| !policy.default_tenant.is_none())
     }
 
     /// Returns an empty charge for the lines that the source buffers.
@@ -180,7 +200,7 @@ impl SourceOutput {
                 context,
                 payload: payload.clone(),
             };
-            let submitted = if self.tenant.is_some() {
+            let submitted = if self.has_tenant() {
                 Box::pin(self.admit(with.clone(), batch, attached)).await
             } else {
                 self.intake

@@ -167,12 +167,8 @@ impl graph::Component for Component {
         Ok(Self { arguments, ctx })
     }
 
-    fn tenant_role(arguments: &Arguments) -> TenantRole {
-        if arguments.push.is_some() {
-            TenantRole::AssignsUnderPolicy
-        } else {
-            TenantRole::Neutral
-        }
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsUnderPolicy
     }
 
     fn exports(&self) -> Exports {

@@ -49,7 +49,7 @@ use common::{
 };
 use engine::{
     batch::{BatchContext, WorkingMemory},
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ComponentContext, ComponentError, Health, TenantRole},
 };
 use futures::{FutureExt, StreamExt, stream};
 use protos::Signal;
@@ -104,6 +104,10 @@ impl graph::Component for Component {
             outputs,
             ctx,
         })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsUnderPolicy
     }
 
     fn exports(&self) -> Exports {
@@ -198,7 +202,7 @@ impl Component {
         if start.time() >= end {
             return Ok(());
         }
-        let output = SourceOutput::to(&self.ctx, self.outputs.clone());
+        let output = SourceOutput::to(&self.ctx, self.outputs.clone()).for_default_tenant();
         let mut request = selection.request(start.time(), end, self.logs.max_events_per_request);
         let mut current = Checkpoint::before(start.time());
         loop {

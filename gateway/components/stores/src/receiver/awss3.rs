@@ -38,7 +38,7 @@ use common::{
     positions::{PositionStore, TargetPosition},
     source_output::{AttachedState, SourceOutput},
 };
-use engine::graph::{self, ComponentContext, ComponentError, Health};
+use engine::graph::{self, ComponentContext, ComponentError, Health, TenantRole};
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use otelcol::{OutputBlock, output::SignalRouter};
 use protos::Signal;
@@ -116,6 +116,10 @@ impl graph::Component for Component {
             range,
             ctx,
         })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsUnderPolicy
     }
 
     fn exports(&self) -> Exports {
@@ -231,7 +235,8 @@ impl Component {
                         reservation,
                         ..AttachedState::default()
                     };
-                    let output = SourceOutput::to(&self.ctx, self.outputs.of(signal).clone());
+                    let output = SourceOutput::to(&self.ctx, self.outputs.of(signal).clone())
+                        .for_default_tenant();
                     if output.forward(payload, attached).await.is_ok() {
                         continue;
                     }

@@ -45,7 +45,7 @@ pub(super) async fn run(
     let subscription = SubscriptionClient::new(&pull.project_id, &pull.subscription, options)?;
     let (keeps_time, is_whole) = (pull.use_incoming_timestamp, pull.use_full_line);
     let mut lines = EntryConverter::new(ctx, &pull.labels, rules, keeps_time, is_whole);
-    let outlet = SourceOutput::new(ctx, forward_to);
+    let outlet = SourceOutput::new(ctx, forward_to).for_default_tenant();
     let entries = counter(
         ctx,
         "loki_source_gcplog_pull_entries",
