@@ -26,6 +26,13 @@ const DOCUMENTS_MAX: usize = 2000;
 /// A longer document ID fails the whole request.
 const ID_BYTES_MAX: usize = 512;
 
+/// The starts of `illegal_argument_exception` messages that apply to every document.
+const CONFIGURATION_ERRORS: [&str; 3] = [
+    "no write index is defined",
+    "only write ops with an op_type of create",
+    "pipeline with id",
+];
+
 const RESPONSE_FILTER: &str = "items.*.status,items.*.error.type,items.*.error.reason";
 
 /// The cluster and its ingest pipeline.
@@ -71,6 +78,9 @@ pub(crate) trait DocumentMapping: Send + Sync + 'static {
         item: OtlpItem<'_>,
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError>;
+
+    /// Whether the timestamp of an item selects its index.
+    fn has_dated_indexes(&self) -> bool;
 }
 
 /// Writes a bulk operation. The cluster generates the ID if it is empty.
@@ -152,7 +162,7 @@ struct DocumentResult {
 }
 
 impl DocumentResult {
-    fn record(&self, item: u64, outcomes: &mut AttemptOutcomes) {
+    fn record(&self, item: u64, has_dated_indexes: bool, outcomes: &mut AttemptOutcomes) {
         // With 409, an earlier attempt has created the document with this ID.
         if matches!(self.status, 200..=299 | 409) {
             return;
@@ -160,13 +170,19 @@ impl DocumentResult {
         let [kind, reason] =
             ["type", "reason"].map(|key| self.error[key].as_str().unwrap_or_default());
         let message = format!("document status {}: {kind}: {reason}", self.status);
-        // A full disk, a closed index, the shard limit and a missing pipeline have statuses that
+        // A full disk, a closed index, the shard limit and configuration errors have statuses that
         // would otherwise blame the document.
         let is_cluster_state = matches!(
             kind,
             "cluster_block_exception" | "index_closed_exception" | "validation_exception"
-        ) || reason.starts_with("pipeline with id");
+        ) || CONFIGURATION_ERRORS
+            .iter()
+            .any(|start| reason.starts_with(*start));
+        // Lifecycle policies close old indexes permanently, and one late item must not stop the queue.
+        let is_retired = kind == "index_closed_exception"
+            || (self.status == 403 && reason.contains("FORBIDDEN/8/"));
         let verdict = match self.status {
+            _ if is_retired && has_dated_indexes => DeliveryVerdict::Pause { message },
             _ if is_cluster_state => DeliveryVerdict::Unready { message },
             408 | 429 | 503 => busy(message),
             401 | 403 | 404 => DeliveryVerdict::Pause { message },
@@ -210,7 +226,9 @@ impl<M: DocumentMapping> RecordStore for BulkStore<M> {
             });
         };
         for (result, record) in parsed.items.iter().zip(chunk.records) {
-            result.create.record(record.item, outcomes);
+            result
+                .create
+                .record(record.item, self.mapping.has_dated_indexes(), outcomes);
         }
         Ok(chunk.records.len())
     }

@@ -219,25 +219,34 @@ pub(crate) fn context_keys(block: &HttpClientBlock) -> Vec<String> {
 
 /// Classifies a response by its status.
 pub(crate) fn check_status(response: &BackendResponse) -> Result<(), DeliveryVerdict> {
-    match classify::http(
-        Signal::Logs,
-        response.status,
-        &response.headers,
-        &response.body,
-    ) {
-        DeliveryVerdict::Delivered => Ok(()),
-        // The phrases that the classifier recognises are those of other backends.
-        DeliveryVerdict::Refused(rejection) => {
-            Err(DeliveryVerdict::refused("invalid", rejection.message))
+    let status = response.status;
+    let with_body = |body: &[u8]| classify::http(Signal::Logs, status, &response.headers, body);
+    let detailed = match with_body(&response.body) {
+        DeliveryVerdict::Delivered => return Ok(()),
+        DeliveryVerdict::Pause { .. } if status.is_success() => {
+            let message =
+                "the endpoint responded with a web page; check its port and path".to_owned();
+            return Err(DeliveryVerdict::Pause { message });
         }
-        DeliveryVerdict::Pause { .. } if response.status.is_success() => {
-            Err(DeliveryVerdict::Pause {
-                message: "the endpoint responded with a web page; check its port and path"
-                    .to_owned(),
-            })
+        verdict @ DeliveryVerdict::Pause { .. } => return Err(verdict),
+        verdict => verdict,
+    };
+    // The phrases that the classifier recognises are those of other backends, and an error can
+    // quote the data. Only the message is therefore taken from the body.
+    let message = detailed.message().to_owned();
+    Err(match with_body(&[]) {
+        DeliveryVerdict::Refused(_) if matches!(detailed, DeliveryVerdict::TooLarge { .. }) => {
+            detailed
         }
-        verdict => Err(verdict),
-    }
+        DeliveryVerdict::Refused(_) => DeliveryVerdict::refused("invalid", message),
+        DeliveryVerdict::Retry { cause, after, .. } => {
+            DeliveryVerdict::retry(cause, after, message)
+        }
+        DeliveryVerdict::Unanswered { after, .. } => DeliveryVerdict::Unanswered { after, message },
+        DeliveryVerdict::Failed { after, .. } => DeliveryVerdict::Failed { after, message },
+        DeliveryVerdict::TooLarge { .. } => DeliveryVerdict::TooLarge { message },
+        _ => DeliveryVerdict::Pause { message },
+    })
 }
 
 /// Like [`check_status`], for an API whose client errors concern the request and never its data.

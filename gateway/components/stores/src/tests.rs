@@ -419,6 +419,7 @@ fn clickhouse_rows_have_the_collectors_columns() {
     assert_eq!(log["LogAttributes"].to_string(), r#"{"a":"2","b":"1"}"#);
     assert_eq!(log["ServiceName"], "shop");
     assert_eq!(log["Timestamp"], "1970-01-01T00:00:02Z");
+    assert_eq!(row(&histogram())["TimeUnix"], log["Timestamp"]);
     assert_eq!(row(&span())["Events.Name"], json!(["retry"]));
     assert_eq!(row(&histogram())["BucketCounts"], json!([1, 2]));
 }
@@ -431,4 +432,57 @@ async fn clickhouse_retries_only_the_table_that_failed() {
     let responses = [(200, json!({})), (503, json!({}))];
     let verdict = send::<clickhouse::Arguments>("create_schema = false", &responses, request);
     assert_eq!(itemized(verdict.await), (vec![], vec![0]));
+}
+
+#[tokio::test]
+async fn error_text_does_not_override_the_status() {
+    for text in [
+        "[parent] Data too large",
+        "unable to parse 'ingestion blocked for user'",
+    ] {
+        let verdict = send::<opensearch::Arguments>("", &[(429, text.into())], span()).await;
+        assert!(
+            matches!(verdict, DeliveryVerdict::Retry { .. }),
+            "{verdict:?}"
+        );
+        assert!(verdict.message().contains(text), "{verdict:?}");
+    }
+}
+
+#[tokio::test]
+async fn bulk_errors_of_the_cluster_keep_the_data_queued() {
+    let dated = "traces_index_time_format = \"yyyy\"";
+    for (argument, error, waits) in [
+        (
+            dated,
+            json!({ "reason": "no write index is defined for alias [a]" }),
+            true,
+        ),
+        ("", json!({ "type": "index_closed_exception" }), true),
+        (dated, json!({ "type": "index_closed_exception" }), false),
+    ] {
+        let body = json!({ "items": [{ "create": { "status": 400, "error": error } }] });
+        let verdict = send::<opensearch::Arguments>(argument, &[(200, body)], span()).await;
+        assert_eq!(matches!(verdict, DeliveryVerdict::Unready { .. }), waits);
+        assert_eq!(matches!(verdict, DeliveryVerdict::Pause { .. }), !waits);
+    }
+}
+
+#[tokio::test]
+async fn clickhouse_errors_are_classified_by_code() {
+    for (error, is_overload) in [
+        ("parts (3001)", true),
+        ("partitions for single INSERT block", false),
+    ] {
+        let responses = [
+            (500, json!("Code: 497. Not enough privileges")),
+            (500, format!("Code: 252. Too many {error}").into()),
+        ];
+        let verdict = send::<clickhouse::Arguments>("", &responses, logs("a", 2, &[])).await;
+        assert_eq!(
+            matches!(verdict, DeliveryVerdict::Retry { .. }),
+            is_overload
+        );
+        assert_eq!(matches!(verdict, DeliveryVerdict::Refused(_)), !is_overload);
+    }
 }

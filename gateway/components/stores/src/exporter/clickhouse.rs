@@ -28,6 +28,7 @@ use std::{
 use engine::{
     delivery::{DeliveryVerdict, ExportRequest},
     graph::{ComponentContext, ComponentError},
+    net::client::BackendResponse,
 };
 use http::StatusCode;
 use otelcol::exporter::otlphttp::HttpClientBlock;
@@ -38,13 +39,19 @@ use self::schema::{SchemaArguments, SignalTable};
 use crate::{
     http_client::{PostClient, check_request_status, context_keys, parse_url},
     item::{ItemContext, OtlpItem},
-    outcomes::AttemptOutcomes,
+    outcomes::{AttemptOutcomes, busy},
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
 };
 
 /// Below the 10 MiB up to which ClickHouse buffers an asynchronous insert.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
+
+/// Errors with status 500 that do not depend on the rows: too many queries, the memory limit, a
+/// read-only replica, a full disk, too many parts, and a failure of Keeper.
+const OVERLOAD_CODES: [u32; 6] = [202, 241, 242, 243, 252, 999];
+
+const ACCESS_DENIED: u32 = 497;
 
 const QUERY_SETTINGS: [(&str, &str); 4] = [
     ("date_time_input_format", "best_effort"),
@@ -60,7 +67,8 @@ pub(crate) struct Arguments {
     /// Whether the server merges small inserts. Corten still waits until the rows are stored.
     #[attr(default = true)]
     async_insert: bool,
-    /// Whether to create a missing database or table before the first insert into it.
+    /// Whether to create a missing database or table before the first insert into it. A statement
+    /// for which the user lacks the privilege is skipped.
     #[attr(default = true)]
     create_schema: bool,
     /// The user name. If it is empty, ClickHouse uses `default`.
@@ -129,7 +137,11 @@ impl ClickhouseStore {
         let created = &self.created[table as usize];
         if self.creates_tables && !created.load(Ordering::Relaxed) {
             for statement in self.schema.creation(table) {
-                check_request_status(&self.client.post(request, statement.into()).await?)?;
+                let response = self.client.post(request, statement.into()).await?;
+                // ClickHouse checks the privilege even if the table exists.
+                if error_code(&response) != Some(ACCESS_DENIED) {
+                    check_response(&response)?;
+                }
             }
             created.store(true, Ordering::Relaxed);
         }
@@ -137,9 +149,31 @@ impl ClickhouseStore {
         if response.status == StatusCode::NOT_FOUND {
             created.store(false, Ordering::Relaxed);
         }
-        // Every row fits the columns, so a client error means that the table has other types.
-        check_request_status(&response)
+        check_response(&response)
     }
+}
+
+fn error_code(response: &BackendResponse) -> Option<u32> {
+    let body = String::from_utf8_lossy(&response.body);
+    let (_, rest) = body.split_once("Code: ")?;
+    rest.split(['.', ',']).next()?.parse().ok()
+}
+
+fn check_response(response: &BackendResponse) -> Result<(), DeliveryVerdict> {
+    // Every row fits the columns, so a client error means that the table has other types.
+    check_request_status(response).map_err(|verdict| {
+        if verdict
+            .message()
+            .contains("Too many partitions for single INSERT")
+        {
+            // Bisection finds parts that span fewer days.
+            DeliveryVerdict::refused("invalid", verdict.message())
+        } else if error_code(response).is_some_and(|code| OVERLOAD_CODES.contains(&code)) {
+            busy(verdict.message())
+        } else {
+            verdict
+        }
+    })
 }
 
 impl RecordStore for ClickhouseStore {

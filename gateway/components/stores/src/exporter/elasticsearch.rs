@@ -258,6 +258,10 @@ impl Arguments {
 }
 
 impl DocumentMapping for Arguments {
+    fn has_dated_indexes(&self) -> bool {
+        self.logstash_format.enabled
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

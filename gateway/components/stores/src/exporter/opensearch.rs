@@ -103,6 +103,11 @@ pub(crate) struct OpenSearchMapping {
 }
 
 impl DocumentMapping for OpenSearchMapping {
+    fn has_dated_indexes(&self) -> bool {
+        !self.arguments.logs_index_time_format.is_empty()
+            || !self.arguments.traces_index_time_format.is_empty()
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

@@ -34,13 +34,13 @@ pub(super) fn encode(
 ) -> Result<(SignalTable, Json), EncodeError> {
     let (table, mut row) = match item {
         OtlpItem::Log(record) => (SignalTable::Logs, log_row(context, record)),
-        OtlpItem::Span(span) => (SignalTable::Traces, span_row(span)),
+        OtlpItem::Span(span) => (SignalTable::Traces, span_row(context, span)),
         OtlpItem::Point(metric, point) => {
             let (table, mut row) = point_row(metric, point)?;
             row["MetricName"] = metric.name.into();
             row["MetricDescription"] = metric.description.into();
             row["MetricUnit"] = metric.unit.into();
-            row["TimeUnix"] = time(point.time_unix_nano());
+            row["TimeUnix"] = time(context.time(point.time_unix_nano()));
             row["StartTimeUnix"] = time(point.start_time_unix_nano());
             row["Flags"] = point.flags().into();
             row["ScopeDroppedAttrCount"] = context.scope.dropped_attributes_count.into();
@@ -78,10 +78,10 @@ fn log_row(context: &ItemContext<'_>, record: &LogRecord) -> Json {
     })
 }
 
-fn span_row(span: &Span) -> Json {
+fn span_row(context: &ItemContext<'_>, span: &Span) -> Json {
     let (code, message) = span_status(span);
     json!({
-        "Timestamp": time(span.start_time_unix_nano),
+        "Timestamp": time(context.time(span.start_time_unix_nano)),
         "TraceId": hex_id(&span.trace_id),
         "SpanId": hex_id(&span.span_id),
         "ParentSpanId": hex_id(&span.parent_span_id),
