@@ -23,7 +23,7 @@ pub(crate) struct DeliveryBlocks {
     /// A resource attribute to set to the tenant, replacing any value that the client sent. By
     /// default, the tenant is not stored. Specific to Corten.
     #[attr(default)]
-    tenant_attribute: String,
+    pub(crate) tenant_attribute: String,
     /// Retries of failed requests.
     #[block(default)]
     retry_on_failure: RetryOnFailure,

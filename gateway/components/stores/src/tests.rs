@@ -486,3 +486,32 @@ async fn clickhouse_errors_are_classified_by_code() {
         assert_eq!(matches!(verdict, DeliveryVerdict::Refused(_)), !is_overload);
     }
 }
+
+#[test]
+fn client_cannot_select_the_index_of_another_tenant() {
+    let text = format!("{CLIENT}\ntenant_attribute = \"data_stream.namespace\"");
+    let request = logs("a", 1, &[("elasticsearch.index", "logs-generic.otel-b")]);
+    let lines = json_lines(&encoded(
+        backend::<elasticsearch::Arguments>(&text),
+        &request,
+    ));
+    assert_eq!(lines[0]["create"]["_index"], "logs-generic.otel-default");
+}
+
+#[test]
+fn ecs_keeps_a_structured_body() {
+    let body = json!({ "kvlistValue": { "values": attributes(&[("a", "b")]) } });
+    let request = request(Signal::Logs, "a", json!([{ "body": body }]));
+    assert_eq!(
+        elasticsearch_document("ecs", &request)["message"],
+        r#"{"a":"b"}"#
+    );
+}
+
+#[test]
+fn opensearch_renames_an_attribute_that_is_also_a_parent() {
+    let request = logs("a", 1, &[("a", "1"), ("a-b", "2"), ("a.b", "3")]);
+    let lines = json_lines(&encoded(backend::<opensearch::Arguments>(CLIENT), &request));
+    let keys: Vec<_> = lines[1]["attributes"].as_object().unwrap().keys().collect();
+    assert_eq!(keys, ["a.value", "a-b", "a.b", "data_stream"]);
+}

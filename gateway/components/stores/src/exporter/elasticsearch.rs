@@ -104,7 +104,7 @@ struct LogstashFormat {
 struct MappingBlock {
     /// `otel` matches the built-in templates of Elasticsearch 8.16 and later. `bodymap` uses the
     /// body of each log record as the document. `ecs` writes logs in the Elastic Common Schema, and
-    /// omits bodies that are not strings. `none` has fields such as `Body` and `Attributes.*`, and
+    /// stores a structured body as JSON. `none` has fields such as `Body` and `Attributes.*`, and
     /// `raw` omits their prefixes `Attributes.` and `Events.`. Only `otel` adds `.otel` to data
     /// stream names.
     #[attr(default = "otel")]
@@ -159,7 +159,10 @@ impl Arguments {
             &self.traces_index
         };
         let configured = Some(configured.as_str()).filter(|index| !index.is_empty());
-        if let Some(index) = configured.or_else(|| find("elasticsearch.index")) {
+        // A client must not leave the data streams of its tenant.
+        let is_per_tenant = self.delivery.tenant_attribute.starts_with("data_stream.");
+        let requested = find("elasticsearch.index").filter(|_| !is_per_tenant);
+        if let Some(index) = configured.or(requested) {
             return (format!("{index}{date}"), Json::Null);
         }
         let part = |key: &str, default: &str, suffix: &str| {

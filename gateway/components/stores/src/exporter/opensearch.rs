@@ -1,7 +1,8 @@
 //! Indexes logs and traces in OpenSearch with the bulk API.
 //!
 //! Documents follow the Simple Schema for Observability (SS4O), and go to the index or data stream
-//! `ss4o_TYPE-DATASET-NAMESPACE` by default. Metrics are not supported.
+//! `ss4o_TYPE-DATASET-NAMESPACE` by default. Metrics are not supported. An attribute `a` becomes
+//! `a.value` if the same item has an attribute such as `a.b`.
 //!
 //! Rejected documents become dead letters, and only the failed documents of a request are retried.
 //!

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use super::fields::{DocumentFields, date_nanos};
 use crate::{
     item::ItemContext,
-    value::{JsonMap, hex_id, to_json},
+    value::{JsonMap, hex_id, text, to_json},
 };
 
 /// Attributes and their ECS fields. An attribute with an empty field is not stored.
@@ -75,6 +75,7 @@ pub(super) fn log_fields(
         (_, Some(same @ ("linux" | "windows"))) => same,
         _ => "",
     };
+    let body = to_json(record.body.as_ref());
     let mut fields = DocumentFields::default();
     fields.set_present(&json!({ "host.hostname": resource("host.name") }));
     fields.set_attributes("", &renamed(&context.resource, RESOURCE_FIELDS));
@@ -87,7 +88,7 @@ pub(super) fn log_fields(
         "event.severity": (record.severity_number != 0).then_some(record.severity_number),
         "host.os.type": system,
         "log.level": record.severity_text,
-        "message": Some(to_json(record.body.as_ref())).filter(Json::is_string),
+        "message": (body.is_string() || !attributes.contains_key("message")).then(|| text(&body)),
         "span.id": hex_id(&record.span_id),
         "trace.id": hex_id(&record.trace_id),
     }));

@@ -1,5 +1,7 @@
 //! Documents in the Simple Schema for Observability.
 
+use std::collections::BTreeSet;
+
 use protos::otlp::{
     logs::v1::LogRecord,
     trace::v1::{
@@ -26,7 +28,7 @@ pub(super) fn log(record: &LogRecord, attributes: &JsonMap, context: &ItemContex
         "traceId": hex_id(&record.trace_id),
         "spanId": hex_id(&record.span_id),
         "eventName": record.event_name,
-        "attributes": attributes,
+        "attributes": without_conflicts(attributes),
         "resource": resource(context),
         "instrumentationScope": scope(context),
         "schemaUrl": context.scope_schema_url,
@@ -38,7 +40,7 @@ pub(super) fn span(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>)
         json!({
             "@timestamp": rfc3339(context.time(event.time_unix_nano)),
             "name": event.name,
-            "attributes": to_map(&event.attributes),
+            "attributes": without_conflicts(&to_map(&event.attributes)),
             "droppedAttributesCount": event.dropped_attributes_count,
         })
     };
@@ -47,7 +49,7 @@ pub(super) fn span(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>)
             "traceId": hex_id(&link.trace_id),
             "spanId": hex_id(&link.span_id),
             "traceState": link.trace_state,
-            "attributes": to_map(&link.attributes),
+            "attributes": without_conflicts(&to_map(&link.attributes)),
             "droppedAttributesCount": link.dropped_attributes_count,
         }))
     };
@@ -63,7 +65,7 @@ pub(super) fn span(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>)
         "name": span.name,
         "kind": span_kind(span),
         "status": { "code": code, "message": message },
-        "attributes": attributes,
+        "attributes": without_conflicts(attributes),
         "events": Json::from_iter(span.events.iter().map(event)),
         "links": Json::from_iter(span.links.iter().map(link)),
         "droppedAttributesCount": span.dropped_attributes_count,
@@ -76,9 +78,24 @@ pub(super) fn span(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>)
 
 fn resource(context: &ItemContext<'_>) -> JsonMap {
     let attributes = context.resource.iter();
-    attributes
-        .map(|(key, value)| (key.clone(), Json::from(text(value))))
-        .collect()
+    let strings = attributes.map(|(key, value)| (key.clone(), Json::from(text(value))));
+    without_conflicts(&strings.collect())
+}
+
+/// Renames `a` to `a.value` if `a.b` exists, because a field cannot be both a value and an object.
+fn without_conflicts(attributes: &JsonMap) -> JsonMap {
+    let keys: BTreeSet<String> = attributes.keys().cloned().collect();
+    let rename = |(key, value): (&String, &Json)| {
+        if let Json::Object(members) = value {
+            return (key.clone(), Json::Object(without_conflicts(members)));
+        }
+        let parent = format!("{key}.");
+        let next = keys.range(parent.clone()..).next();
+        let is_parent = next.is_some_and(|next| next.starts_with(&parent));
+        let renamed = Some(parent + "value").filter(|name| is_parent && !keys.contains(name));
+        (renamed.unwrap_or_else(|| key.clone()), value.clone())
+    };
+    attributes.iter().map(rename).collect()
 }
 
 fn scope(context: &ItemContext<'_>) -> Json {
@@ -86,6 +103,6 @@ fn scope(context: &ItemContext<'_>) -> Json {
         "name": context.scope.name,
         "version": context.scope.version,
         "schemaUrl": context.scope_schema_url,
-        "attributes": context.scope_attributes,
+        "attributes": without_conflicts(&context.scope_attributes),
     }))
 }
