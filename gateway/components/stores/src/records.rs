@@ -1,6 +1,6 @@
 //! Delivers to backends that store one or more records for each item: documents, events or lines.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
@@ -82,6 +82,7 @@ pub(crate) struct RecordChunk<'a> {
 pub(crate) struct EncodedRecords {
     pub(crate) body: Vec<u8>,
     records: Vec<RecordSpan>,
+    occurrences: HashMap<u64, u64>,
     pub(crate) outcomes: AttemptOutcomes,
 }
 
@@ -93,6 +94,24 @@ pub(crate) struct RecordWriter<'a> {
 }
 
 impl RecordWriter<'_> {
+    /// The number of records that the request has so far.
+    pub(crate) fn written(&self) -> u64 {
+        self.encoded.records.len() as u64
+    }
+
+    /// Counts a hash, and returns how often the request had it before.
+    pub(crate) fn occurrence(&mut self, hash: u64) -> Result<u64, EncodeError> {
+        if !self
+            .memory
+            .charge(BufferCharge::FACTOR * size_of::<[u64; 2]>())
+        {
+            return Err(EncodeError::TooLarge("the memory budget"));
+        }
+        let count = self.encoded.occurrences.entry(hash).or_default();
+        *count += 1;
+        Ok(*count - 1)
+    }
+
     /// Appends a record, including its delimiter.
     pub(crate) fn push(&mut self, record: impl AsRef<[u8]>) -> Result<(), EncodeError> {
         let (record, start) = (record.as_ref(), self.encoded.body.len());
@@ -173,6 +192,7 @@ impl<S: RecordStore> RecordBackend<S> {
             body,
             records,
             mut outcomes,
+            ..
         } = encoded.map_err(not_translated)?;
         let (body, mut rest) = (Bytes::from(body), records.as_slice());
         let (bytes_max, records_max) = self.store.chunk_limits(signal);

@@ -515,3 +515,28 @@ fn opensearch_renames_an_attribute_that_is_also_a_parent() {
     let keys: Vec<_> = lines[1]["attributes"].as_object().unwrap().keys().collect();
     assert_eq!(keys, ["a.value", "a-b", "a.b", "data_stream"]);
 }
+
+#[test]
+fn influxdb_logs_of_one_second_get_distinct_and_repeatable_times() {
+    let mut times = std::collections::BTreeSet::new();
+    for host in ["a", "b", "a"] {
+        let lines = encoded(
+            backend::<influxdb::Arguments>(CLIENT),
+            &logs("shop", 100, &[("host", host)]),
+        );
+        for rest in lines.split("time_unix_nano=2000000000i ").skip(1) {
+            times.insert(rest.lines().next().unwrap().parse::<u64>().unwrap());
+        }
+    }
+    assert_eq!(times.range(2_000_000_000..3_000_000_000).count(), 200);
+}
+
+#[test]
+fn influxdb_tenant_is_a_tag() {
+    let text = format!("{CLIENT}\ntenant_attribute = \"tenant\"");
+    let line = encoded(
+        backend::<influxdb::Arguments>(&text),
+        &logs("a", 1, &[("tenant", "t")]),
+    );
+    assert!(line.starts_with("logs,service.name=a,tenant=t "), "{line}");
+}

@@ -1,8 +1,12 @@
 //! Writes metrics, logs and traces to InfluxDB with the line protocol.
 //!
 //! Logs and span events go to the measurement `logs`, spans to `spans`, and links to `span-links`.
-//! InfluxDB keeps one point for each set of tags and timestamp. Retries therefore create no
-//! duplicates, but log records with the same tags and timestamp overwrite each other.
+//!
+//! InfluxDB keeps one point for each set of tags and timestamp. If a log record's timestamp is
+//! missing, is a whole millisecond, or repeats within a request, Corten therefore adds an offset and
+//! keeps the original in the field `time_unix_nano`. The offset is a hash of the record, below 1 s
+//! for whole seconds and otherwise below 1 ms. Records of different requests still overwrite each
+//! other if they are identical or get the same time.
 //!
 //! Exponential histograms become dead letters, NaN and infinite values are dropped as `no_value`, and
 //! exemplars are not written.
@@ -154,11 +158,12 @@ impl ExporterArguments for Arguments {
         if v1.enabled {
             client.authorize_user(&v1.username, v1.password.as_ref())?;
         }
+        let tenant = std::slice::from_ref(&self.delivery.tenant_attribute);
         let store = InfluxStore {
             client,
             metrics_schema: self.metrics_schema,
-            log_dimensions: self.log_record_dimensions.clone(),
-            span_dimensions: self.span_dimensions.clone(),
+            log_dimensions: [self.log_record_dimensions.as_slice(), tenant].concat(),
+            span_dimensions: [self.span_dimensions.as_slice(), tenant].concat(),
             limits: (
                 self.payload_max_bytes as usize,
                 self.payload_max_lines as usize,

@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::records::{EncodeError, RecordWriter};
+
+pub(super) const MILLISECOND: u64 = 1_000_000;
+const SECOND: u64 = 1_000_000_000;
 
 /// The measurement, tags and timestamp of a point.
 pub(super) struct PointKey<'a> {
@@ -26,6 +30,40 @@ impl<'a> PointKey<'a> {
     pub(super) fn tag(&mut self, key: &str, value: &str) {
         if !key.is_empty() && !value.is_empty() {
             self.tags.insert(key.to_owned(), value.to_owned());
+        }
+    }
+
+    /// Writes an event so that it does not overwrite others with the same tags and time.
+    ///
+    /// The time moves by a hash of the fields, which is the same for a retry and needs no state across
+    /// requests or nodes. A time that `is_distinctive` moves only if the request has already used it.
+    pub(super) fn write_event(
+        mut self,
+        mut fields: Json,
+        is_distinctive: bool,
+        out: &mut RecordWriter<'_>,
+    ) -> Result<(), EncodeError> {
+        let (time, series) = (self.time, json!(self.tags).to_string());
+        let slot = |time: u64| xxh3_64_with_seed(series.as_bytes(), time);
+        if is_distinctive && out.occurrence(slot(time))? == 0 {
+            return self.write(&fields, out);
+        }
+        let content = xxh3_64_with_seed(fields.to_string().as_bytes(), slot(time));
+        let precision = if time.is_multiple_of(SECOND) {
+            SECOND
+        } else {
+            MILLISECOND
+        };
+        // At least half of the range is free, so the search is short.
+        let range = precision.max(2 * out.written());
+        loop {
+            let offset =
+                xxh3_64_with_seed(&out.occurrence(content)?.to_le_bytes(), content) % range;
+            self.time = time.min(u64::MAX - range) + offset;
+            if out.occurrence(slot(self.time))? == 0 {
+                fields["time_unix_nano"] = time.into();
+                return self.write(&fields, out);
+            }
         }
     }
 

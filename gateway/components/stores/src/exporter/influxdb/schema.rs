@@ -6,7 +6,10 @@ use protos::{
 };
 use serde_json::{Value as Json, json};
 
-use super::{MetricsSchema, line::PointKey};
+use super::{
+    MetricsSchema,
+    line::{MILLISECOND, PointKey},
+};
 use crate::{
     item::ItemContext,
     point::{MetricHeader, PointValues},
@@ -72,7 +75,11 @@ pub(super) fn log(
         "attributes": attributes,
     }));
     fields["body"] = text(&to_json(record.body.as_ref())).into();
-    key.write(&fields, out)
+    key.write_event(
+        fields,
+        !record.time_unix_nano.is_multiple_of(MILLISECOND),
+        out,
+    )
 }
 
 pub(super) fn span(
@@ -106,7 +113,7 @@ pub(super) fn span(
     key.write(&fields, out)?;
     for event in &span.events {
         let fields = json!({ "event.name": event.name, "attributes": to_map(&event.attributes) });
-        key_of("logs", event.time_unix_nano).write(&fields, out)?;
+        key_of("logs", event.time_unix_nano).write_event(fields, true, out)?;
     }
     for link in &span.links {
         let mut key = key_of("span-links", span.start_time_unix_nano);
