@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::clock;
+use data_encoding::BASE64;
 use engine::{
     batch::{Codec, MemoryBudget, MergeSettings, offload},
     delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture},
@@ -28,6 +29,7 @@ use engine::{
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, header::CONTENT_ENCODING};
 use jiff::Timestamp;
+use md5::{Digest, Md5};
 use otelcol::exporter::blocks::limit;
 use protos::{LogRecord, Signal};
 use uuid::Uuid;
@@ -319,9 +321,11 @@ impl S3Backend {
             format
                 .encode(signal, request)
                 .map(|plain| codec.compress(&plain))
+                .map(|body| (BASE64.encode(&Md5::digest(&body)), body))
         });
-        let body: Bytes = encoded.await.map_err(busy)??;
-        let mut covered = Vec::new();
+        let (checksum, body): (String, Bytes) = encoded.await.map_err(busy)??;
+        // A bucket with Object Lock requires a checksum.
+        let mut covered = vec![("content-md5", checksum.as_str())];
         for (name, value) in &self.headers {
             covered.push((name.as_str(), value.to_str().unwrap_or_default()));
         }
@@ -330,6 +334,10 @@ impl S3Backend {
             message: error.to_string(),
         })?;
         headers.extend(self.headers.clone());
+        headers.insert(
+            "content-md5",
+            HeaderValue::from_str(&checksum).map_err(busy)?,
+        );
         let request = http_request(Method::PUT, url, headers, body);
         let response = self
             .archive

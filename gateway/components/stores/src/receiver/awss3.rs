@@ -31,7 +31,7 @@
 
 mod download;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::HashSet, ops::Range, sync::Arc, time::Duration};
 
 use common::{
     ArgumentError,
@@ -177,10 +177,11 @@ impl Component {
         } else {
             1
         };
-        let mut previous = None;
+        // Local times repeat when daylight saving time ends.
+        let mut visited = HashSet::new();
         while second < self.range.end {
             let prefix = self.partition(second);
-            if previous.as_ref() != Some(&prefix) {
+            if visited.insert(xxh3_64(prefix.as_bytes())) {
                 while let Err(error) = self.read_partition(&prefix, second, &position).await {
                     let message = format!("failed to read {prefix:?}; retrying: {error}");
                     tracing::warn!(component = %self.ctx.id(), "{message}");
@@ -190,7 +191,7 @@ impl Component {
                 self.ctx
                     .report(Health::healthy(format!("replayed {prefix:?}")));
             }
-            (previous, second) = (Some(prefix), second - second % step + step);
+            second += step - second % step;
             tokio::task::coop::consume_budget().await;
         }
         let health = match position.get() {

@@ -144,7 +144,9 @@ fn decompress(
     body: Bytes,
     memory: &mut WorkingMemory,
 ) -> Result<Bytes, DownloadError> {
-    if codec == Codec::Identity {
+    // Tools that honour `Content-Encoding` decompress an object when they copy it, and keep its name.
+    let is_plain = matches!(body.first(), Some(b'{' | b'\n'));
+    if codec == Codec::Identity || is_plain {
         return Ok(body);
     }
     let mut reserved = 0;
