@@ -5,7 +5,8 @@
 //! attribute, the body is sent. Over TCP without octet counting, a line break is sent as `#012`.
 //!
 //! Syslog has no acknowledgements. Over TCP, each batch has its own connection, and is retried if the
-//! server resets it. Over UDP, lost packets are not detected.
+//! server resets it, or if a server that has closed earlier connections does not close it within
+//! `timeout`. Over UDP, lost packets are not detected.
 //!
 //! ```alloy
 //! otelcol.exporter.syslog "default" {
@@ -16,7 +17,14 @@
 
 mod message;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use common::ArgumentError;
 use engine::{
@@ -146,6 +154,7 @@ impl ExporterArguments for Arguments {
             url: format!("{scheme}://{address}").parse()?,
             arguments: self.clone(),
             address,
+            has_closed: AtomicBool::new(false),
             tls,
         };
         Ok(RecordBackend::new(store, ctx))
@@ -157,6 +166,8 @@ pub(crate) struct SyslogStore {
     address: String,
     url: Uri,
     dialer: Dialer,
+    /// Whether the server has ever closed a connection after reading it.
+    has_closed: AtomicBool,
     tls: Option<Arc<ClientTls>>,
 }
 
@@ -177,7 +188,14 @@ impl SyslogStore {
         let mut discarded = tokio::io::sink();
         match timeout(self.timeout(), tokio::io::copy(&mut stream, &mut discarded)).await {
             Ok(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
-            _ => Ok(()),
+            Ok(_) => {
+                self.has_closed.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+            Err(_) if self.has_closed.load(Ordering::Relaxed) => Err(io::Error::other(
+                "the server has not read the batch within the timeout",
+            )),
+            Err(_) => Ok(()),
         }
     }
 
