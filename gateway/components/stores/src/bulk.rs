@@ -225,7 +225,14 @@ impl<M: DocumentMapping> RecordStore for BulkStore<M> {
                 message,
             });
         };
+        let has_new_points = chunk.request.otlp()? == Signal::Metrics && !chunk.request.again;
         for (result, record) in parsed.items.iter().zip(chunk.records) {
+            if has_new_points && result.create.status == 409 {
+                let message =
+                    "document status 409: the time series already has a point in this millisecond";
+                outcomes.reject(record.item, "invalid", Some(message));
+                continue;
+            }
             result
                 .create
                 .record(record.item, self.mapping.has_dated_indexes(), outcomes);

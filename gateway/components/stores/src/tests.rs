@@ -540,3 +540,90 @@ fn influxdb_tenant_is_a_tag() {
     );
     assert!(line.starts_with("logs,service.name=a,tenant=t "), "{line}");
 }
+
+#[test]
+fn elasticsearch_maps_each_metric_type() {
+    let exponential = json!({
+        "zeroCount": "1", "positive": { "offset": 1, "bucketCounts": ["2", "0", "3"] },
+        "negative": { "bucketCounts": ["4", "5"] },
+    });
+    let buckets =
+        |bounds: Json, counts: Json| json!({ "explicitBounds": bounds, "bucketCounts": counts });
+    let stored = |values: &[f64], counts: &[u64]| json!({ "values": values, "counts": counts });
+    let hint =
+        json!({ "arrayValue": { "values": [{ "stringValue": "aggregate_metric_double" }] } });
+    let hints = json!([{ "key": "elasticsearch.mapping.hints", "value": hint }]);
+    let (totals, summary) = (
+        json!({ "count": "2", "sum": 3 }),
+        json!({ "sum": 3.0, "value_count": 2 }),
+    );
+    for (kind, temporality, point, template, value) in [
+        (
+            "gauge",
+            0,
+            json!({ "asDouble": 0 }),
+            "gauge_double",
+            json!(0.0),
+        ),
+        ("sum", 1, json!({ "asInt": "0" }), "gauge_long", json!(0)),
+        ("sum", 2, json!({ "asInt": "7" }), "counter_long", json!(7)),
+        ("summary", 0, totals.clone(), "summary", summary.clone()),
+        (
+            "histogram",
+            1,
+            json!({ "count": "2", "sum": 3, "attributes": hints }),
+            "summary",
+            summary,
+        ),
+        ("histogram", 1, totals, "histogram", stored(&[1.5], &[2])),
+        (
+            "histogram",
+            1,
+            buckets(json!([2, 4]), json!([1, 2, 3])),
+            "histogram",
+            stored(&[1.0, 3.0, 4.0], &[1, 2, 3]),
+        ),
+        (
+            "histogram",
+            1,
+            buckets(json!([0]), json!([1, 2])),
+            "histogram",
+            stored(&[0.0], &[3]),
+        ),
+        (
+            "exponentialHistogram",
+            1,
+            exponential,
+            "histogram",
+            stored(&[-3.0, -1.5, 0.0, 3.0, 12.0], &[5, 4, 1, 2, 3]),
+        ),
+    ] {
+        let data = json!({ "aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": [point] });
+        let request = request(Signal::Metrics, "a", json!([{ "name": "m", kind: data }]));
+        let lines = json_lines(&encoded(
+            backend::<elasticsearch::Arguments>(CLIENT),
+            &request,
+        ));
+        assert_eq!(lines[0]["create"]["_index"], "metrics-generic.otel-default");
+        assert_eq!(
+            lines[0]["create"]["dynamic_templates"]["metrics.m"],
+            template
+        );
+        assert_eq!(lines[1]["metrics"]["m"], value);
+    }
+}
+
+#[tokio::test]
+async fn elasticsearch_point_conflict_is_delivered_only_for_a_retry() {
+    let response = [(200, json!({ "items": [{ "create": { "status": 409 } }] }))];
+    let verdict = send::<elasticsearch::Arguments>("", &response, histogram()).await;
+    assert_eq!(itemized(verdict), (vec![0], vec![]));
+    let retry = ExportRequest {
+        again: true,
+        ..histogram()
+    };
+    assert_eq!(
+        send::<elasticsearch::Arguments>("", &response, retry).await,
+        DeliveryVerdict::Delivered
+    );
+}

@@ -1,9 +1,17 @@
-//! Indexes logs and traces in Elasticsearch with the bulk API.
+//! Indexes logs, metrics and traces in Elasticsearch with the bulk API.
 //!
-//! Without `logs_index` or `traces_index`, a document goes to the index in its `elasticsearch.index`
+//! Without a configured index for its signal, a document goes to the index in its `elasticsearch.index`
 //! attribute, or else to the data stream `TYPE-DATASET.otel-NAMESPACE`. The attributes
 //! `data_stream.dataset` and `data_stream.namespace` default to `generic` and `default`. In the
-//! `otel` mode, span events become log documents. Metrics are not supported.
+//! `otel` mode, span events become log documents.
+//!
+//! Metrics require the `otel` mode and the templates of Elasticsearch 8.17.6, 8.19, 9.0 or later.
+//! Each data point is one document, and the metrics of a Collector receiver default to its dataset,
+//! such as `hostmetricsreceiver`. Histograms keep the midpoints of their buckets, and summaries
+//! their sum and count. Cumulative histograms become dead letters, so convert them with
+//! `otelcol.processor.cumulativetodelta`. NaN and infinite values are dropped as `no_value`. The
+//! attribute `elasticsearch.mapping.hints` can list `_doc_count`, `aggregate_metric_double` and,
+//! for explicit buckets, `histogram:raw`.
 //!
 //! Rejected documents become dead letters, and only the failed documents of a request are retried.
 //!
@@ -23,6 +31,7 @@ mod document;
 mod ecs;
 mod fields;
 mod legacy;
+mod metric;
 
 use common::ArgumentError;
 use engine::graph::{ComponentContext, ComponentError};
@@ -34,7 +43,7 @@ use protos::{
 use serde_json::{Value as Json, json};
 use syntax::Secret;
 
-use self::fields::DocumentFields;
+use self::{fields::DocumentFields, metric::MetricField};
 use crate::{
     bulk::{
         BulkStore, ClusterArguments, DocumentMapping, body_document, check_index, index_part,
@@ -66,6 +75,10 @@ pub(crate) struct Arguments {
     /// The index or data stream for all logs and span events.
     #[attr(default)]
     logs_index: String,
+    /// The index or data stream for all data points. It needs the dynamic templates of
+    /// `metrics-otel@mappings`.
+    #[attr(default)]
+    metrics_index: String,
     /// The index or data stream for all spans.
     #[attr(default)]
     traces_index: String,
@@ -140,6 +153,7 @@ impl Arguments {
         })?;
         check_index("logstash_format", &suffix)?;
         check_index("logs_index", &self.logs_index)?;
+        check_index("metrics_index", &self.metrics_index)?;
         check_index("traces_index", &self.traces_index)
     }
 
@@ -153,10 +167,10 @@ impl Arguments {
     ) -> (String, Json) {
         let date = self.logstash_format.suffix(time).unwrap_or_default();
         let find = |key: &str| routing_attribute(context, attributes, key);
-        let configured = if signal == Signal::Logs {
-            &self.logs_index
-        } else {
-            &self.traces_index
+        let configured = match signal {
+            Signal::Logs => &self.logs_index,
+            Signal::Metrics => &self.metrics_index,
+            Signal::Traces => &self.traces_index,
         };
         let configured = Some(configured.as_str()).filter(|index| !index.is_empty());
         // A client must not leave the data streams of its tenant.
@@ -175,7 +189,15 @@ impl Arguments {
         } else {
             ""
         };
-        let dataset = part("data_stream.dataset", "generic", suffix).replace('-', "_");
+        // Kibana's dashboards select metrics by the dataset of their receiver.
+        let receiver = context
+            .scope
+            .name
+            .split_once("/receiver/")
+            .and_then(|(_, path)| path.split('/').next())
+            .filter(|name| signal == Signal::Metrics && name.ends_with("receiver"));
+        let dataset =
+            part("data_stream.dataset", receiver.unwrap_or("generic"), suffix).replace('-', "_");
         let namespace = part("data_stream.namespace", "default", "") + &date;
         let stream =
             json!({ "type": signal.to_string(), "dataset": dataset, "namespace": namespace });
@@ -282,6 +304,17 @@ impl DocumentMapping for Arguments {
                 let document = self.legacy_document(fields, &attributes, &stream)?;
                 write_document(out, "create", &index, "", &document)
             }
+            (OtlpItem::Point(metric, point), MappingMode::Otel) => {
+                let field = MetricField::decode(metric, point)?;
+                let time = context.time(point.time_unix_nano());
+                let (index, stream) = self.route(Signal::Metrics, context, &field.attributes, time);
+                let templates =
+                    Json::from_iter([(format!("metrics.{}", metric.name), field.template)]);
+                let action =
+                    json!({ "create": { "_index": index, "dynamic_templates": templates } });
+                let document = field.into_document(metric, point, stream, context);
+                out.push(format!("{action}\n{document}\n"))
+            }
             _ => Err(EncodeError::SIGNAL),
         }
     }
@@ -298,9 +331,8 @@ impl ExporterArguments for Arguments {
 
     fn signals(&self) -> &'static [Signal] {
         match self.mapping.mode {
-            MappingMode::Otel | MappingMode::None | MappingMode::Raw => {
-                &[Signal::Logs, Signal::Traces]
-            }
+            MappingMode::Otel => &Signal::ALL,
+            MappingMode::None | MappingMode::Raw => &[Signal::Logs, Signal::Traces],
             MappingMode::Bodymap | MappingMode::Ecs => &[Signal::Logs],
         }
     }

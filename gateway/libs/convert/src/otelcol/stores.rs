@@ -24,7 +24,6 @@ const DELIVERY: &[FieldMapping] = &[
 const BATCHING: &str = "`sending_queue` configures batching and concurrency";
 const RETRIES: &str = "`retry_on_failure` configures retries, which are unlimited by default";
 const NO_ENCODINGS: &str = "encoding extensions are not supported; use an OTLP format";
-const NO_METRICS: &str = "this exporter does not support metrics";
 const DYNAMIC_INDEX: &str = "attributes select the index unless one is configured";
 
 pub(super) const ELASTICSEARCH: CollectorComponent = CollectorComponent {
@@ -42,6 +41,7 @@ const ELASTICSEARCH_FIELDS: &[FieldMapping] = &[
     text("password"),
     text("logs_index"),
     text("index").named("logs_index"),
+    text("metrics_index"),
     text("traces_index"),
     text("pipeline"),
     group(
@@ -96,8 +96,7 @@ const ELASTICSEARCH_FIELDS: &[FieldMapping] = &[
     moved("telemetry", "rejected documents are kept as dead letters"),
     ignored("logs_dynamic_index", DYNAMIC_INDEX),
     ignored("traces_dynamic_index", DYNAMIC_INDEX),
-    ignored("metrics_dynamic_index", NO_METRICS),
-    ignored("metrics_index", NO_METRICS),
+    ignored("metrics_dynamic_index", DYNAMIC_INDEX),
     unsupported("cloudid", "set `endpoint` to the deployment's URL"),
     unsupported("logs_dynamic_pipeline", "set `pipeline`"),
 ];
@@ -174,10 +173,13 @@ fn report_signals(
                     format!("`{id}` supports only logs in the `ecs` mode; use `otel` for traces");
                 converter.report.error(pipeline.line, message);
             }
-            if is_this && parts(&pipeline.key).0 == "metrics" {
+            if is_this
+                && parts(&pipeline.key).0 == "metrics"
+                && !matches!(mode, None | Some("" | "otel"))
+            {
                 converter.report.error(
                     pipeline.line,
-                    format!("`{id}` does not support metrics; send them with `otlphttp`"),
+                    format!("`{id}` supports metrics only in the `otel` mode"),
                 );
             }
         }
