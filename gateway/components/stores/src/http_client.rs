@@ -123,6 +123,16 @@ impl PostClient {
         request: &ExportRequest,
         body: Bytes,
     ) -> Result<BackendResponse, DeliveryVerdict> {
+        self.post_with(request, &self.headers, body).await
+    }
+
+    /// Like [`Self::post`], with other headers.
+    pub(crate) async fn post_with(
+        &self,
+        request: &ExportRequest,
+        headers: &HeaderMap,
+        body: Bytes,
+    ) -> Result<BackendResponse, DeliveryVerdict> {
         let compression = self.compression;
         let compressed = offload(body.len(), move || match compression {
             (Codec::Identity, _) => body,
@@ -133,7 +143,10 @@ impl PostClient {
         let first = self.next_url.fetch_add(1, Ordering::Relaxed) % self.urls.len();
         let mut index = first;
         loop {
-            let result = self.post_to(index, request, body.clone()).await;
+            let (url, user) = &self.urls[index];
+            let result = self
+                .post_to(url, user.as_ref(), request, headers.clone(), body.clone())
+                .await;
             index = (index + 1) % self.urls.len();
             if index == first || !matches!(result, Err(DeliveryVerdict::Retry { .. })) {
                 return result;
@@ -141,13 +154,27 @@ impl PostClient {
         }
     }
 
-    async fn post_to(
+    /// Posts an uncompressed body to another path of the first URL's server, with the same cookies.
+    pub(crate) async fn query(
         &self,
-        index: usize,
+        url: &Uri,
         request: &ExportRequest,
+        mut headers: HeaderMap,
         body: Bytes,
     ) -> Result<BackendResponse, DeliveryVerdict> {
-        let ((url, user), mut headers) = (&self.urls[index], self.headers.clone());
+        headers.remove(header::CONTENT_ENCODING);
+        self.post_to(url, self.urls[0].1.as_ref(), request, headers, body)
+            .await
+    }
+
+    async fn post_to(
+        &self,
+        url: &Uri,
+        user: Option<&HeaderValue>,
+        request: &ExportRequest,
+        mut headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<BackendResponse, DeliveryVerdict> {
         let unready = |error: ClientAuthError| DeliveryVerdict::Unready {
             message: error.to_string(),
         };

@@ -627,3 +627,42 @@ async fn elasticsearch_point_conflict_is_delivered_only_for_a_retry() {
         DeliveryVerdict::Delivered
     );
 }
+
+#[tokio::test]
+async fn splunk_delivers_only_after_indexer_acknowledgement() {
+    let text = |timeout: &str| format!("splunk {{\ntoken = \"t\"\nack_timeout = {timeout:?}\n}}");
+    let responses = [
+        (200, json!({ "code": 0, "ackId": 3 })),
+        (200, json!({ "acks": { "2": true, "3": false } })),
+        (503, Json::Null),
+        (200, json!({ "acks": { "3": true } })),
+    ];
+    for (timeout, count, is_delivered) in [("1m", 4, true), ("250ms", 2, false), ("0s", 1, true)] {
+        let verdict =
+            send::<splunkhec::Arguments>(&text(timeout), &responses[..count], span()).await;
+        assert_eq!(verdict == DeliveryVerdict::Delivered, is_delivered);
+        assert_eq!(
+            matches!(verdict, DeliveryVerdict::Retry { .. }),
+            !is_delivered
+        );
+    }
+}
+
+#[tokio::test]
+async fn splunk_rejects_only_the_events_of_an_incorrect_index() {
+    let incorrect = (
+        400,
+        json!({ "code": 7, "invalid-event-number": 1 }).to_string(),
+    );
+    let address = mock_server(vec![incorrect.clone(), (200, String::new()), incorrect]).await;
+    let text = format!("splunk {{ token = \"t\" }}\nclient {{ endpoint = \"http://{address}\" }}");
+    let backend = backend::<splunkhec::Arguments>(&text).unwrap();
+    let records = ["a", "b", "a", "b"]
+        .map(|index| json!({ "attributes": attributes(&[("com.splunk.index", index)]) }));
+    let request = request(Signal::Logs, "a", json!(records));
+    assert!(matches!(
+        backend.send(request.clone()).await,
+        DeliveryVerdict::Retry { .. }
+    ));
+    assert_eq!(itemized(backend.send(request).await), (vec![1, 3], vec![]));
+}

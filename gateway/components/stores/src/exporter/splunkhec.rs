@@ -1,8 +1,14 @@
 //! Sends logs, metrics and traces to the Splunk HTTP Event Collector (HEC).
 //!
 //! If Splunk rejects an event, its item becomes a dead letter and delivery continues with the next
-//! event. Exponential histograms also become dead letters. Log records with an empty body are dropped
-//! as `no_value`. Tokens that require indexer acknowledgement are not supported.
+//! event. Exponential histograms also become dead letters. Log records with a blank body are dropped
+//! as `no_value`. A record without a body is sent with its event name and attributes as the body.
+//!
+//! If the token uses indexer acknowledgement, data stays queued until Splunk has indexed it. Behind
+//! a load balancer, this requires sticky sessions and `cookies { enabled = true }` in `client`.
+//!
+//! After Splunk has rejected an index, each index gets its own requests. Events for a rejected index
+//! become dead letters, but those for the default index stay queued.
 //!
 //! This component is tested against Corten's HEC receiver and a mock, but not against Splunk.
 //!
@@ -20,24 +26,31 @@
 //! ```
 
 mod arguments;
+mod channel;
 mod event;
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
+use bytes::Bytes;
 use engine::{
-    delivery::DeliveryVerdict,
+    delivery::{DeliveryVerdict, ExportRequest},
     graph::{ComponentContext, ComponentError},
 };
 use http::StatusCode;
+use indexmap::IndexMap;
 use otelcol::exporter::blocks::Compression;
 use protos::Signal;
 use serde::Deserialize;
 
 pub(crate) use self::arguments::Arguments;
+use self::channel::{AckChannel, ChannelPool};
 use crate::{
     http_client::{PostClient, check_request_status, context_keys, header_value, parse_url},
     item::{ItemContext, OtlpItem},
-    outcomes::AttemptOutcomes,
+    outcomes::{AttemptOutcomes, busy},
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
 };
@@ -45,6 +58,8 @@ use crate::{
 /// HEC's codes for an invalid format, a missing event, a blank event and invalid fields. Splunk has
 /// indexed the events before the one that it names, and none after it.
 const EVENT_ERRORS: [u32; 4] = [6, 12, 13, 15];
+
+const INCORRECT_INDEX: u32 = 7;
 
 impl ExporterArguments for Arguments {
     type Backend = RecordBackend<SplunkStore>;
@@ -70,7 +85,20 @@ impl ExporterArguments for Arguments {
         } else {
             "/services/collector"
         };
-        let url = parse_url("client.endpoint", &block.endpoint, path)?;
+        let mut url = parse_url("client.endpoint", &block.endpoint, path)?;
+        let channels = ChannelPool::new(&url, splunk.ack_timeout)?;
+        for (key, value) in [
+            ("index", &splunk.index),
+            ("source", &splunk.source),
+            ("sourcetype", &splunk.sourcetype),
+        ] {
+            if splunk.export_raw
+                && !value.is_empty()
+                && url.query_pairs().all(|(other, _)| other != key)
+            {
+                url.query_pairs_mut().append_pair(key, value);
+            }
+        }
         let mut client = PostClient::new(&block, &[url], "application/json")?;
         client.authorize("splunk.token", "Splunk", Some(&splunk.token))?;
         for (header, value) in [
@@ -84,6 +112,8 @@ impl ExporterArguments for Arguments {
         Ok(RecordBackend::new(
             SplunkStore {
                 client,
+                channels,
+                separates_indexes: AtomicBool::new(false),
                 arguments: self.clone(),
             },
             ctx,
@@ -94,14 +124,102 @@ impl ExporterArguments for Arguments {
 pub(crate) struct SplunkStore {
     client: PostClient,
     arguments: Arguments,
+    channels: ChannelPool,
+    /// Set once Splunk has rejected an index, because that error does not identify the event.
+    separates_indexes: AtomicBool,
 }
 
-#[derive(Deserialize)]
-struct InvalidEventResponse {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct EventResponse {
     text: String,
     code: u32,
     #[serde(rename = "invalid-event-number")]
-    event: usize,
+    invalid_event: Option<usize>,
+    #[serde(rename = "ackId", alias = "ackID")]
+    ack_id: Option<u64>,
+}
+
+#[derive(Default, Deserialize)]
+struct EventIndex {
+    index: String,
+}
+
+/// The number of an item, and one of its events.
+type ItemEvent = (u64, Bytes);
+
+fn items(events: &[ItemEvent]) -> Vec<u64> {
+    events.iter().map(|(item, _)| *item).collect()
+}
+
+impl SplunkStore {
+    /// The index of an event, or `None` while indexes share requests.
+    fn index_of(&self, event: &[u8]) -> Option<String> {
+        if self.arguments.splunk.export_raw {
+            return Some(self.arguments.splunk.index.clone());
+        }
+        let parse = || {
+            serde_json::from_slice::<EventIndex>(event)
+                .unwrap_or_default()
+                .index
+        };
+        self.separates_indexes.load(Ordering::Relaxed).then(parse)
+    }
+
+    /// Posts events, and returns how many of them Splunk processed.
+    async fn post(
+        &self,
+        request: &ExportRequest,
+        index: Option<&str>,
+        events: &[ItemEvent],
+        channel: &mut AckChannel,
+        outcomes: &mut AttemptOutcomes,
+    ) -> Result<usize, DeliveryVerdict> {
+        let parts: Vec<&[u8]> = events.iter().map(|(_, event)| &event[..]).collect();
+        let response = self
+            .client
+            .post_with(request, &channel.headers, parts.concat().into())
+            .await?;
+        let EventResponse {
+            text,
+            code,
+            invalid_event,
+            ack_id,
+        } = serde_json::from_slice(&response.body).unwrap_or_default();
+        let (message, is_rejected) = (
+            format!("HEC error {code}: {text}"),
+            response.status == StatusCode::BAD_REQUEST,
+        );
+        if is_rejected && code == INCORRECT_INDEX {
+            let Some(index) = index else {
+                self.separates_indexes.store(true, Ordering::Relaxed);
+                return Err(busy(message));
+            };
+            let message = format!("{message} {index:?}");
+            if index == self.arguments.splunk.index {
+                return Err(DeliveryVerdict::Unready { message });
+            }
+            for (item, _) in events {
+                outcomes.reject(*item, "invalid", Some(&message));
+            }
+            return Ok(events.len());
+        }
+        let accepted = match invalid_event.filter(|_| is_rejected) {
+            Some(event) if event < events.len() && EVENT_ERRORS.contains(&code) => {
+                outcomes.reject(events[event].0, "invalid", Some(&message));
+                event
+            }
+            Some(_) => return Err(DeliveryVerdict::refused("invalid", message)),
+            None => check_request_status(&response).map(|()| events.len())?,
+        };
+        if let Some(ack_id) = ack_id
+            && accepted > 0
+            && !self.arguments.splunk.ack_timeout.is_zero()
+        {
+            channel.track(ack_id, items(&events[..accepted]), outcomes);
+        }
+        Ok(events.len().min(accepted + 1))
+    }
 }
 
 /// Converts a size limit for which zero means unlimited.
@@ -142,25 +260,43 @@ impl RecordStore for SplunkStore {
         chunk: RecordChunk<'_>,
         outcomes: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
-        let response = self.client.post(chunk.request, chunk.body).await?;
-        if response.status == StatusCode::BAD_REQUEST
-            && let Ok(InvalidEventResponse { text, code, event }) =
-                serde_json::from_slice(&response.body)
-        {
-            let message = format!("HEC error {code}: {text}");
-            // For other errors, such as an incorrect index, the number does not reliably start at 0.
-            let Some(record) = chunk
-                .records
-                .get(event)
-                .filter(|_| EVENT_ERRORS.contains(&code))
-            else {
-                return Err(DeliveryVerdict::refused("invalid", message));
-            };
-            outcomes.reject(record.item, "invalid", Some(&message));
-            return Ok(event + 1);
+        let (mut body, mut groups) = (chunk.body, IndexMap::<_, Vec<ItemEvent>>::new());
+        for record in chunk.records {
+            let event = body.split_to(record.bytes.len());
+            groups
+                .entry(self.index_of(&event))
+                .or_default()
+                .push((record.item, event));
         }
-        check_request_status(&response)?;
-        Ok(chunk.records.len())
+        let mut channel = self.channels.acquire(&self.client)?;
+        let (mut failure, mut has_progress) = (None, false);
+        for (index, events) in &groups {
+            let mut rest = events.as_slice();
+            while !rest.is_empty() && failure.is_none() {
+                match self
+                    .post(
+                        chunk.request,
+                        index.as_deref(),
+                        rest,
+                        &mut channel,
+                        outcomes,
+                    )
+                    .await
+                {
+                    Ok(processed) => (rest, has_progress) = (&rest[processed..], true),
+                    Err(verdict) => failure = Some(verdict),
+                }
+            }
+            if let Some(verdict) = &failure {
+                outcomes.fail(items(rest), verdict.clone());
+            }
+        }
+        self.channels
+            .confirm(channel, &self.client, chunk.request, outcomes)
+            .await;
+        failure
+            .filter(|_| !has_progress)
+            .map_or(Ok(chunk.records.len()), Err)
     }
 
     fn ready(&self) -> Result<(), ComponentError> {

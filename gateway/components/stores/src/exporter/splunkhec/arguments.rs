@@ -39,6 +39,10 @@ pub(super) struct SplunkBlock {
     /// The HEC token.
     #[attr]
     pub(super) token: Secret,
+    /// How long to wait for indexer acknowledgement before resending, if the token uses it. `"0s"`
+    /// disables waiting. Specific to Corten.
+    #[attr(default = "5m")]
+    pub(super) ack_timeout: Duration,
     /// The default index of events.
     #[attr(default)]
     pub(super) index: String,
@@ -51,7 +55,8 @@ pub(super) struct SplunkBlock {
     /// Whether to send requests uncompressed.
     #[attr(default = false)]
     pub(super) disable_compression: bool,
-    /// Whether to send only the body of each log record, for `/services/collector/raw`.
+    /// Whether to send only the body of each log record, for `/services/collector/raw`. Attributes
+    /// then do not select the index or other metadata.
     #[attr(default = false)]
     pub(super) export_raw: bool,
     /// Whether to send log records other than profiling data. If false, they are dropped as

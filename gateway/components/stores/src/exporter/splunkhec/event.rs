@@ -108,7 +108,7 @@ fn log(
     context: &ItemContext<'_>,
     record: &LogRecord,
 ) -> Result<String, EncodeError> {
-    let (splunk, body) = (&arguments.splunk, to_json(record.body.as_ref()));
+    let (splunk, mut body) = (&arguments.splunk, to_json(record.body.as_ref()));
     let is_enabled = if context.scope.name == "otel.profiling" {
         splunk.profiling_data_enabled
     } else {
@@ -117,7 +117,15 @@ fn log(
     if !is_enabled {
         return Err(EncodeError::Filtered);
     }
-    if body.is_null() || body == "" {
+    // HEC requires a body, but an OpenTelemetry event can consist of only a name and attributes.
+    if body.is_null() {
+        let mut attributes = to_map(&record.attributes);
+        attributes.shift_remove(TOKEN_ATTRIBUTE);
+        body = without_empty(json!({ "event_name": record.event_name, "attributes": attributes }));
+    }
+    if body.as_object().is_some_and(JsonMap::is_empty)
+        || body.as_str().is_some_and(|line| line.trim().is_empty())
+    {
         return Err(EncodeError::NoValue);
     }
     if splunk.export_raw {
