@@ -437,7 +437,7 @@ async fn clickhouse_retries_only_the_table_that_failed() {
 #[tokio::test]
 async fn error_text_does_not_override_the_status() {
     for text in [
-        "[parent] Data too large",
+        "[parent] Data too large, would be [2gb], which is larger than the limit",
         "unable to parse 'ingestion blocked for user'",
     ] {
         let verdict = send::<opensearch::Arguments>("", &[(429, text.into())], span()).await;

@@ -333,7 +333,7 @@ impl DeliveryVerdict {
     }
 
     /// The error message; empty for a success.
-    pub(super) fn message(&self) -> &str {
+    pub fn message(&self) -> &str {
         match self {
             Self::Delivered => "",
             Self::Itemized(outcomes) => outcomes.verdict.message(),

@@ -412,9 +412,10 @@ fn collector_store_exporters() {
         (
             "metrics",
             "elasticsearch",
-            "endpoint: 'http://a'",
-            "does not support metrics",
+            "endpoint: 'http://a', mapping: {mode: raw}",
+            "supports metrics only in the `otel` mode",
         ),
+        ("metrics", "elasticsearch", "endpoint: 'http://a'", ""),
         (
             "traces",
             "elasticsearch",
