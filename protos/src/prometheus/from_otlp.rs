@@ -8,6 +8,7 @@ mod exemplar;
 mod label_order;
 mod name;
 mod point;
+mod point_fields;
 mod point_labels;
 
 use std::collections::{BTreeMap, HashSet};
@@ -19,7 +20,7 @@ use crate::attribute::write_value;
 use crate::{Attribute, AttributeValue, Metric, MetricKind as Kind, Resource, Scope, resources};
 use buckets::BucketBuffers;
 use label_order::{EncodedAttribute, LabelOrderCache};
-use name::{LabelNameCache, label_name, metric_name};
+use name::{LabelNameCache, MetricNameCache, label_name};
 use point_labels::PointLabels;
 
 pub use crate::deprecated::from_otlp::*;
@@ -120,6 +121,11 @@ pub trait SeriesState {
         false
     }
 
+    /// Whether [`begins`](Self::begins) must be called. Conversion is faster otherwise.
+    fn tracks_starts(&self) -> bool {
+        true
+    }
+
     /// Whether a `target_info` or `otel_scope_info` series should be written now.
     fn is_due(&mut self, _labels: &[u8]) -> bool {
         true
@@ -127,7 +133,11 @@ pub trait SeriesState {
 }
 
 /// Keeps no state.
-impl SeriesState for () {}
+impl SeriesState for () {
+    fn tracks_starts(&self) -> bool {
+        false
+    }
+}
 
 /// Converts requests, reusing its buffers.
 #[derive(Debug, Default)]
@@ -141,6 +151,7 @@ pub struct Converter {
     /// The encoded labels of the current series.
     labels: Vec<u8>,
     label_names: LabelNameCache,
+    metric_names: MetricNameCache,
     /// Labels shared by all points of the current resource and scope.
     shared: Vec<(String, String)>,
     label_orders: LabelOrderCache,
@@ -158,6 +169,7 @@ pub struct Converter {
 /// State shared by all points of a resource.
 struct ResourceContext<'a, 'b> {
     options: Options,
+    tracks_starts: bool,
     state: &'b mut dyn SeriesState,
     resource: Resource<'a>,
     /// Read once, because finding them may require skipping all scopes.
@@ -199,6 +211,7 @@ impl Converter {
         for resource in resources(body) {
             let mut request = ResourceContext {
                 options,
+                tracks_starts: state.tracks_starts(),
                 state: &mut *state,
                 resource,
                 attributes: resource.attributes().collect(),
@@ -249,7 +262,7 @@ impl Converter {
         request: &mut ResourceContext<'_, '_>,
         now: i64,
     ) -> Result<(), OutputLimitError> {
-        self.identify(request.resource);
+        self.identify(&request.attributes);
         if request.options.target_info {
             self.set.clear();
             self.push_resource();
@@ -267,17 +280,18 @@ impl Converter {
     }
 
     /// Derives `job` and `instance` from a resource.
-    fn identify(&mut self, resource: Resource<'_>) {
+    fn identify(&mut self, attributes: &[Attribute<'_>]) {
+        let find = |key: &str| attributes.iter().find(|attribute| attribute.key == key);
         let text = |key| {
             let mut text = String::new();
-            if let Some(value) = resource.attribute(key) {
-                write_value(&mut text, &value);
+            if let Some(attribute) = find(key) {
+                write_value(&mut text, &attribute.value);
             }
             text
         };
         let [name, namespace, instance] = IDENTIFYING.map(text);
-        let has_namespace = resource.attribute("service.namespace").is_some();
-        let has_name = resource.attribute("service.name").is_some();
+        let has_namespace = find("service.namespace").is_some();
+        let has_name = find("service.name").is_some();
         let job = if has_namespace && has_name {
             format!("{namespace}/{name}")
         } else {
@@ -326,7 +340,8 @@ impl Converter {
         now: i64,
     ) -> Result<(), OutputLimitError> {
         self.point_labels.reset(&self.set, "le");
-        self.encode(name)?;
+        self.point_labels.set_name(name);
+        self.encode()?;
         if !request.state.is_due(&self.labels) {
             return Ok(());
         }
@@ -348,7 +363,11 @@ impl Converter {
         request: &mut ResourceContext<'a, '_>,
         metric: Metric<'a>,
     ) -> Result<(), OutputLimitError> {
-        let name = metric_name(metric, request.options.suffixes);
+        // Reading a field of an encoded metric scans all of its points, so read it once.
+        let is_monotonic = metric.is_monotonic();
+        let name = self
+            .metric_names
+            .get(metric, is_monotonic, request.options.suffixes);
         let points = || metric.count_points();
         let kind = match metric.kind() {
             Some(kind) if !name.is_empty() => kind,
@@ -365,8 +384,7 @@ impl Converter {
             self.dropped.delta += points();
             return Ok(());
         }
-        // Reading a field of an encoded metric scans all of its points, so read it once.
-        let is_monotonic = metric.is_monotonic();
+        self.point_labels.set_name(&name);
         for point in metric.points().filter(|point| point.kind() == kind) {
             self.point(request, is_monotonic, &name, point)?;
         }
@@ -440,11 +458,17 @@ impl Converter {
         }
     }
 
-    /// Encodes the current labels with this metric name.
-    fn encode(&mut self, name: &str) -> Result<(), OutputLimitError> {
+    /// Copies the labels of the current series into one slice.
+    fn encode(&mut self) -> Result<(), OutputLimitError> {
         self.labels.clear();
-        self.point_labels.write(name, &mut self.labels);
-        if self.writer.len() + self.labels.len() > self.output_limit.unwrap_or(OUTPUT_BYTES_MAX) {
+        for slice in self.point_labels.slices() {
+            self.labels.extend_from_slice(slice);
+        }
+        self.check_limit(self.labels.len())
+    }
+
+    fn check_limit(&self, added_bytes: usize) -> Result<(), OutputLimitError> {
+        if self.writer.len() + added_bytes > self.output_limit.unwrap_or(OUTPUT_BYTES_MAX) {
             Err(OutputLimitError)
         } else {
             Ok(())

@@ -10,6 +10,9 @@ use crate::varint;
 /// Tag of a series in a request.
 const SERIES: u8 = 0x0a;
 
+/// The size of a sample's value with its tag.
+const VALUE_BYTES: usize = 9;
+
 /// Builds one request.
 #[derive(Clone, Debug, Default)]
 pub struct SeriesWriter {
@@ -18,6 +21,7 @@ pub struct SeriesWriter {
     series: Vec<u8>,
     /// Buffer for a sample or histogram without its start timestamp.
     sample: Vec<u8>,
+    times: SampleTimes,
     written: Written,
 }
 
@@ -69,11 +73,31 @@ impl SeriesWriter {
     /// milliseconds.
     #[inline]
     pub fn sample(&mut self, labels: &[u8], value: f64, timestamp: i64, start: Option<i64>) {
-        let sample = sample_len(timestamp, start);
+        self.sample_of_slices([labels], value, timestamp, start);
+    }
+
+    /// Like [`sample`](Self::sample), for labels in several slices.
+    #[inline]
+    pub(super) fn sample_of_slices<const N: usize>(
+        &mut self,
+        labels: [&[u8]; N],
+        value: f64,
+        timestamp: i64,
+        start: Option<i64>,
+    ) {
+        let times = self.times.encode(timestamp, start);
+        let length: usize = labels.iter().map(|slice| slice.len()).sum();
         self.out.push(SERIES);
-        varint::write(&mut self.out, (labels.len() + 2 + sample) as u64);
-        self.out.extend_from_slice(labels);
-        write_sample(&mut self.out, value, timestamp, start);
+        varint::write(
+            &mut self.out,
+            (length + 2 + VALUE_BYTES + times.len()) as u64,
+        );
+        for slice in labels {
+            if !slice.is_empty() {
+                self.out.extend_from_slice(slice);
+            }
+        }
+        write_sample(&mut self.out, value, times);
         self.written.samples += 1;
         self.written.starts += u64::from(start.is_some());
     }
@@ -201,7 +225,8 @@ pub struct SeriesParts<'w> {
 impl SeriesParts<'_> {
     /// Appends a float sample.
     pub fn sample(self, value: f64, timestamp: i64, start: Option<i64>) -> Self {
-        write_sample(&mut self.writer.series, value, timestamp, start);
+        let times = self.writer.times.encode(timestamp, start);
+        write_sample(&mut self.writer.series, value, times);
         self.writer.written.samples += 1;
         self.writer.written.starts += u64::from(start.is_some());
         self
@@ -243,38 +268,35 @@ impl SeriesParts<'_> {
     }
 }
 
-/// Encoded size of a sample, without tag and length.
-fn sample_len(timestamp: i64, start: Option<i64>) -> usize {
-    let start = start.map_or(0, |start| 1 + varint::len(start as u64));
-    9 + 1 + varint::len(timestamp as u64) + start
+/// The encoded timestamps of the last sample, which the next one usually shares.
+#[derive(Clone, Debug, Default)]
+struct SampleTimes {
+    times: Option<(i64, Option<i64>)>,
+    encoded: Vec<u8>,
 }
 
-/// Appends a sample as field 2 of a series.
-#[inline]
-fn write_sample(out: &mut Vec<u8>, value: f64, timestamp: i64, start: Option<i64>) {
-    // Built on the stack, because each push would check the capacity.
-    let mut field = [0; 33];
-    field[..3].copy_from_slice(&[0x12, 0, 0x09]);
-    field[3..11].copy_from_slice(&value.to_le_bytes());
-    let mut end = 11;
-    let mut write_time = |tag: u8, mut time: u64| {
-        field[end] = tag;
-        end += 1;
-        while time >= 0x80 {
-            field[end] = time as u8 | 0x80;
-            time >>= 7;
-            end += 1;
+impl SampleTimes {
+    #[inline]
+    fn encode(&mut self, timestamp: i64, start: Option<i64>) -> &[u8] {
+        if self.times != Some((timestamp, start)) {
+            self.times = Some((timestamp, start));
+            self.encoded.clear();
+            field::write_varint(&mut self.encoded, 2, timestamp as u64);
+            if let Some(start) = start {
+                field::write_varint(&mut self.encoded, 3, start as u64);
+            }
         }
-        field[end] = time as u8;
-        end += 1;
-    };
-    write_time(0x10, timestamp as u64);
-    if let Some(start) = start {
-        write_time(0x18, start as u64);
+        &self.encoded
     }
-    // At most 31, so the length fits one byte.
-    field[1] = (end - 2) as u8;
-    out.extend_from_slice(&field[..end]);
+}
+
+/// Appends a sample with encoded timestamps as field 2 of a series.
+#[inline]
+fn write_sample(out: &mut Vec<u8>, value: f64, times: &[u8]) {
+    // The length is at most 31, so it fits one byte.
+    out.extend_from_slice(&[0x12, (VALUE_BYTES + times.len()) as u8, 0x09]);
+    out.extend_from_slice(&value.to_le_bytes());
+    out.extend_from_slice(times);
 }
 
 #[cfg(test)]
@@ -327,5 +349,19 @@ mod tests {
             assert_eq!(all[0].samples().next(), Some(sample));
             assert_eq!(all[1].only_sample(), None);
         }
+    }
+
+    #[test]
+    fn consecutive_samples_keep_their_own_timestamps() {
+        let times = [(0, 0), (7, 0), (7, 0), (7, 3), (7, 4), (-1, 4), (-1, 0)];
+        let mut writer = SeriesWriter::new();
+        for (timestamp, start) in times {
+            writer.sample(b"", 1.0, timestamp, (start != 0).then_some(start));
+        }
+        let samples = series(writer.bytes()).flat_map(SeriesView::samples);
+        let read: Vec<_> = samples
+            .map(|sample| (sample.timestamp, sample.start))
+            .collect();
+        assert_eq!(read, times);
     }
 }

@@ -6,11 +6,11 @@ use super::point_labels::{LabelPosition, PointLabels};
 use crate::attribute::write_value;
 use crate::field::{self, Fields, Value};
 use crate::prometheus::NAME;
-use crate::{AttributeValue, DataPoint};
+use crate::{AttributeValue, varint};
 
 /// Limits on the cache, which outlives requests.
 const ORDERS_MAX: usize = 16;
-const KEYS_MAX: usize = 64;
+pub(super) const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 128;
 
 /// The key and the encoded `AnyValue` of an attribute.
@@ -42,24 +42,20 @@ struct OrderedLabel {
 
 impl LabelOrderCache {
     /// Encodes the labels of a point. `shared` has those of its resource and scope, whose names may
-    /// depend only on their number. `attributes` is a buffer.
+    /// depend only on their number.
     ///
     /// Returns false if label names collide or the keys exceed the limits.
-    pub(super) fn encode<'a>(
+    pub(super) fn encode(
         &mut self,
-        point: DataPoint<'a>,
         shared: &[(String, String)],
         bound_name: &'static str,
-        attributes: &mut Vec<EncodedAttribute<'a>>,
+        attributes: &[EncodedAttribute<'_>],
         out: &mut PointLabels,
     ) -> bool {
-        attributes.clear();
-        for message in field::all(point.bytes(), point.kind().attributes()) {
-            let attribute = read_attribute(message);
-            if attributes.len() == KEYS_MAX || attribute.0.len() > KEY_BYTES_MAX {
-                return false;
-            }
-            attributes.push(attribute);
+        if attributes.len() > KEYS_MAX
+            || attributes.iter().any(|(key, _)| key.len() > KEY_BYTES_MAX)
+        {
+            return false;
         }
         let found = self.orders.iter().position(|order| {
             let mut keys = order.keys.iter().zip(attributes.iter());
@@ -80,10 +76,15 @@ impl LabelOrderCache {
             return false;
         };
         out.clear(bound_name);
+        let mut digits = itoa::Buffer::new();
         for label in labels {
             let value = match shared.get(label.source) {
                 Some((_, value)) => value.as_bytes(),
-                None => value_text(attributes[label.source - shared.len()].1, &mut self.text),
+                None => value_text(
+                    attributes[label.source - shared.len()].1,
+                    &mut self.text,
+                    &mut digits,
+                ),
             };
             out.push(&label.name, label.position, value);
         }
@@ -122,7 +123,16 @@ impl LabelOrder {
     }
 }
 
-fn read_attribute(message: &[u8]) -> EncodedAttribute<'_> {
+#[inline]
+pub(super) fn read_attribute(message: &[u8]) -> EncodedAttribute<'_> {
+    // SDKs write the key and then the value, and most have one-byte lengths.
+    if let [0x0a, key_length @ 0..=0x7f, rest @ ..] = message
+        && let Some((key, [0x12, length @ 0..=0x7f, value @ ..])) =
+            rest.split_at_checked(usize::from(*key_length))
+        && usize::from(*length) == value.len()
+    {
+        return (key, value);
+    }
     let mut attribute: EncodedAttribute<'_> = (&[], &[]);
     for field in Fields::new(message) {
         match (field.number, field.value) {
@@ -135,12 +145,23 @@ fn read_attribute(message: &[u8]) -> EncodedAttribute<'_> {
 }
 
 /// The label value for an encoded `AnyValue`.
-fn value_text<'a>(value: &'a [u8], buffer: &'a mut String) -> &'a [u8] {
+fn value_text<'a>(
+    value: &'a [u8],
+    buffer: &'a mut String,
+    digits: &'a mut itoa::Buffer,
+) -> &'a [u8] {
     if let [0x0a, length, text @ ..] = value
         && usize::from(*length) == text.len()
         && value.is_ascii()
     {
         return text;
+    }
+    // Status codes and ports are frequent, and `fmt` is slow.
+    if value.first() == Some(&0x18)
+        && let Some((integer, end)) = varint::read(value, 1)
+        && end == value.len()
+    {
+        return digits.format(integer as i64).as_bytes();
     }
     match AttributeValue::new(value) {
         AttributeValue::Text(text) => text.as_bytes(),

@@ -2,6 +2,8 @@
 //! compatibility specification.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use crate::{Metric, MetricKind};
 
@@ -48,7 +50,7 @@ const PER_UNITS: &[(&str, &str)] = &[
 
 /// Returns the Prometheus name of a metric. With `suffixes`, the unit and a counter's `total` are
 /// appended unless already present.
-pub(super) fn metric_name(metric: Metric<'_>, suffixes: bool) -> String {
+fn metric_name(metric: Metric<'_>, suffixes: bool) -> String {
     let name = if suffixes {
         with_suffixes(metric)
     } else {
@@ -98,6 +100,48 @@ fn word_for(unit: &str, table: &[(&str, &str)]) -> String {
     }
     let found = table.iter().find(|(ucum, _)| *ucum == unit);
     join(found.map_or(unit, |(_, word)| word), is_word)
+}
+
+/// The translated names of recent metrics.
+#[derive(Debug, Default)]
+pub(super) struct MetricNameCache {
+    names: HashMap<Vec<u8>, Arc<str>>,
+    key: Vec<u8>,
+}
+
+impl MetricNameCache {
+    /// Limits on the cache, which outlives requests.
+    const NAMES_MAX: usize = 1024;
+    const KEY_BYTES_MAX: usize = 128;
+
+    /// Returns the [`metric_name`]. The caller passes `is_monotonic`, because reading it scans all points.
+    pub(super) fn get(
+        &mut self,
+        metric: Metric<'_>,
+        is_monotonic: bool,
+        suffixes: bool,
+    ) -> Arc<str> {
+        let (name, unit) = (metric.name(), metric.unit());
+        if name.len() + unit.len() > Self::KEY_BYTES_MAX {
+            return metric_name(metric, suffixes).into();
+        }
+        let is_gauge = metric.kind() == Some(MetricKind::Gauge);
+        self.key.clear();
+        self.key
+            .extend([suffixes, is_monotonic, is_gauge].map(u8::from));
+        self.key.push(name.len() as u8);
+        self.key.extend_from_slice(name.as_bytes());
+        self.key.extend_from_slice(unit.as_bytes());
+        if let Some(translated) = self.names.get(&self.key) {
+            return translated.clone();
+        }
+        if self.names.len() == Self::NAMES_MAX {
+            self.names.clear();
+        }
+        let translated: Arc<str> = metric_name(metric, suffixes).into();
+        self.names.insert(self.key.clone(), translated.clone());
+        translated
+    }
 }
 
 /// The last key and its label name at each position. Consecutive data points usually have the same
@@ -261,6 +305,32 @@ mod tests {
                 assert_eq!(cache.get(position, key), expected, "{key}");
             }
             assert_eq!(label_name(key), expected, "{key}");
+        }
+    }
+
+    #[test]
+    fn cached_metric_names_match_translated_ones() {
+        let mut cache = MetricNameCache::default();
+        let long = "x".repeat(300);
+        // A gauge, a sum and a monotonic sum.
+        let kinds: [&[u8]; 3] = [&[0x2a, 0], &[0x3a, 0], &[0x3a, 2, 0x18, 1]];
+        for (name, unit) in [
+            ("a", "ms"),
+            ("am", "s"),
+            ("a", "1"),
+            ("a", "ms"),
+            (long.as_str(), "s"),
+        ] {
+            for kind in kinds {
+                let mut encoded = kind.to_vec();
+                crate::field::write_bytes(&mut encoded, 1, name.as_bytes());
+                crate::field::write_bytes(&mut encoded, 3, unit.as_bytes());
+                let metric = Metric::new(&encoded);
+                for suffixes in [true, false] {
+                    let cached = cache.get(metric, metric.is_monotonic(), suffixes);
+                    assert_eq!(*cached, *metric_name(metric, suffixes));
+                }
+            }
         }
     }
 }

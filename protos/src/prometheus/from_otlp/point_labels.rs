@@ -2,7 +2,6 @@
 //! name and in `le` or `quantile`.
 
 use std::cmp::Ordering;
-use std::fmt::Write;
 use std::ops::Range;
 
 use crate::prometheus::labels::{write_label, write_label_bytes};
@@ -16,6 +15,8 @@ const CACHED_BOUNDS: usize = 32;
 pub(super) struct PointLabels {
     /// All labels except the metric name.
     encoded: Vec<u8>,
+    /// The encoded label with the metric name.
+    name: Vec<u8>,
     /// Where the metric name belongs.
     name_offset: usize,
     /// The end of the labels that sort before `le`.
@@ -24,10 +25,18 @@ pub(super) struct PointLabels {
     bound_name: &'static str,
     /// Where that label belongs. The range is not empty if an attribute has the same name.
     bound_range: Range<usize>,
-    /// The value of that label, or empty if the series has none.
-    bound: String,
-    /// The bits and text of recent bounds. The points of a metric usually share their bounds.
-    formatted: [(Option<u64>, String); CACHED_BOUNDS],
+    /// The index of that label in `bounds`, if the series has it.
+    bound: Option<usize>,
+    /// Recent bounds. The points of a metric usually share them.
+    bounds: [EncodedBound; CACHED_BOUNDS],
+}
+
+/// An encoded `le` or `quantile` label.
+#[derive(Debug, Default)]
+struct EncodedBound {
+    /// Whether the label is `le`, and the bits of its value.
+    key: Option<(bool, u64)>,
+    label: Vec<u8>,
 }
 
 /// How a label sorts against those that differ between the series of a point.
@@ -60,7 +69,7 @@ impl PointLabels {
     /// Starts a data point without labels.
     pub(super) fn clear(&mut self, bound_name: &'static str) {
         self.encoded.clear();
-        self.bound.clear();
+        self.bound = None;
         self.name_offset = 0;
         self.prefix_end = 0;
         self.bound_name = bound_name;
@@ -96,31 +105,46 @@ impl PointLabels {
 
     /// Sets `le` or `quantile` to the point's bound with this index.
     pub(super) fn set_bound(&mut self, index: usize, bound: f64) {
-        let (bits, text) = &mut self.formatted[index % CACHED_BOUNDS];
-        if bits.replace(bound.to_bits()) != Some(bound.to_bits()) {
-            text.clear();
-            // Writing to a String cannot fail.
-            let _ = write!(text, "{bound}");
+        let (slot, is_le) = (index % CACHED_BOUNDS, self.bound_name == "le");
+        let (cached, key) = (&mut self.bounds[slot], Some((is_le, bound.to_bits())));
+        if cached.key != key {
+            let text = if is_le && bound == f64::INFINITY {
+                "+Inf".to_owned()
+            } else {
+                bound.to_string()
+            };
+            cached.key = key;
+            cached.label.clear();
+            write_label(&mut cached.label, 1, self.bound_name, &text);
         }
-        self.bound.clone_from(text);
+        self.bound = Some(slot);
     }
 
     /// Sets `le` for the last bucket.
     pub(super) fn set_infinite_bound(&mut self) {
-        "+Inf".clone_into(&mut self.bound);
+        self.set_bound(CACHED_BOUNDS - 1, f64::INFINITY);
     }
 
-    /// Appends the labels of the series with this metric name.
-    pub(super) fn write(&self, name: &str, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.encoded[..self.name_offset]);
-        write_label(out, 1, NAME, name);
-        let mut rest = self.name_offset;
-        if !self.bound.is_empty() {
-            out.extend_from_slice(&self.encoded[rest..self.bound_range.start]);
-            write_label(out, 1, self.bound_name, &self.bound);
-            rest = self.bound_range.end;
+    /// Sets the metric name, which also applies to the following points.
+    pub(super) fn set_name(&mut self, name: &str) {
+        self.name.clear();
+        write_label(&mut self.name, 1, NAME, name);
+    }
+
+    /// The encoded labels of the current series, in order.
+    #[inline]
+    pub(super) fn slices(&self) -> [&[u8]; 5] {
+        let (before, after) = self.encoded.split_at(self.name_offset);
+        match self.bound {
+            None => [before, &self.name, after, &[], &[]],
+            Some(slot) => [
+                before,
+                &self.name,
+                &self.encoded[self.name_offset..self.bound_range.start],
+                &self.bounds[slot].label,
+                &self.encoded[self.bound_range.end..],
+            ],
         }
-        out.extend_from_slice(&self.encoded[rest..]);
     }
 }
 
@@ -149,18 +173,18 @@ mod tests {
         #[test]
         fn series_match_separately_encoded_label_sets(
             points in vec(vec(("__name__|le|quantile|[A_lqé]{1,2}", "x?|x{110,130}"), 0..8), 1..4),
-            bound_name in select(vec!["le", "quantile"]),
+            bound_names in vec(select(vec!["le", "quantile"]), 3),
             bounds in vec(select(vec![0.0_f64, -0.0, 0.25, 1e30, f64::NAN]), 0..40),
         ) {
             let mut labels = PointLabels::default();
-            for pairs in points {
+            for (pairs, bound_name) in points.into_iter().zip(bound_names) {
                 let mut set: LabelSet = pairs.into_iter().collect();
                 set.settle();
                 labels.reset(&set, bound_name);
+                labels.set_name("metric");
                 set.set(NAME, "metric");
                 for (index, bound) in bounds.iter().enumerate() {
-                    let mut written = Vec::new();
-                    labels.write("metric", &mut written);
+                    let written = labels.slices().concat();
                     prop_assert_eq!(written, encode(&mut set));
                     labels.set_bound(index, *bound);
                     set.set(bound_name, &bound.to_string());

@@ -505,7 +505,23 @@ fn points_that_may_be_out_of_order_are_reported() {
     }
 }
 
+/// Takes the path for zero samples, but requests none.
+struct NoNewStarts;
+
+impl SeriesState for NoNewStarts {}
+
 proptest! {
+    #[test]
+    fn fast_paths_do_not_change_the_output(mut request in crate::arbitrary::metrics()) {
+        for resource in &mut request.resource_metrics {
+            resource.resource = None;
+        }
+        let body = request.encode_to_vec();
+        let fast = Converter::new().convert(&body, Options::default(), NOW, &mut ());
+        let uncached = Options { resource_labels: true, ..Options::default() };
+        prop_assert_eq!(fast, Converter::new().convert(&body, uncached, NOW, &mut NoNewStarts));
+    }
+
     /// `resource_labels` bypasses the cache, and adds no labels for an empty resource.
     #[test]
     fn cached_label_orders_do_not_change_the_output(

@@ -88,6 +88,10 @@ impl SeriesState for CacheTransaction<'_> {
         known.map_or(start >= self.cache.began, |before| start > before)
     }
 
+    fn tracks_starts(&self) -> bool {
+        self.cache.starts.is_some()
+    }
+
     fn is_due(&mut self, labels: &[u8]) -> bool {
         let hash = xxh64(labels, self.seed);
         let mut described = lock(&self.cache.described);
