@@ -32,7 +32,7 @@ use backlog_rules::{APPLIED_RULES, BacklogRules};
 use engine::{
     batch::{
         Batch, Codec, ConsumeFuture, Consumer, Payload, PrometheusPayload, QueueKey, Refusal,
-        RequestMetadata, StagedWrites, offload,
+        RequestMetadata, StagedWrites, copy_cost, offload,
     },
     delivery::{
         self, BlockedQueues, DeliverySettings, EndpointSet, PayloadFamily, QueueName, QueueSender,
@@ -240,6 +240,8 @@ impl Component {
             .iter()
             .map(|route| route.outgoing.clone())
             .collect();
+        let costs = outgoing.iter().map(|outgoing| outgoing.cost(bytes));
+        let cost = costs.sum::<usize>().max(copy_cost(bytes));
         let work = move || {
             if outgoing.is_empty() {
                 return (index_active(&received, &active).latest, Vec::new());
@@ -250,7 +252,7 @@ impl Component {
             let made: Vec<_> = made.collect();
             (made[0].latest, made)
         };
-        offload(bytes, work).await.map_err(not_ready)
+        offload(cost, work).await.map_err(not_ready)
     }
 
     fn endpoints(&self) -> impl Iterator<Item = &EndpointQueue> {

@@ -31,7 +31,7 @@ pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, Sta
 pub use effects::{CommitEffects, CommitEffectsConsumer, DroppedItems};
 pub use labels::{Labels, SERVICE_NAME};
 pub use loki::{LokiEntry, LokiPayload, LokiStream, TENANT_LABEL};
-pub use offload::offload;
+pub use offload::{copy_cost, offload};
 pub use otlp::{OtlpFrame, OtlpPayload};
 pub use otlp_profiles::OtlpProfilesPayload;
 pub use prometheus::PrometheusPayload;

@@ -16,6 +16,12 @@ const BYTES_MIN: usize = 32 << 10;
 static PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, Into::into)));
 
+/// The size to pass to [`offload`] for work that is about as fast as copying or Snappy. Up to 1 MiB,
+/// it takes about a millisecond, and another CPU would first have to load the body into its cache.
+pub fn copy_cost(bytes: usize) -> usize {
+    bytes / 32
+}
+
 /// Runs `work`, on a blocking thread if `bytes` is large.
 ///
 /// # Errors

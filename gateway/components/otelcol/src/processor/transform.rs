@@ -27,11 +27,11 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, CommitEffects, Consumer, Refusal, offload},
+    batch::{Batch, CommitEffects, Consumer, Refusal, copy_cost, offload},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use ottl::{ClientInfo, ContextLevel, EvalError, StatementError, StatementSequence};
-use protos::{MemoryMeter, Signal, count_items};
+use protos::{MemoryMeter, Signal, count_items, resources};
 use syntax::decode::Invalid;
 
 use super::{
@@ -215,7 +215,13 @@ impl Processor for TransformProcessor {
         let (signal, body) = request(batch)?;
         let (program, client) = (self.program.clone(), client(&batch.context));
         let mut memory = ctx.working_memory(batch);
-        let work = offload(body.len(), move || {
+        let edits_only_resources = self.program.edits_only_resources(signal);
+        let cost = if edits_only_resources {
+            resource_cost(&body)
+        } else {
+            body.len()
+        };
+        let work = offload(cost, move || {
             (program.apply(signal, &body, &client, &mut memory), memory)
         });
         let (worked, memory) = work.await.map_err(|error| {
@@ -226,11 +232,22 @@ impl Processor for TransformProcessor {
         let changed =
             worked.map_err(|failure| Refusal::invalid("statement_failed", failure.to_string()))?;
         if let Some(body) = changed {
-            let items = count_items(signal, &body);
+            let items = if edits_only_resources {
+                batch.items()
+            } else {
+                count_items(signal, &body)
+            };
             replace(batch, memory, EditedRequest { body, items })?;
         }
         Ok(())
     }
+}
+
+/// The size to pass to [`offload`] for statements that read the resources and copy the scopes.
+fn resource_cost(body: &[u8]) -> usize {
+    let scopes = resources(body).flat_map(|resource| resource.scopes());
+    let copied: usize = scopes.map(|scope| scope.bytes().len()).sum();
+    body.len() - copied + copy_cost(copied)
 }
 
 /// The compiled statements of a component.
@@ -269,6 +286,11 @@ impl TransformProgram {
     fn of(&self, signal: Signal) -> impl Iterator<Item = &StatementSequence> {
         let groups = self.groups.iter().filter(move |(of, _)| *of == signal);
         groups.map(|(_, statements)| statements)
+    }
+
+    fn edits_only_resources(&self, signal: Signal) -> bool {
+        self.of(signal)
+            .all(|statements| statements.level() == ContextLevel::Resource)
     }
 
     /// Returns the transformed request, or `None` if nothing changes.

@@ -11,7 +11,7 @@ use std::{
 
 use common::{blocks::rule, clock};
 use engine::{
-    batch::{Codec, PrometheusPayload, SeriesIndex},
+    batch::{Codec, PrometheusPayload, SeriesIndex, copy_cost},
     graph::ComponentError,
     relabel::{RelabelRules, RelabelScratch},
 };
@@ -137,6 +137,15 @@ impl SeriesEncoder {
 
     pub(super) fn is_for(&self, options: &EncodingOptions) -> bool {
         self.options == *options
+    }
+
+    /// The size by which to decide whether a request of `bytes` needs a blocking thread.
+    pub(super) fn cost(&self, bytes: usize) -> usize {
+        if self.options.rules.is_empty() {
+            copy_cost(bytes)
+        } else {
+            bytes
+        }
     }
 
     /// Prepares a request, and marks its series as active.
