@@ -137,6 +137,12 @@ impl<'a> RequestOutline<'a> {
         }
     }
 
+    /// Whether each leaf is one log record, data point or span.
+    pub(crate) fn has_item_leaves(&self) -> bool {
+        self.grain == SplitGranularity::Item
+            || (self.grain == SplitGranularity::Entry && self.signal != Signal::Metrics)
+    }
+
     /// Range of `part` in the body.
     fn range(&self, part: &[u8]) -> Range<usize> {
         let start = part.as_ptr() as usize - self.body.as_ptr() as usize;

@@ -125,7 +125,11 @@ fn assemble(signal: Signal, outline: &RequestOutline<'_>) -> Vec<SplitPart> {
         .chunk_by(|one, next| one.bucket == next.bucket)
         .map(|leaves| {
             let body = outline.assemble(leaves);
-            let items = count_items(signal, &body);
+            let items = if outline.has_item_leaves() {
+                leaves.len() as u64
+            } else {
+                count_items(signal, &body)
+            };
             SplitPart {
                 bucket: leaves[0].bucket,
                 items,

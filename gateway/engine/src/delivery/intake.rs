@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tracing::{Instrument, Span, debug_span};
 
 use super::dedup;
@@ -238,6 +238,11 @@ impl Intake {
                     let mut payloads = staged.appends.iter().map(|(_, record)| &record.payload);
                     payloads.all(|payload| payload.as_ptr_range() == own.as_ptr_range())
                 });
+                let shares = shares
+                    || staged
+                        .appends
+                        .iter_mut()
+                        .all(|(_, record)| fills_own_buffer(&mut record.payload));
                 match self.commit(key, staged, counts, shares).await {
                     Ok((taken, wal::Committed::Duplicate)) => {
                         self.count(signal, &tenant, ItemOutcome::Repeated, accepted);
@@ -467,6 +472,18 @@ pub fn in_own_buffer(body: Bytes) -> Bytes {
         }
         Err(shared) => Bytes::copy_from_slice(&shared),
     }
+}
+
+/// Whether a large body is the only user of its buffer and nearly fills it, as shards and the
+/// output of processors often are.
+fn fills_own_buffer(body: &mut Bytes) -> bool {
+    if body.len() < wal::SHARED_BYTES_MIN || !body.is_unique() {
+        return false;
+    }
+    let mut own = BytesMut::from(std::mem::take(body));
+    let is_full = !own.try_reclaim(own.len() / 8);
+    *body = own.freeze();
+    is_full
 }
 
 /// Merges the appends that share a payload, so that a fan-out stores it once.

@@ -16,6 +16,8 @@ pub(crate) struct OutputWriter<'a> {
     /// The open messages, outermost first.
     open: Vec<OpenMessage>,
     out: Vec<u8>,
+    /// The capacity to reserve beyond the size of the original.
+    pub(crate) spare_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -61,6 +63,7 @@ impl<'a> OutputWriter<'a> {
             waiting: Vec::new(),
             open: Vec::new(),
             out: Vec::new(),
+            spare_bytes: body.len() / 4,
         }
     }
 
@@ -84,7 +87,7 @@ impl<'a> OutputWriter<'a> {
         if self.out.capacity() == 0 {
             // If one item changes, most do, and they grow. Untouched capacity uses no resident
             // memory.
-            self.out.reserve(self.body.len() + self.body.len() / 4);
+            self.out.reserve(self.body.len() + self.spare_bytes);
         }
         self.flush();
         write(&mut self.out);

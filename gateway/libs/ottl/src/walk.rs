@@ -86,6 +86,10 @@ pub(crate) fn walk<'a>(
         visitor,
         changed_bytes: 0,
     };
+    if !walk.wants_below(ContextLevel::Resource) {
+        // Resources grow little, and the WAL keeps a nearly full buffer without copying it.
+        walk.output.spare_bytes = body.len() / 12;
+    }
     let mut is_changed = false;
     for field in Fields::new(body) {
         match field.value.bytes() {
@@ -100,6 +104,12 @@ pub(crate) fn walk<'a>(
 }
 
 impl<'a> RequestWalker<'a, '_> {
+    fn wants_below(&self, level: ContextLevel) -> bool {
+        ContextLevel::ALL
+            .into_iter()
+            .any(|below| below > level && self.visitor.wants(below))
+    }
+
     fn visit(&mut self, level: ContextLevel) -> Result<bool, EvalError> {
         if !self.visitor.wants(level) {
             return Ok(true);
@@ -138,11 +148,7 @@ impl<'a> RequestWalker<'a, '_> {
         if !self.visit(level)? {
             return Ok(VisitOutcome::Gone);
         }
-        let wants = |level: &ContextLevel| self.visitor.wants(*level);
-        let goes_on = ContextLevel::ALL
-            .iter()
-            .filter(|below| **below > level)
-            .any(wants);
+        let goes_on = self.wants_below(level);
         self.output.open(number, content.len());
         match (identity, self.context.frame(inner)) {
             (EntryEncoding::Absent, inner) if !inner.is_changed() => {}
@@ -188,7 +194,7 @@ impl<'a> RequestWalker<'a, '_> {
             entry.fields().for_each(|field| self.output.keep(field.raw))
         }
         // Statements on items may have modified the resource or scope.
-        let first = inner.is_changed().then(|| {
+        let first = (goes_on && inner.is_changed()).then(|| {
             let mut first = Vec::new();
             write::bytes(&mut first, IDENTITY, &inner.encoded());
             first

@@ -296,3 +296,21 @@ async fn source_that_cannot_wait_skips_only_the_destination_whose_share_is_full(
     assert!(metrics.contains(missed), "{metrics}");
     services.wal().clone().close();
 }
+
+#[test]
+fn staged_body_is_shared_with_the_wal_only_if_it_fills_its_buffer() {
+    const LARGE: usize = wal::SHARED_BYTES_MIN;
+    for (before, after, is_cloned, expected) in [
+        (0, 0, false, true),
+        (9, LARGE / 16, false, true),
+        (0, 0, true, false),
+        (0, LARGE / 4, false, false),
+        (LARGE, 0, false, false),
+    ] {
+        let buffer = [vec![0_u8; before], vec![7; LARGE], vec![0; after]].concat();
+        let mut body = Bytes::from(buffer).slice(before..before + LARGE);
+        let _clone = is_cloned.then(|| body.clone());
+        assert_eq!(fills_own_buffer(&mut body), expected, "{before} {after}");
+        assert!(body == vec![7_u8; LARGE]);
+    }
+}
