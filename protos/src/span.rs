@@ -1,5 +1,7 @@
 //! Zero-copy view of a span.
 
+use std::ops::Range;
+
 use crate::attribute::Attributes;
 use crate::field::{self, Fields, Value};
 
@@ -34,6 +36,20 @@ impl<'a> Span<'a> {
             }
         }
         head
+    }
+
+    /// Reads the trace ID and the start and end times in one pass.
+    pub fn trace_id_and_times(self) -> (&'a [u8], Range<u64>) {
+        let (mut trace_id, mut start, mut end): (&[u8], _, _) = (&[], 0, 0);
+        for field in self.fields() {
+            match (field.value, field.number) {
+                (Value::Bytes(id), 1) => trace_id = id,
+                (Value::Fixed64(time), 7) => start = time,
+                (Value::Fixed64(time), 8) => end = time,
+                _ => {}
+            }
+        }
+        (trace_id, start..end)
     }
 
     /// The trace ID: 16 bytes if valid, empty if absent.
@@ -142,6 +158,7 @@ mod tests {
     #[test]
     fn head_matches_accessors() {
         let mut encoded = Decoded {
+            trace_id: vec![1; 16],
             span_id: vec![1; 8],
             trace_state: "a=b".to_owned(),
             name: "first".to_owned(),
@@ -157,6 +174,7 @@ mod tests {
         .encode_to_vec();
         // The last value of a duplicate field wins.
         let last = Decoded {
+            trace_id: vec![2; 16],
             name: "last".to_owned(),
             ..Decoded::default()
         };
@@ -172,6 +190,7 @@ mod tests {
             status_code: span.status_code(),
         };
         assert_eq!(span.head(), expected);
+        assert_eq!(span.trace_id_and_times(), (span.trace_id(), 3..4));
         assert_eq!((expected.name, expected.status_code), ("last", 2));
     }
 }

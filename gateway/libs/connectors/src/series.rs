@@ -181,6 +181,10 @@ impl<V> SeriesTable<V> {
         series
     }
 
+    pub(crate) fn get_mut(&mut self, key: SeriesKey) -> Option<&mut SeriesState<V>> {
+        self.0.get_mut(&key)
+    }
+
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut SeriesState<V>> {
         self.0.values_mut()
     }

@@ -18,7 +18,7 @@ use protos::{
 use crate::{
     SpanAggregator,
     labels::UniqueLabels,
-    series::{FlushInterval, SERIES_MAX, SeriesBudget},
+    series::{FlushInterval, SERIES_MAX, SeriesBudget, SeriesKey},
 };
 use resource::{ResourceState, SpanObservation};
 use settings::SERVICE_NAME;
@@ -26,6 +26,9 @@ pub use settings::{DEFAULT_DIMENSIONS, SpanMetricsSettings, TimeUnit};
 
 /// The key of the overflow resource. No attribute set encodes to it.
 const OTHERS: &[u8] = &[0];
+
+/// The limit on the series keys that are cached while a scope is read.
+const CACHED_KEYS_MAX: usize = 256;
 
 /// Aggregates spans into metrics.
 #[derive(Debug)]
@@ -62,6 +65,8 @@ impl SpanAggregator for SpanMetrics {
     fn ingest(&mut self, body: &[u8], now: u64) {
         let settings = self.settings.clone();
         let mut key = Vec::new();
+        // Without dimensions, the spans of a scope differ only in these three labels.
+        let mut series_keys: HashMap<(&str, i32, i32), SeriesKey> = HashMap::default();
         for resource in resources(body) {
             let attributes: Vec<_> = resource.attributes().collect();
             let service = attributes.iter().find(|it| it.key == SERVICE_NAME);
@@ -81,9 +86,10 @@ impl SpanAggregator for SpanMetrics {
             series.seen = now;
             for scope in resource.scopes() {
                 let of_scope = settings.of_scope(scope);
+                series_keys.clear();
                 for span in scope.entries().map(Span::new) {
                     let head = span.head();
-                    let labels = settings.labels(&service.value, &of_scope, head);
+                    let labels = || settings.labels(&service.value, &of_scope, head);
                     let counted = SpanObservation {
                         settings: &settings,
                         resource: &attributes,
@@ -91,7 +97,14 @@ impl SpanAggregator for SpanMetrics {
                         head,
                         now,
                     };
-                    series.count(counted, labels, &mut self.room, &mut key);
+                    if !settings.has_dimensions() && series_keys.len() < CACHED_KEYS_MAX {
+                        let entry = series_keys.entry((head.name, head.kind, head.status_code));
+                        let series_key = *entry.or_insert_with(|| labels().key(&mut key));
+                        if series.count_existing(&counted, series_key) {
+                            continue;
+                        }
+                    }
+                    series.count(counted, labels(), &mut self.room, &mut key);
                 }
             }
         }

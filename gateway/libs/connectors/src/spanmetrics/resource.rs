@@ -15,7 +15,7 @@ use super::{SpanMetricsSettings, sampled::adjusted_count};
 use crate::{
     histogram::{self, Histogram},
     labels::{UniqueLabels, attribute},
-    series::{FlushInterval, SERIES_BYTES, SeriesBudget, SeriesTable, series_bytes},
+    series::{FlushInterval, SERIES_BYTES, SeriesBudget, SeriesKey, SeriesTable, series_bytes},
 };
 
 /// The instrumentation scope that the Collector uses and dashboards query.
@@ -44,6 +44,15 @@ pub(super) struct SpanObservation<'a> {
     pub(super) now: u64,
 }
 
+impl SpanObservation<'_> {
+    fn duration(&self) -> f64 {
+        let (start, end) = (self.head.start_time_unix_nano, self.head.end_time_unix_nano);
+        self.settings
+            .unit
+            .of(Duration::from_nanos(end.saturating_sub(start)))
+    }
+}
+
 impl ResourceState {
     pub(super) fn new(attributes: &[Attribute<'_>]) -> Self {
         let attributes = attributes.iter();
@@ -54,6 +63,28 @@ impl ResourceState {
             durations: SeriesTable::default(),
             events: SeriesTable::default(),
         }
+    }
+
+    /// Records a span in the series with this key, if there are no dimensions. Returns false, and
+    /// records nothing, unless the series exists in all metrics.
+    pub(super) fn count_existing(&mut self, counted: &SpanObservation<'_>, key: SeriesKey) -> bool {
+        let Some(calls) = self.calls.get_mut(key) else {
+            return false;
+        };
+        let (times, duration) = (adjusted_count(counted.head), counted.duration());
+        let exemplars_max = counted.settings.exemplars_max;
+        if let Some(buckets) = &counted.settings.buckets {
+            let Some(durations) = self.durations.get_mut(key) else {
+                return false;
+            };
+            durations.seen = counted.now;
+            durations.value.observe(buckets, duration, times);
+            durations.add_exemplar(counted.span, duration, exemplars_max);
+        }
+        calls.seen = counted.now;
+        calls.value += times;
+        calls.add_exemplar(counted.span, duration, exemplars_max);
+        true
     }
 
     /// Records a span under `labels` and the configured dimensions. `memory` is a scratch buffer.
@@ -78,9 +109,7 @@ impl ResourceState {
         };
         let (sources, exemplars_max) = ([&attributes[..], resource], settings.exemplars_max);
         let times = adjusted_count(head);
-        let (start, end) = (head.start_time_unix_nano, head.end_time_unix_nano);
-        let duration = Duration::from_nanos(end.saturating_sub(start));
-        let duration = settings.unit.of(duration);
+        let duration = counted.duration();
         let own = labels.len();
         labels.extend(&settings.dimensions, &sources);
         let common = labels.len();

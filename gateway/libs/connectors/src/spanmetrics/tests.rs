@@ -339,3 +339,31 @@ fn each_span_is_counted_once_in_any_order() {
         assert_eq!(found, expected, "seed {seed}");
     }
 }
+
+#[test]
+fn cached_series_keys_do_not_change_the_metrics() {
+    let mut rng = StdRng::seed_from_u64(1);
+    let bodies = [("a", 3_u32), ("b", 3), ("a", 200)].map(|(service, names)| {
+        let spans = (0..500).map(|milliseconds| trace::v1::Span {
+            kind: rng.random_range(4..8),
+            status: Some(trace::v1::Status {
+                code: rng.random_range(0..3),
+                ..trace::v1::Status::default()
+            }),
+            ..span(&rng.random_range(0..names).to_string(), milliseconds, &[])
+        });
+        request(&[("service.name", service)], spans.collect())
+    });
+    for series_max in [0, 5] {
+        // A dimension bypasses the cache, and an absent one adds no label.
+        let [cached, uncached] = [vec![], vec![named("absent", None)]].map(|dimensions| {
+            let settings = SpanMetricsSettings {
+                dimensions,
+                series_max,
+                ..settings()
+            };
+            points(&taken(settings, &[bodies.concat()]).flush(3 * SECOND))
+        });
+        assert_eq!(cached, uncached);
+    }
+}

@@ -11,6 +11,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    ops::Range,
     time::Duration,
 };
 
@@ -197,6 +198,8 @@ impl TraceTable {
         };
         let found = self.rules.conditions.find(body);
         let mut spans = 0_usize..;
+        // The spans of a trace are often adjacent, and adding one leaves the trace open.
+        let mut last_added = None;
         for resource in protos::resources(body) {
             let of_resource = self.rules.conditions.of_resource(resource);
             let identity = resource.identity().len();
@@ -205,12 +208,19 @@ impl TraceTable {
                 let wrappers = identity + scope.identity().len() + 2 * HEADER_BYTES;
                 for (span, index) in scope.entries().map(Span::new).zip(spans.by_ref()) {
                     record.left += 1;
-                    let id = trace_id(span);
-                    match self.known(position, &id) {
+                    let (id, times) = span.trace_id_and_times();
+                    let id = TraceId::try_from(id).unwrap_or_else(|_| trace_id(span));
+                    let outcome = if last_added == Some(id) {
+                        None
+                    } else {
+                        self.known(position, &id)
+                    };
+                    match outcome {
                         Some(end) => record.end(1, end),
                         None => {
                             let known = found.with(&of_resource, index);
-                            self.add(number, &known, wrappers, id, span, seconds);
+                            self.add(number, &known, wrappers, id, (span, times), seconds);
+                            last_added = Some(id);
                         }
                     }
                 }
@@ -243,7 +253,7 @@ impl TraceTable {
         known: &ConditionBits,
         wrappers: usize,
         id: TraceId,
-        span: Span<'_>,
+        (span, times): (Span<'_>, Range<u64>),
         seconds: Duration,
     ) {
         let (rules, sampled, due) = (&self.rules, &mut self.sampled, &mut self.due);
@@ -265,7 +275,7 @@ impl TraceTable {
             trace.scope = self.scopes;
             trace.summary.bytes += wrappers as u64;
         }
-        trace.add(record, span);
+        trace.add(record, span, times);
         rules
             .conditions
             .evaluate_span(&mut trace.summary.answers, known, span);
@@ -417,7 +427,7 @@ impl PendingTrace {
         }
     }
 
-    fn add(&mut self, record: u32, span: Span<'_>) {
+    fn add(&mut self, record: u32, span: Span<'_>, times: Range<u64>) {
         match self.pieces.last_mut() {
             Some((last, spans)) if *last == record => *spans += 1,
             _ => self.pieces.push((record, 1)),
@@ -425,12 +435,11 @@ impl PendingTrace {
         let summary = &mut self.summary;
         summary.spans += 1;
         summary.bytes += (span.bytes().len() + HEADER_BYTES) as u64;
-        let head = span.head();
-        let began = head.start_time_unix_nano;
+        let began = times.start;
         if summary.began == 0 || began < summary.began {
             summary.began = began;
         }
-        summary.ended = summary.ended.max(head.end_time_unix_nano);
+        summary.ended = summary.ended.max(times.end);
     }
 }
 
