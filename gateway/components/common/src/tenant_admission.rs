@@ -32,10 +32,16 @@ pub async fn admit<F: Future<Output = Result<AcceptedBatch, Refusal>>>(
     let Some(policy) = intake.tenants().policy(intake.component()) else {
         return store(batch).await;
     };
-    let (parts, denied) = authorize(intake, &policy, batch, sender.data_names_tenants)?;
+    let (mut parts, denied) = authorize(intake, &policy, batch, sender.data_names_tenants)?;
     let charges = charge(intake, &policy, &parts, sender.continues_request)?;
-    let stores: Vec<F> = parts.into_iter().map(store).collect();
-    let mut results = join_all(stores).await;
+    let mut results = Vec::with_capacity(parts.len() + 1);
+    if parts.len() == 1 {
+        // Most requests have one tenant, and `join_all` would copy the large future twice.
+        results.push(store(parts.remove(0)).await);
+    } else {
+        let stores: Vec<F> = parts.into_iter().map(store).collect();
+        results.extend(join_all(stores).await);
+    }
     for (result, charge) in results.iter().zip(charges) {
         if result.is_err() {
             charge.refund();

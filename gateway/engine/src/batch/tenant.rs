@@ -117,7 +117,10 @@ impl RequestMetadata {
     pub fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let pairs: Vec<_> = pairs
             .into_iter()
-            .map(|(name, value)| (name.to_ascii_lowercase(), value))
+            .map(|(mut name, value)| {
+                name.make_ascii_lowercase();
+                (name, value)
+            })
             .collect();
         if pairs.is_empty() {
             Self(None)

@@ -40,9 +40,15 @@ impl TenantGuard {
         batch: Batch,
     ) -> Result<StagedWrites, Refusal> {
         let (tenants, tenant, items) = (&self.tenants, batch.context.tenant.clone(), batch.items());
-        let excess = tenants.with_limiter(&policy, &tenant, |limiter| {
-            self.find_excess_series(&policy, limiter, &batch)
-        })?;
+        let has_series =
+            matches!(batch.payload, Payload::Loki(_)) || batch.signal() == Signal::Metrics;
+        let excess = if has_series {
+            tenants.with_limiter(&policy, &tenant, |limiter| {
+                self.find_excess_series(&policy, limiter, &batch)
+            })?
+        } else {
+            None
+        };
         let Batch { context, payload } = batch;
         let (payload, rejection) = match excess {
             None => (Some(payload), None),
@@ -81,10 +87,9 @@ impl TenantGuard {
         limiter: &mut TenantLimiter,
         batch: &Batch,
     ) -> Result<Option<(Vec<bool>, Refusal)>, Refusal> {
-        let (name, active) = match (&batch.payload, batch.signal()) {
-            (Payload::Loki(_), _) => ("active_streams", &mut limiter.streams),
-            (_, Signal::Metrics) => ("active_series", &mut limiter.series),
-            _ => return Ok(None),
+        let (name, active) = match &batch.payload {
+            Payload::Loki(_) => ("active_streams", &mut limiter.streams),
+            _ => ("active_series", &mut limiter.series),
         };
         if active.limit.is_none() && !policy.counts_series {
             return Ok(None);

@@ -168,11 +168,12 @@ impl TenantRegistry {
             continues_request,
         };
         let admit = |limiter: &mut TenantLimiter| limiter.admit(tenant, signal, Some(cost));
-        if let Err(refusal) = self.with_limiter(policy, tenant, admit) {
+        let state = self.state(tenant);
+        if let Err(refusal) = self.with_limiter_of(&state, policy, tenant, admit) {
             self.over_limit(policy, tenant, refusal, items)?;
             return Ok(RateCharge(None));
         }
-        Ok(RateCharge(Some((self.state(tenant), cost))))
+        Ok(RateCharge(Some((state, cost))))
     }
 
     /// Counts data that is durable.
@@ -216,8 +217,17 @@ impl TenantRegistry {
         tenant: &Tenant,
         action: impl FnOnce(&mut TenantLimiter) -> T,
     ) -> T {
-        let state = self.state(tenant);
-        let mut state = lock(&state);
+        self.with_limiter_of(&self.state(tenant), policy, tenant, action)
+    }
+
+    fn with_limiter_of<T>(
+        &self,
+        state: &Mutex<TenantState>,
+        policy: &Arc<TenantPolicy>,
+        tenant: &Tenant,
+        action: impl FnOnce(&mut TenantLimiter) -> T,
+    ) -> T {
+        let mut state = lock(state);
         state.last_seen = self.now();
         let new = || Box::new(TenantLimiter::new(&self.0.series_capacity));
         let limiter = state.limiter.get_or_insert_with(new);
