@@ -4,33 +4,17 @@
 use std::{collections::HashSet, time::Duration};
 
 use bytes::Bytes;
-use engine::boxed;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
+use engine::{batch::BudgetExhausted, boxed};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::{
-    azure,
+    api_request, azure,
     blocks::http_client::{HttpClient, HttpClientArguments, HttpClientError, RequestError},
     google,
-    json_size::parsed_size,
 };
-
-/// Maximum size of a response. The largest are Pub/Sub's, with 10 MiB of messages in base64.
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
-
-/// Maximum estimated size of a parsed response, which can be many times its length.
-const PARSED_BYTES_MAX: u64 = 256 << 20;
-
-/// Number of retries after throttling or a server error, as in the Azure SDKs.
-const RETRIES_MAX: u32 = 3;
-
-/// Delay before the first retry if the server specifies none. It doubles with each retry.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
-
-/// A longer `Retry-After` fails the request, so that the throttling is reported.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum length of a server's message in an error, in characters.
 const MESSAGE_CHARS_MAX: usize = 500;
@@ -70,12 +54,9 @@ pub enum CloudApiError {
         url: String,
         source: serde_json::Error,
     },
-    /// The response has too many values.
-    #[error(
-        "response from {url} needs more than {} bytes to parse",
-        PARSED_BYTES_MAX
-    )]
-    TooManyValues { url: String },
+    /// The pages of a listing do not fit in the memory budget.
+    #[error(transparent)]
+    Memory(#[from] BudgetExhausted),
     /// A listing would never end.
     #[error("the server returned the same page token twice")]
     RepeatedPage,
@@ -148,12 +129,9 @@ impl CloudApiClient {
         timeout: Duration,
     ) -> Result<T, CloudApiError> {
         let body = body.map(|body| Bytes::from(body.to_string()));
-        let response = self.send_with_retries(url, body, timeout).await?;
+        let response = self.send(url, body, timeout).await?;
         let url = url.split('?').next().unwrap_or(url).to_owned();
         let (status, body) = (response.status(), response.body());
-        if parsed_size(body) > PARSED_BYTES_MAX {
-            return Err(CloudApiError::TooManyValues { url });
-        }
         if !status.is_success() {
             let message = error_message(body);
             return Err(CloudApiError::Rejected {
@@ -191,57 +169,30 @@ impl CloudApiClient {
     }
 
     #[boxed]
-    async fn send_with_retries(
+    async fn send(
         &self,
         url: &str,
         body: Option<Bytes>,
         timeout: Duration,
     ) -> Result<Response<Bytes>, CloudApiError> {
-        let uri: Uri = url
-            .parse()
-            .map_err(|_| CloudApiError::InvalidUrl(url.to_owned()))?;
-        let mut retries = 0;
-        loop {
-            let mut headers = match &self.credentials {
-                CloudCredentials::None => HeaderMap::new(),
-                CloudCredentials::Azure(tokens) => tokens.authorization().await?,
-                CloudCredentials::Google(tokens) => tokens.authorization().await?,
-            };
-            headers.extend(self.headers.clone());
-            let response = if let Some(body) = body.clone() {
-                headers.insert(
-                    header::CONTENT_TYPE,
-                    HeaderValue::from_static("application/json"),
-                );
-                self.client
-                    .post_whole(&uri, &headers, body, timeout, RESPONSE_BYTES_MAX)
-                    .await?
-            } else {
-                self.client
-                    .get_whole(&uri, &headers, timeout, RESPONSE_BYTES_MAX)
-                    .await?
-            };
-            let Some(delay) = retry_delay(&response, retries) else {
-                return Ok(response);
-            };
-            tokio::time::sleep(delay).await;
-            retries += 1;
-        }
+        let request = match body {
+            Some(body) => Request::post(url)
+                .header(header::CONTENT_TYPE, "application/json")
+                .body(body),
+            None => Request::get(url).body(Bytes::new()),
+        };
+        let mut request = request.map_err(|_| CloudApiError::InvalidUrl(url.to_owned()))?;
+        request.headers_mut().extend(self.headers.clone());
+        api_request::send(&self.client, request, timeout, || self.authorization()).await
     }
-}
 
-/// Returns the delay before the next attempt, or `None` if the response is final.
-fn retry_delay(response: &Response<Bytes>, retries: u32) -> Option<Duration> {
-    let is_temporary = matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=504);
-    if !is_temporary || retries == RETRIES_MAX {
-        return None;
-    }
-    let seconds = response.headers().get(header::RETRY_AFTER);
-    match seconds.and_then(|value| value.to_str().ok()?.parse().ok()) {
-        Some(seconds) => {
-            Some(Duration::from_secs(seconds)).filter(|delay| *delay <= RETRY_AFTER_MAX)
-        }
-        None => Some((INITIAL_BACKOFF * 2_u32.pow(retries)).mul_f64(0.5 + rand::random::<f64>())),
+    #[boxed]
+    async fn authorization(&self) -> Result<HeaderMap, CloudApiError> {
+        Ok(match &self.credentials {
+            CloudCredentials::None => HeaderMap::new(),
+            CloudCredentials::Azure(tokens) => tokens.authorization().await?,
+            CloudCredentials::Google(tokens) => tokens.authorization().await?,
+        })
     }
 }
 
@@ -261,11 +212,14 @@ fn error_message(body: &[u8]) -> String {
 
 /// The page tokens of one listing.
 #[derive(Debug, Default)]
-pub(crate) struct PageTokens(HashSet<String>);
+pub struct PageTokens(HashSet<String>);
 
 impl PageTokens {
     /// Returns the token for the next page, or `None` after the last page.
-    pub(crate) fn advance(&mut self, token: &Value) -> Result<Option<String>, CloudApiError> {
+    ///
+    /// # Errors
+    /// Fails if the listing already had this token.
+    pub fn advance(&mut self, token: &Value) -> Result<Option<String>, CloudApiError> {
         let Some(token) = token.as_str().filter(|token| !token.is_empty()) else {
             return Ok(None);
         };
@@ -328,19 +282,5 @@ mod tests {
             let error = count_pages(&[first, second]).await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
-    }
-
-    #[test]
-    fn retries_honour_retry_after_and_are_limited() {
-        let delay = |status: u16, seconds: &str, retries| {
-            let response = Response::builder()
-                .status(status)
-                .header("retry-after", seconds);
-            retry_delay(&response.body(Bytes::new()).unwrap(), retries)
-        };
-        assert_eq!(delay(429, "7", 0), Some(Duration::from_secs(7)));
-        assert_eq!(delay(429, "600", 0), None);
-        assert_eq!(delay(503, "7", RETRIES_MAX), None);
-        assert_eq!(delay(400, "7", 0), None);
     }
 }

@@ -1,5 +1,6 @@
 //! Code shared by the component families. This crate defines no components.
 
+pub mod api_request;
 mod argument_error;
 pub mod azure;
 pub mod blocks;
@@ -28,6 +29,7 @@ pub mod push_ingest;
 pub mod rate_limited_log;
 pub mod receivers;
 pub mod relabeller;
+pub mod response_memory;
 pub mod ruler;
 pub mod scrape;
 pub mod sharding;

@@ -3,20 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::blocks::http_client::HttpClient;
-use engine::{discovery::SOURCE_BYTES_MAX, graph::ComponentError};
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
+use common::{api_request, blocks::http_client::HttpClient, response_memory};
+use engine::graph::ComponentError;
+use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use serde_json::Value;
 
 use super::json::{array, below, read};
 
 /// Maximum pages in a list. At 100 items a page, they hold the maximum number of targets.
 const PAGES_MAX: usize = 1000;
-
-/// The retries of one throttled request fit in the shortest refresh timeout. Longer throttling
-/// fails the refresh.
-const RETRIES_MAX: usize = 2;
-const RETRY_AFTER_SECONDS_MAX: u64 = 4;
 
 /// How an API paginates its lists.
 pub(super) struct Pagination {
@@ -61,26 +56,30 @@ impl JsonApi {
         Ok(self)
     }
 
-    /// Sends a GET request, and retries it if it is throttled. The caller applies the timeout.
+    /// Sends a GET request with retries. The caller applies the timeout.
     ///
     /// # Errors
     /// Fails if there is no response.
     pub(super) async fn send(&self, url: &Uri) -> Result<Response<Bytes>, ComponentError> {
-        let mut retries = 0;
-        loop {
-            let request = Request::get(url)
-                .header(header::ACCEPT, "application/json")
-                .body(Bytes::new())?;
-            let response = self
-                .client
-                .deliver(request, &self.headers, Duration::MAX, SOURCE_BYTES_MAX)
-                .await?;
-            match retry_delay(&response) {
-                Some(delay) if retries < RETRIES_MAX => tokio::time::sleep(delay).await,
-                _ => return Ok(response),
-            }
-            retries += 1;
-        }
+        let request = Request::get(url)
+            .header(header::ACCEPT, "application/json")
+            .body(Bytes::new())?;
+        self.send_request(request).await
+    }
+
+    /// Like [`Self::send`], for any request.
+    pub(super) async fn send_request(
+        &self,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, ComponentError> {
+        let authorize = || std::future::ready(Ok(self.headers.clone()));
+        Box::pin(api_request::send(
+            &self.client,
+            request,
+            Duration::MAX,
+            authorize,
+        ))
+        .await
     }
 
     /// Returns the items in `field` of every page.
@@ -105,6 +104,7 @@ impl JsonApi {
             let response = self.send(&url).await?;
             page = read(&url, &response)?;
             let found = array(&page[field], field)?;
+            response_memory::retain(found)?;
             items.extend_from_slice(found);
             if found.is_empty() || !(pagination.has_next)(response.headers(), &page, items.len()) {
                 return Ok(items);
@@ -112,13 +112,4 @@ impl JsonApi {
         }
         Err(format!("{path} has more than {PAGES_MAX} pages").into())
     }
-}
-
-fn retry_delay(response: &Response<Bytes>) -> Option<Duration> {
-    let seconds: u64 = match response.headers().get(header::RETRY_AFTER) {
-        Some(value) => value.to_str().ok()?.parse().ok()?,
-        None => 1,
-    };
-    let is_throttled = response.status() == StatusCode::TOO_MANY_REQUESTS;
-    (is_throttled && seconds <= RETRY_AFTER_SECONDS_MAX).then_some(Duration::from_secs(seconds))
 }

@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::component_metrics::counter;
+use common::{api_request::with_timeout, component_metrics::counter, response_memory};
 use engine::{
+    batch::MemoryBudget,
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
 use prometheus_client::metrics::counter::Counter;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -50,8 +50,8 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
         let limit = self.refresh_interval().max(REFRESH_TIMEOUT);
         let late = move |_| Err(format!("refresh timed out after {limit:?}").into());
         async move {
-            let asked = timeout(limit, self.targets()).await;
-            asked.unwrap_or_else(late)
+            let targets = with_timeout(limit, self.targets()).await;
+            targets.unwrap_or_else(late)
         }
     }
 }
@@ -62,6 +62,7 @@ pub struct PollingDiscovery<S> {
     source: S,
     finder: DiscoveryState,
     failures: Counter,
+    memory: MemoryBudget,
 }
 
 impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
@@ -72,6 +73,7 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
         Ok(Self {
             source: S::new(arguments)?,
             failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
+            memory: ctx.services().memory().clone(),
             finder: DiscoveryState::new(ctx),
         })
     }
@@ -88,7 +90,7 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
 
 impl<S: TargetSource> PollingDiscovery<S> {
     async fn refresh(&self) {
-        match self.source.list_targets().await {
+        match response_memory::scope(self.memory.clone(), self.source.list_targets()).await {
             Ok(targets) => self.finder.update(targets, None),
             Err(error) => {
                 self.failures.inc();

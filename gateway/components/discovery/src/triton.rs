@@ -21,7 +21,8 @@ use http::Uri;
 use serde_json::Value;
 
 use super::{
-    json::{PrefixedLabels, array, below, fetch, text, texts},
+    json::{PrefixedLabels, array, below, read, text, texts},
+    json_api::JsonApi,
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -121,8 +122,7 @@ impl Arguments {
 #[derive(Debug)]
 pub struct TritonDiscovery {
     arguments: Arguments,
-    url: Uri,
-    client: HttpClient,
+    api: JsonApi,
 }
 
 /// The `discovery.triton` component.
@@ -138,8 +138,7 @@ impl TargetSource for TritonDiscovery {
             ..HttpClientArguments::default()
         };
         Ok(Self {
-            client: HttpClient::new(&client)?,
-            url: arguments.url()?,
+            api: JsonApi::new(arguments.url()?, HttpClient::new(&client)?),
             arguments,
         })
     }
@@ -149,7 +148,7 @@ impl TargetSource for TritonDiscovery {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let response = fetch(&self.client, &self.url).await?;
+        let response = read(&self.api.url, &self.api.send(&self.api.url).await?)?;
         self.arguments.targets(&response)
     }
 }

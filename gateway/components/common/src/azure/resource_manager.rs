@@ -9,6 +9,7 @@ use super::{AUTHORITY, AccessTokens, AzureIdentity, AzureTokenSource};
 use crate::{
     blocks::http_client::{HttpClientArguments, HttpClientError},
     cloud_api::{CloudApiClient, CloudApiError, CloudCredentials, PageTokens, escape, with_query},
+    response_memory,
 };
 
 /// Timeout for each request. Resource Manager ends synchronous operations after a minute.
@@ -148,6 +149,7 @@ impl ResourceManager {
         let (mut resources, mut links) = (Vec::new(), PageTokens::default());
         loop {
             let page: ResourcePage = self.client.call(&url, None, TIMEOUT).await?;
+            response_memory::retain(&page.value)?;
             resources.extend(page.value);
             let Some(link) = links.advance(&page.next)? else {
                 return Ok(resources);
@@ -177,6 +179,7 @@ impl ResourceManager {
         let (mut rows, mut tokens) = (Vec::new(), PageTokens::default());
         loop {
             let page: ResourcePage = self.client.call(&url, Some(&body), TIMEOUT).await?;
+            response_memory::retain(&page.value)?;
             rows.extend(page.value);
             match tokens.advance(&page.next)? {
                 Some(token) => body["options"]["$skipToken"] = token.into(),

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use crate::{
     blocks::http_client::{HttpClientArguments, HttpClientError},
     cloud_api::{CloudApiClient, CloudApiError, CloudCredentials, escape},
+    response_memory,
 };
 
 /// The OAuth 2.0 scope for Pub/Sub.
@@ -138,6 +139,7 @@ impl SubscriptionClient {
             let pulled = self
                 .client
                 .call::<PullResponse>(&url, Some(&body), PULL_TIMEOUT);
+            let pulled = response_memory::scope(ctx.services().memory().clone(), pulled);
             let delay = match pulled.await {
                 Ok(response) => {
                     ctx.report(Health::healthy("pulling messages"));

@@ -7,20 +7,11 @@ use std::{
 
 use bytes::Bytes;
 use engine::{boxed, graph::ComponentError};
-use http::{Request, Response, StatusCode, Uri};
+use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use serde_json::Value;
 
 use super::{CredentialScope, Sigv4Error, Sigv4Signer};
-use crate::blocks::http_client::HttpClient;
-
-/// Maximum number of attempts per request. Matches the SDKs' standard retry mode.
-const ATTEMPTS: u32 = 3;
-
-/// Maximum delay before the first retry. It doubles for each further one.
-const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-
-/// Parts of the error codes with which AWS reports throttling, often with status 400.
-const THROTTLING_CODES: [&str; 3] = ["Throttl", "RequestLimitExceeded", "TooManyRequests"];
+use crate::{api_request, blocks::http_client::HttpClient};
 
 /// An error response from AWS.
 #[derive(Debug, thiserror::Error)]
@@ -58,8 +49,7 @@ impl AwsStatusError {
     }
 }
 
-/// One service in one region. Like the AWS SDKs, it retries throttling, server errors and connection
-/// failures with jittered backoff.
+/// One service in one region.
 #[derive(Debug)]
 pub struct AwsEndpoint {
     /// A client that adds no credentials.
@@ -72,8 +62,6 @@ pub struct AwsEndpoint {
     pub url: Uri,
     /// Timeout of one attempt.
     pub timeout: Duration,
-    /// Maximum size of a response.
-    pub bytes_max: usize,
 }
 
 impl AwsEndpoint {
@@ -117,56 +105,37 @@ impl AwsEndpoint {
         self.send("GET", url, &[], Bytes::new()).await
     }
 
-    async fn send(
+    /// Sends a request whose signature also covers `headers`.
+    ///
+    /// # Errors
+    /// Fails if there are no credentials or no response.
+    pub async fn send(
         &self,
         method: &str,
         url: &Uri,
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Response<Bytes>, ComponentError> {
-        let mut backoff = FIRST_BACKOFF;
-        for _ in 1..ATTEMPTS {
-            match self.attempt(method, url, headers, body.clone()).await {
-                Ok(response) if !is_retryable(&response) => return Ok(response),
-                _ => tokio::time::sleep(backoff.mul_f64(rand::random())).await,
-            }
-            backoff *= 2;
-        }
-        self.attempt(method, url, headers, body).await
-    }
-
-    async fn attempt(
-        &self,
-        method: &str,
-        url: &Uri,
-        headers: &[(&str, &str)],
-        body: Bytes,
-    ) -> Result<Response<Bytes>, ComponentError> {
-        let now = SystemTime::now();
-        let credentials = Box::pin(self.signer.credentials(now)).await?;
-        let signature = self
-            .scope
-            .sign_with_headers(&credentials, (method, url, &body[..]), headers, now)
-            .map_err(|error| Sigv4Error::Signature(Box::new(error)))?;
         let mut request = Request::builder().method(method).uri(url.clone());
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(body)?;
-        Ok(self
-            .client
-            .deliver(request, &signature, self.timeout, self.bytes_max)
-            .await?)
+        let request = request.body(body.clone())?;
+        let sign = || self.sign(method, url, headers, &body);
+        api_request::send(&self.client, request, self.timeout, sign).await
     }
-}
 
-fn is_retryable(response: &Response<Bytes>) -> bool {
-    match response.status().as_u16() {
-        429 | 500 | 502..=504 => true,
-        400 | 403 => {
-            let body = String::from_utf8_lossy(response.body());
-            THROTTLING_CODES.iter().any(|code| body.contains(code))
-        }
-        _ => false,
+    async fn sign(
+        &self,
+        method: &str,
+        url: &Uri,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<HeaderMap, ComponentError> {
+        let now = SystemTime::now();
+        let credentials = Box::pin(self.signer.credentials(now)).await?;
+        self.scope
+            .sign_with_headers(&credentials, (method, url, body), headers, now)
+            .map_err(|error| Sigv4Error::Signature(Box::new(error)).into())
     }
 }

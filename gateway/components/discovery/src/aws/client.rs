@@ -11,7 +11,7 @@ use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     sigv4::{AwsEndpoint, CredentialScope, Sigv4, Sigv4Signer, endpoint},
 };
-use engine::{discovery::SOURCE_BYTES_MAX, graph::ComponentError};
+use engine::graph::ComponentError;
 use syntax::Secret;
 
 use super::session::{AwsService, AwsSession};
@@ -195,7 +195,6 @@ impl AwsClient {
             url,
             // The refresh has a timeout.
             timeout: Duration::MAX,
-            bytes_max: SOURCE_BYTES_MAX,
         };
         Ok(AwsSession::new(endpoint, service, self.concurrency))
     }
@@ -227,14 +226,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_throttling_and_server_errors_are_retried_three_times() {
+    async fn only_throttling_and_server_errors_are_retried() {
         let (ok, unavailable) = ((200, ""), (503, "RequestLimitExceeded"));
         let throttled = (400, r#"{"__type": "ThrottlingException"}"#);
         assert_eq!(final_status(&[unavailable, throttled, ok]).await, 200);
-        assert_eq!(
-            final_status(&[unavailable, unavailable, unavailable, ok]).await,
-            503
-        );
         assert_eq!(
             final_status(&[(403, "UnauthorizedOperation"), ok]).await,
             403

@@ -1,8 +1,12 @@
 //! Calls the actions of one AWS service, and follows their pages.
 
 use bytes::Bytes;
-use common::sigv4::{AwsEndpoint, AwsStatusError};
+use common::{
+    response_memory,
+    sigv4::{AwsEndpoint, AwsStatusError},
+};
 use engine::{
+    batch::BudgetExhausted,
     discovery::TARGETS_MAX,
     graph::{ComponentError, ErrorContext},
 };
@@ -48,6 +52,8 @@ enum ListingError {
     RepeatedToken(&'static str),
     #[error("{0} returned more than {TARGETS_MAX} results")]
     TooLong(&'static str),
+    #[error(transparent)]
+    Memory(#[from] BudgetExhausted),
 }
 
 /// The results of a paginated action.
@@ -67,6 +73,7 @@ impl Listing {
         token: &str,
     ) -> Result<bool, ListingError> {
         if let Some(Value::Array(items)) = page.get_mut(field) {
+            response_memory::retain(items)?;
             self.items.append(items);
         }
         if self.items.len() > TARGETS_MAX {

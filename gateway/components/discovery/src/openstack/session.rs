@@ -1,11 +1,12 @@
 //! Authenticates with Keystone and lists the resources of the services in its catalog.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use common::blocks::http_client::{self, HttpClient};
+use common::{
+    blocks::http_client::{self, HttpClient},
+    response_memory,
+};
 use engine::{
-    discovery::{SOURCE_BYTES_MAX, TARGETS_MAX},
+    discovery::TARGETS_MAX,
     graph::{ComponentError, ErrorContext},
 };
 use http::{Request, header};
@@ -52,16 +53,15 @@ impl<'a> OpenStackSession<'a> {
         let request = Request::post(url.clone())
             .header(header::CONTENT_TYPE, "application/json")
             .body(Bytes::from(body))?;
-        let response = client
-            .send_whole(request, Duration::MAX, SOURCE_BYTES_MAX)
-            .await?;
+        let api = JsonApi::new(url.clone(), client.clone());
+        let response = api.send_request(request).await?;
         let catalog =
             read(&url, &response).context("failed to authenticate")?["token"]["catalog"].clone();
         let token = response
             .headers()
             .get("x-subject-token")
             .ok_or(SessionError::NoToken)?;
-        let api = JsonApi::new(url, client.clone()).with_header("x-auth-token", token.to_str()?)?;
+        let api = api.with_header("x-auth-token", token.to_str()?)?;
         Ok(Self {
             arguments,
             api,
@@ -102,6 +102,7 @@ impl<'a> OpenStackSession<'a> {
                 http_client::url(&location).with_context(|| format!("the {service} endpoint"))?;
             let page = read(&url, &self.api.send(&url).await?)?;
             let items = array(&page[name], name)?;
+            response_memory::retain(items)?;
             all.extend_from_slice(items);
             if all.len() > TARGETS_MAX {
                 return Err(SessionError::TooLong(name).into());

@@ -31,8 +31,10 @@ use common::{
     azure::{AzureEnvironment, AzureIdentity, ResourceManager},
     blocks::http_client::HttpClientArguments,
     cloud_api::CloudApiError,
+    response_memory,
 };
 use engine::{
+    batch::MemoryBudget,
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
@@ -68,6 +70,7 @@ struct MetricScope {
 pub struct AzureSource {
     arguments: Arguments,
     instance: String,
+    memory: MemoryBudget,
     client: ResourceManager,
 }
 
@@ -88,6 +91,7 @@ impl MetricsSource for AzureSource {
         Ok(Self {
             arguments,
             instance: ctx.id().to_string(),
+            memory: ctx.services().memory().clone(),
             client: ResourceManager::new(environment, identity, &http)?,
         })
     }
@@ -97,6 +101,16 @@ impl MetricsSource for AzureSource {
     }
 
     async fn collect(
+        &self,
+        query: &ScrapeQuery,
+        page: &mut Exposition,
+    ) -> Result<(), ComponentError> {
+        response_memory::scope(self.memory.clone(), self.scrape(query, page)).await
+    }
+}
+
+impl AzureSource {
+    async fn scrape(
         &self,
         query: &ScrapeQuery,
         page: &mut Exposition,
@@ -139,9 +153,7 @@ impl MetricsSource for AzureSource {
             .sample("", &[], errors.len() as f64);
         Ok(())
     }
-}
 
-impl AzureSource {
     /// Returns the scope's ID with the response.
     async fn fetch<'a>(
         &self,

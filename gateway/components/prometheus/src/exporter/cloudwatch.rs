@@ -46,8 +46,9 @@ use std::{
 };
 
 use collectors::cloudwatch::{self, CloudWatch, CloudWatchJob, JobKind, SupportedService};
-use common::{ArgumentError, ArgumentWarning};
+use common::{ArgumentError, ArgumentWarning, response_memory};
 use engine::{
+    batch::MemoryBudget,
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
@@ -412,6 +413,7 @@ impl CommonJobArguments {
 #[derive(Debug)]
 pub struct CloudWatchSource {
     instance: String,
+    memory: MemoryBudget,
     cloudwatch: CloudWatch,
     decoupled: DecoupledScraping,
     /// Result of the last background query.
@@ -432,6 +434,7 @@ impl MetricsSource for CloudWatchSource {
         };
         Ok(Self {
             instance: ctx.id().to_string(),
+            memory: ctx.services().memory().clone(),
             cloudwatch: CloudWatch::new(endpoints.aws(&roles)?, jobs, arguments.labels_snake_case),
             decoupled: arguments.decoupled_scraping,
             found: Mutex::default(),
@@ -450,14 +453,14 @@ impl MetricsSource for CloudWatchSource {
         loop {
             ticks.tick().await;
             let mut page = Exposition::new();
-            self.cloudwatch.collect(&mut page).await;
+            response_memory::scope(self.memory.clone(), self.cloudwatch.collect(&mut page)).await;
             *self.found.lock().unwrap_or_else(PoisonError::into_inner) = Some(page);
         }
     }
 
     async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
         if !self.decoupled.enabled {
-            self.cloudwatch.collect(page).await;
+            response_memory::scope(self.memory.clone(), self.cloudwatch.collect(page)).await;
             return Ok(());
         }
         let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);

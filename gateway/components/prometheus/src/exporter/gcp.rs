@@ -27,9 +27,10 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, clock, cloud_api::CloudApiClient};
+use common::{ArgumentError, clock, cloud_api::CloudApiClient, response_memory};
 use deltas::DeltaTotals;
 use engine::{
+    batch::MemoryBudget,
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
@@ -109,6 +110,7 @@ impl Arguments {
 pub struct GcpSource {
     arguments: Arguments,
     instance: String,
+    memory: MemoryBudget,
     client: CloudApiClient,
     projects: Vec<MonitoredProject>,
     totals: Mutex<DeltaTotals>,
@@ -126,6 +128,7 @@ impl MetricsSource for GcpSource {
         Ok(Self {
             arguments,
             instance: ctx.id().to_string(),
+            memory: ctx.services().memory().clone(),
             client: CloudApiClient::google(SCOPE)?,
             projects: ids.into_iter().map(MonitoredProject::new).collect(),
             totals: Mutex::default(),
@@ -140,7 +143,7 @@ impl MetricsSource for GcpSource {
         let scrapes: Vec<_> = self
             .projects
             .iter()
-            .map(|project| project.scrape(self))
+            .map(|project| response_memory::scope(self.memory.clone(), project.scrape(self)))
             .collect();
         let mut scrapes = stream::iter(scrapes).buffer_unordered(CONCURRENT_PROJECTS);
         // Projects with overlapping metrics scopes return the same series.

@@ -171,7 +171,10 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
                 watch_context.board.clone(),
             ),
             refusals: RejectionReporter::new(watch_context.connection.client(), operator.ctx.id()),
-            lists: DiscoveryTasks::new(watch_context.board.clone()),
+            lists: DiscoveryTasks::new(
+                watch_context.board.clone(),
+                operator.ctx.services().memory().clone(),
+            ),
             made: JobCache::default(),
             scrapers: ScraperCache::default(),
             operator,

@@ -2,9 +2,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use common::kubernetes::watch::{WatchEventCounters, WatchStatus};
+use common::{
+    kubernetes::watch::{WatchEventCounters, WatchStatus},
+    response_memory,
+};
 use discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail};
-use engine::discovery::Target;
+use engine::{batch::MemoryBudget, discovery::Target};
 use prometheus_client::metrics::counter::Counter;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -31,6 +34,7 @@ pub(super) enum DiscoveryConfig {
 /// The running discovery tasks.
 pub(super) struct DiscoveryTasks {
     board: Arc<WatchStatus>,
+    memory: MemoryBudget,
     followed: Vec<RunningDiscovery>,
 }
 
@@ -49,9 +53,13 @@ pub(super) struct DiscoveryResult {
 }
 
 impl DiscoveryTasks {
-    pub(super) fn new(board: Arc<WatchStatus>) -> Self {
+    pub(super) fn new(board: Arc<WatchStatus>, memory: MemoryBudget) -> Self {
         let followed = Vec::new();
-        Self { board, followed }
+        Self {
+            board,
+            memory,
+            followed,
+        }
     }
 
     /// Starts and stops discovery tasks to match `wanted`.
@@ -66,6 +74,7 @@ impl DiscoveryTasks {
                 let said = DiscoverySink {
                     last: last.clone(),
                     board: self.board.clone(),
+                    memory: self.memory.clone(),
                 };
                 task.spawn(follow(list.clone(), said));
                 self.followed.push(RunningDiscovery {
@@ -109,6 +118,7 @@ impl RunningDiscovery {
 struct DiscoverySink {
     last: Arc<Mutex<DiscoveryResult>>,
     board: Arc<WatchStatus>,
+    memory: MemoryBudget,
 }
 
 impl DiscoverySink {
@@ -186,7 +196,7 @@ async fn run_discovery<S: TargetSource>(arguments: S::Arguments, said: &Discover
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         timer.tick().await;
-        match source.list_targets().await {
+        match response_memory::scope(said.memory.clone(), source.list_targets()).await {
             Ok(targets) => said.update(targets, None),
             Err(error) => said.set(None, Some(error.to_string())),
         }

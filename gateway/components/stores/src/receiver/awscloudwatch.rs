@@ -45,6 +45,7 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 use common::{
     clock,
     positions::PositionStore,
+    response_memory,
     source_output::{AttachedState, SourceOutput},
 };
 use engine::{
@@ -138,7 +139,8 @@ impl Component {
         let mut client = None;
         loop {
             ticks.tick().await;
-            match self.poll(&mut client, &positions).await {
+            let budget = self.ctx.services().memory().clone();
+            match response_memory::scope(budget, self.poll(&mut client, &positions)).await {
                 Ok(()) => self.ctx.report(Health::healthy("the last poll succeeded")),
                 Err(error) => {
                     tracing::warn!(component = %self.ctx.id(), "{error}; retrying at the next poll");

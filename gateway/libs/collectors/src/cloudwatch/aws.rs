@@ -4,21 +4,13 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
 };
 
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
 use crate::{BoxError, web::ResponseFuture};
-
-/// Maximum number of attempts for a throttled request.
-const TRIES: u32 = 4;
-
-/// Initial backoff, which doubles with each attempt.
-const PAUSE: Duration = Duration::from_millis(300);
 
 /// Maximum number of pages per listing.
 const PAGES: usize = 1000;
@@ -63,7 +55,7 @@ pub struct AwsRequest {
 pub struct AwsTransport(Arc<dyn Fn(AwsRequest) -> ResponseFuture + Send + Sync>);
 
 impl AwsTransport {
-    /// Wraps a function that sends a request. The function must enforce its own timeout.
+    /// Wraps a function that sends a request. The function is responsible for timeouts and retries.
     pub fn new(
         send_request: impl Fn(AwsRequest) -> ResponseFuture + Send + Sync + 'static,
     ) -> Self {
@@ -120,8 +112,6 @@ pub(super) enum AwsError {
     Status { status: StatusCode, message: String },
     #[error(transparent)]
     Decode(serde_json::Error),
-    #[error("no attempt was made")]
-    NoAttempt,
     #[error("{name}: {source}")]
     Call {
         name: &'static str,
@@ -140,37 +130,24 @@ impl RegionClient {
         target: Option<&'static str>,
         body: Bytes,
     ) -> Result<Bytes, AwsError> {
-        let mut pause = PAUSE;
-        for attempt in 1.. {
-            let answer = (self.aws.0)(AwsRequest {
-                api,
-                region: self.region.clone(),
-                role: self.role.clone(),
-                target,
-                body: body.clone(),
-            });
-            let answer = answer.await.map_err(AwsError::Transport)?;
-            if answer.status() == StatusCode::OK {
-                return Ok(answer.into_body());
-            }
-            let why = String::from_utf8_lossy(answer.body()).into_owned();
-            let is_busy = answer.status().is_server_error()
-                || answer.status() == StatusCode::TOO_MANY_REQUESTS
-                || why.contains("Throttling");
-            if !is_busy || attempt >= TRIES {
-                let status = answer.status();
-                let said = serde_json::from_str(&why).unwrap_or(Value::Null);
-                let said = said["message"].as_str().or(said["Message"].as_str());
-                let said = said.map_or(why.trim(), |said| said);
-                return Err(AwsError::Status {
-                    status,
-                    message: said.chars().take(300).collect::<String>(),
-                });
-            }
-            sleep(pause).await;
-            pause *= 2;
+        let response = (self.aws.0)(AwsRequest {
+            api,
+            region: self.region.clone(),
+            role: self.role.clone(),
+            target,
+            body,
+        });
+        let response = response.await.map_err(AwsError::Transport)?;
+        if response.status() == StatusCode::OK {
+            return Ok(response.into_body());
         }
-        Err(AwsError::NoAttempt)
+        let raw = String::from_utf8_lossy(response.body());
+        let error = serde_json::from_str(&raw).unwrap_or(Value::Null);
+        let message = error["message"].as_str().or(error["Message"].as_str());
+        Err(AwsError::Status {
+            status: response.status(),
+            message: message.unwrap_or(raw.trim()).chars().take(300).collect(),
+        })
     }
 
     /// Fetches all pages and concatenates their `list` fields. `token` names the pagination field.

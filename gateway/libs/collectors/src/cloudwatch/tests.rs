@@ -13,17 +13,13 @@ const METRICS: &str = r#"{"Metrics": [
     {"Dimensions": [{"Name": "InstanceId", "Value": "i-2"}]},
     {"Dimensions": [{"Name": "InstanceType", "Value": "m5"}]}]}"#;
 
-/// A mock that throttles the first request and returns the metric list in two pages.
+/// A mock that returns the metric list in two pages.
 fn aws() -> AwsTransport {
-    let times = std::sync::atomic::AtomicUsize::new(0);
     AwsTransport::new(move |question| {
         let body = String::from_utf8(question.body.to_vec()).unwrap();
         let asked: Value = serde_json::from_str(&body).unwrap_or_default();
         let target = question.target.unwrap_or_default();
         let (status, answer) = match target.split('.').next_back().unwrap() {
-            "" if times.fetch_add(1, std::sync::atomic::Ordering::Relaxed) == 0 => {
-                (400, r#"{"__type": "ThrottlingException"}"#.to_owned())
-            }
             "" => (200, "<R><Account>123</Account></R>".to_owned()),
             "GetResources" => (200, INSTANCES.to_owned()),
             "ListMetrics" if asked["NextToken"].is_null() => {

@@ -15,6 +15,7 @@ use super::{
     CredentialsError, HttpClientArguments, HttpClientError, RequestError,
     authorization::AuthorizationSource, headers, settings,
 };
+use crate::response_memory::ResponseCharge;
 
 /// Maximum number of redirects. Matches Prometheus.
 pub(super) const REDIRECTS_MAX: usize = 10;
@@ -142,6 +143,25 @@ impl HttpClient {
     ) -> Result<Response<Bytes>, RequestError> {
         let url = request.uri().clone();
         read_whole(self.send(request, private), &url, limit, bytes_max).await
+    }
+
+    /// Like [`HttpClient::deliver`], but a GET request follows every kind of redirect.
+    #[boxed]
+    pub(crate) async fn call_api(
+        &self,
+        request: Request<Bytes>,
+        private: &HeaderMap,
+        limit: Duration,
+        bytes_max: usize,
+    ) -> Result<Response<Bytes>, RequestError> {
+        let (head, body) = request.into_parts();
+        let options = RequestOptions {
+            headers: &head.headers,
+            private: Some(private),
+            keeps_body: head.method != Method::GET,
+        };
+        let response = self.send_with_redirects(head.method, &head.uri, &options, body);
+        read_whole(response, &head.uri, limit, bytes_max).await
     }
 
     async fn send_with_redirects(
@@ -302,6 +322,7 @@ async fn read_whole(
         let response = options.await?;
         let (head, mut body) = response.into_parts();
         let mut bytes = BytesMut::new();
+        let mut charge = ResponseCharge::start();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|source| RequestError::Body {
                 url: url.to_string(),
@@ -316,9 +337,15 @@ async fn read_whole(
                     bytes_max,
                 });
             }
+            charge
+                .grow(data.len() as u64)
+                .map_err(|source| RequestError::Memory {
+                    url: url.to_string(),
+                    source,
+                })?;
             bytes.extend_from_slice(&data);
         }
-        Ok(Response::from_parts(head, bytes.freeze()))
+        Ok(Response::from_parts(head, charge.attach(bytes.freeze())))
     };
     match timeout(limit, work).await {
         Ok(result) => result,

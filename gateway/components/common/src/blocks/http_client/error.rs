@@ -2,7 +2,10 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
-use engine::net::{client::NoResponseError, proxy::ProxyUrlError};
+use engine::{
+    batch::BudgetExhausted,
+    net::{client::NoResponseError, proxy::ProxyUrlError},
+};
 use http::StatusCode;
 
 use super::{TlsConfigError, UrlError, client::REDIRECTS_MAX, credential::FILE_BYTES_MAX};
@@ -52,6 +55,15 @@ pub enum RequestError {
     /// The response body exceeds the caller's limit.
     #[error("response from {url} is larger than {bytes_max} bytes")]
     TooLarge { url: String, bytes_max: usize },
+    /// The parsed response would exceed the caller's limit.
+    #[error("response from {url} needs more than {bytes_max} bytes to parse")]
+    TooManyValues { url: String, bytes_max: u64 },
+    /// The response does not fit in the memory budget.
+    #[error("failed to read response from {url}: {source}; raise --memory.budget")]
+    Memory {
+        url: String,
+        source: BudgetExhausted,
+    },
     /// The response was not complete in time.
     #[error("request to {url} timed out after {limit:?}")]
     Timeout { url: String, limit: Duration },

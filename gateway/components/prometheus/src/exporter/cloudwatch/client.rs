@@ -4,32 +4,25 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     env,
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use collectors::cloudwatch::{AssumedRole, AwsApi, AwsRequest, AwsTransport};
 use common::{
-    blocks::http_client::HttpClientArguments,
-    sigv4::{CredentialScope, Sigv4, Sigv4Signer, endpoint},
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    sigv4::{AwsEndpoint, CredentialScope, Sigv4, Sigv4Signer, endpoint},
 };
-use engine::{
-    graph::ComponentError,
-    net::client::{PooledClient, USER_AGENT},
-};
-use http::{HeaderName, HeaderValue, Request, Response, Uri, header};
-use http_body_util::Full;
+use engine::graph::ComponentError;
+use http::{Response, Uri};
 
 /// Timeout for each request.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Header that names the API operation.
-const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
-
 /// The HTTP client, endpoints, and a signer for each role.
 struct SignedAwsTransport {
-    client: PooledClient,
-    signers: BTreeMap<AssumedRole, Sigv4Signer>,
+    client: HttpClient,
+    signers: BTreeMap<AssumedRole, Arc<Sigv4Signer>>,
     endpoints: AwsEndpoints,
 }
 
@@ -51,7 +44,7 @@ impl AwsEndpoints {
         let signers = roles.iter().map(|role| {
             let names = (&*role.arn, &*role.external_id);
             let signer = Sigv4Signer::new(&Sigv4::of_role(&self.sts_region, names, self.is_fips))?;
-            Ok::<_, common::sigv4::Sigv4Error>((role.clone(), signer))
+            Ok::<_, common::sigv4::Sigv4Error>((role.clone(), Arc::new(signer)))
         });
         let client = HttpClientArguments {
             proxy_from_environment: true,
@@ -59,12 +52,12 @@ impl AwsEndpoints {
         };
         let shared = Arc::new(SignedAwsTransport {
             signers: signers.collect::<Result<_, _>>()?,
-            client: client.plain_client()?,
+            client: HttpClient::new(&client)?,
             endpoints: self,
         });
-        Ok(AwsTransport::new(move |question| {
+        Ok(AwsTransport::new(move |request| {
             let shared = shared.clone();
-            Box::pin(async move { Ok(shared.send_signed(question).await?) })
+            Box::pin(async move { Ok(shared.send_signed(request).await?) })
         }))
     }
 
@@ -91,41 +84,37 @@ impl AwsEndpoints {
 }
 
 impl SignedAwsTransport {
-    async fn send_signed(&self, question: AwsRequest) -> Result<Response<Bytes>, String> {
+    async fn send_signed(&self, request: AwsRequest) -> Result<Response<Bytes>, String> {
         let variable = |name: &str| env::var(name).ok();
-        let (base, service, region) = self.endpoints.of(question.api, &question.region, variable);
+        let (base, service, region) = self.endpoints.of(request.api, &request.region, variable);
         let url: Uri = format!("{}/", base.trim_end_matches('/'))
             .parse()
             .map_err(|_| format!("{base} is not a valid URL"))?;
-        let signer = self.signers.get(&question.role);
+        let signer = self.signers.get(&request.role);
         let signer =
-            signer.ok_or_else(|| format!("no credentials for role {}", question.role.arn))?;
-        let now = SystemTime::now();
+            signer.ok_or_else(|| format!("no credentials for role {}", request.role.arn))?;
         let scope = CredentialScope {
             region: region.to_owned(),
             service: service.to_owned(),
         };
-        let signed = signer.sign_for(&scope, &url, &question.body, now).await;
-        let mut headers = signed.map_err(|error| error.to_string())?;
-        headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
-        let kind = match question.api {
+        let endpoint = AwsEndpoint {
+            client: self.client.clone(),
+            signer: signer.clone(),
+            scope,
+            url,
+            timeout: TIMEOUT,
+        };
+        let kind = match request.api {
             AwsApi::CloudWatch => "application/x-amz-json-1.0",
             AwsApi::Tagging => "application/x-amz-json-1.1",
             AwsApi::Sts => "application/x-www-form-urlencoded; charset=utf-8",
         };
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-        if let Some(target) = question.target {
-            headers.insert(TARGET, HeaderValue::from_static(target));
+        let mut headers = vec![("content-type", kind)];
+        if let Some(target) = request.target {
+            headers.push(("x-amz-target", target));
         }
-        let mut request = Request::post(url)
-            .body(Full::new(question.body))
-            .map_err(|error| error.to_string())?;
-        *request.headers_mut() = headers;
-        let answer = self.client.send(request, TIMEOUT).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let mut response = Response::new(answer.body);
-        *response.status_mut() = answer.status;
-        Ok(response)
+        let response = endpoint.send("POST", &endpoint.url, &headers, request.body);
+        response.await.map_err(|error| error.to_string())
     }
 }
 

@@ -17,14 +17,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::arguments::{Arguments, GroupsBlock, StreamsBlock};
 
-/// A page has at most 1 MiB of messages, to which JSON escapes and 10,000 stream names add.
-const RESPONSE_BYTES_MAX: usize = 16 << 20;
-
 /// A search of a large group can take tens of seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Estimated memory per byte of a response, for the response, its records and their encoding.
-const MEMORY_FACTOR: usize = 6;
+/// Estimated memory per byte of a response, for its records and their encoding.
+const MEMORY_FACTOR: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
 #[error("CloudWatch Logs returned the same page token twice")]
@@ -173,7 +170,6 @@ impl LogsClient {
                 },
                 url: http_client::url(&url).with_context(|| format!("the endpoint for {name}"))?,
                 timeout: REQUEST_TIMEOUT,
-                bytes_max: RESPONSE_BYTES_MAX,
             })
         };
         let (logs, sts) = (service("CLOUDWATCH_LOGS", "logs")?, service("STS", "sts")?);
