@@ -145,7 +145,7 @@ async fn marathon_targets_use_application_ports() {
     let arguments = format!("servers = [\"{}\"]\n auth_token = \"s3cret\"", server.url);
     let expected = ["10.0.0.2:80", "h1:31000", "h1:9000", "h3:31002"];
     let found = find("marathon", &arguments, &expected).await;
-    assert_eq!(server.asked()[0].path, "/v2/apps/?embed=apps%2Etasks");
+    assert_eq!(server.asked()[0].path, "/v2/apps/?embed=apps.tasks");
     assert_eq!(
         labels(&found[1], "__meta_marathon_"),
         "app=/mapped app_label_a_b=c image=i port_index=0 port_mapping_label_x=1 task=t1"

@@ -1,6 +1,7 @@
-//! Discovers targets by polling DigitalOcean for Droplets.
+//! Discovers targets by polling DigitalOcean for Droplets or managed databases.
 //!
-//! The token needs the `droplet:read` scope. Targets have the public IPv4 address.
+//! The token needs the `droplet:read` or `database:read` scope. Droplets have the public IPv4
+//! address, and databases the private host name if there is one.
 //!
 //! This component is compared with Prometheus on a mock, but not tested against DigitalOcean.
 //!
@@ -22,7 +23,7 @@ use http::Uri;
 use serde_json::Value;
 
 use super::{
-    json::{PrefixedLabels, joined, list, text},
+    json::{PrefixedLabels, first_text, joined, list, text},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -32,6 +33,31 @@ const PAGINATION: Pagination = Pagination {
     position: |number, _, _| ("page", number.to_string()),
     has_next: |_, page, _| page["links"]["pages"]["next"].is_string(),
 };
+
+/// Pages of databases can lack links, so only an empty page ends the list.
+const DATABASE_PAGINATION: Pagination = Pagination {
+    has_next: |_, _, _| true,
+    ..PAGINATION
+};
+
+/// Arguments of `discovery.digitalocean`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct DigitalOceanArguments {
+    /// The resources to discover.
+    #[attr(default = "droplets")]
+    role: DigitalOceanRole,
+    #[squash]
+    shared: Arguments,
+}
+
+/// The resources to discover.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum DigitalOceanRole {
+    /// Managed database clusters.
+    Databases,
+    /// Virtual machines.
+    Droplets,
+}
 
 /// Arguments of `discovery.digitalocean` and `discovery.vultr`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -64,6 +90,7 @@ impl Arguments {
 #[derive(Debug)]
 pub struct DigitalOceanDiscovery {
     arguments: Arguments,
+    role: DigitalOceanRole,
     api: JsonApi,
 }
 
@@ -71,13 +98,18 @@ pub struct DigitalOceanDiscovery {
 pub type Component = PollingDiscovery<DigitalOceanDiscovery>;
 
 impl TargetSource for DigitalOceanDiscovery {
-    type Arguments = Arguments;
+    type Arguments = DigitalOceanArguments;
     const FAILURES: &'static str = "prometheus_sd_digitalocean_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
+    fn new(arguments: DigitalOceanArguments) -> Result<Self, ComponentError> {
+        let (role, arguments) = (arguments.role, arguments.shared);
         let url = Uri::from_static("https://api.digitalocean.com/v2");
         let api = JsonApi::new(url, HttpClient::new(&arguments.client)?);
-        Ok(Self { arguments, api })
+        Ok(Self {
+            arguments,
+            role,
+            api,
+        })
     }
 
     fn refresh_interval(&self) -> Duration {
@@ -85,6 +117,21 @@ impl TargetSource for DigitalOceanDiscovery {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
+        if self.role == DigitalOceanRole::Databases {
+            let clusters = self
+                .api
+                .list(
+                    "/databases",
+                    &[("per_page", "100")],
+                    "databases",
+                    &DATABASE_PAGINATION,
+                )
+                .await?;
+            return Ok(clusters
+                .iter()
+                .filter_map(|cluster| database_target(cluster, self.arguments.port))
+                .collect());
+        }
         let droplets = self
             .api
             .list("/droplets", &[("per_page", "200")], "droplets", &PAGINATION)
@@ -94,6 +141,26 @@ impl TargetSource for DigitalOceanDiscovery {
             .filter_map(|droplet| target(droplet, self.arguments.port))
             .collect())
     }
+}
+
+fn database_target(cluster: &Value, port: u16) -> Option<Target> {
+    let (private, public) = (
+        &cluster["private_connection"]["host"],
+        &cluster["connection"]["host"],
+    );
+    let mut labels = PrefixedLabels::new("__meta_digitalocean_db_");
+    for name in [
+        "engine", "id", "name", "region", "size", "status", "version",
+    ] {
+        labels.set(name, &cluster[name]);
+    }
+    labels.set_integer("num_nodes", &cluster["num_nodes"]);
+    labels.set_some("private_host", private);
+    labels.set_some("host", public);
+    for tag in list(&cluster["tags"]) {
+        labels.set_text(&format!("tag_{}", text(tag)), "true");
+    }
+    Some(labels.at(first_text([private, public])?, port))
 }
 
 /// Returns `None` for a Droplet that has no IPv4 address yet.

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use common::blocks::http_client::HttpClient;
+use common::{blocks::http_client::HttpClient, cloud_api::escape};
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target, join_host_port, sanitize},
     graph::{ComponentError, ErrorContext},
@@ -45,11 +45,8 @@ pub(super) fn below(
     path: &str,
     parameters: &[(&str, &str)],
 ) -> Result<Uri, ComponentError> {
-    let encode = |text: &str| {
-        percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
-    };
     let pairs = parameters.iter();
-    let pairs = pairs.map(|(name, value)| format!("{name}={}", encode(value)));
+    let pairs = pairs.map(|(name, value)| format!("{name}={}", escape(value)));
     let query = pairs.collect::<Vec<_>>().join("&");
     let base = base.to_string();
     let mark = if query.is_empty() { "" } else { "?" };
@@ -92,6 +89,14 @@ pub(super) fn text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     }
+}
+
+/// Returns the first string that is not empty.
+pub(super) fn first_text<'a>(values: impl IntoIterator<Item = &'a Value>) -> Option<&'a str> {
+    values
+        .into_iter()
+        .filter_map(Value::as_str)
+        .find(|text| !text.is_empty())
 }
 
 /// Joins values and also surrounds them with the separator, so that a regular expression can match

@@ -103,6 +103,13 @@ impl JsonApi {
             let url = below(&self.url, path, &parameters)?;
             let response = self.send(&url).await?;
             page = read(&url, &response)?;
+            // For an empty list, DigitalOcean returns null, and IONOS can omit the field.
+            if page
+                .get(field)
+                .map_or(page["type"] == "collection", Value::is_null)
+            {
+                return Ok(items);
+            }
             let found = array(&page[field], field)?;
             response_memory::retain(found)?;
             items.extend_from_slice(found);

@@ -24,3 +24,27 @@ pub(super) fn http_url(name: &'static str, value: &str) -> Result<(), ArgumentEr
         .map(drop)
         .map_err(|error| ArgumentError::new(name, error))
 }
+
+/// Requires exactly one of `secret_key` and `secret_key_file`.
+pub(super) fn one_secret_key(inline: &str, file: &str) -> Result<(), ArgumentError> {
+    if inline.is_empty() == file.is_empty() {
+        return Err(ArgumentError::new(
+            "secret_key",
+            "or secret_key_file must be set, but not both",
+        ));
+    }
+    Ok(())
+}
+
+/// Rejects HTTP credentials, which would replace the provider's `Authorization` header.
+pub(super) fn no_http_credentials(
+    client: &HttpClientArguments,
+    instead: &str,
+) -> Result<(), ArgumentError> {
+    client.credentials().next().map_or(Ok(()), |name| {
+        Err(ArgumentError::new(
+            name,
+            format!("cannot be used with {instead}; remove it"),
+        ))
+    })
+}

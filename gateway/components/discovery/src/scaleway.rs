@@ -20,13 +20,11 @@ use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
 };
-use engine::{
-    discovery::Target,
-    graph::{ComponentError, ErrorContext},
-};
+use engine::{discovery::Target, graph::ComponentError};
 use syntax::Secret;
 
 use super::{
+    credentials::{exposed, read_secret},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -103,12 +101,7 @@ impl Arguments {
         require::not_empty("project_id", &self.project_id)?;
         require::not_empty("access_key", &self.access_key)?;
         require::http_url("api_url", &self.api_url)?;
-        if self.inline_key().is_empty() == self.secret_key_file.is_empty() {
-            return Err(ArgumentError::new(
-                "secret_key",
-                "or secret_key_file must be set, but not both",
-            ));
-        }
+        require::one_secret_key(exposed(&self.secret_key), &self.secret_key_file)?;
         if self.zone.split('-').count() != 3 {
             return Err(ArgumentError::new(
                 "zone",
@@ -116,10 +109,6 @@ impl Arguments {
             ));
         }
         require::positive("refresh_interval", self.refresh_interval)
-    }
-
-    fn inline_key(&self) -> &str {
-        self.secret_key.as_ref().map_or("", Secret::expose)
     }
 }
 
@@ -148,14 +137,12 @@ impl TargetSource for ScalewayDiscovery {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let key = match self.arguments.secret_key_file.as_str() {
-            "" => self.arguments.inline_key().to_owned(),
-            path => tokio::fs::read_to_string(path)
-                .await
-                .with_context(|| format!("failed to read secret_key_file {path}"))?,
-        };
-        let key = key.trim_start_matches('\u{feff}').trim();
-        let api = self.api.clone().with_header("x-auth-token", key)?;
+        let (inline, path) = (
+            exposed(&self.arguments.secret_key),
+            &self.arguments.secret_key_file,
+        );
+        let key = read_secret(inline, "secret_key_file", path).await?;
+        let api = self.api.clone().with_header("x-auth-token", &key)?;
         match self.arguments.role {
             ScalewayRole::Instance => instance::targets(&api, &self.arguments).await,
             ScalewayRole::Baremetal => baremetal::targets(&api, &self.arguments).await,

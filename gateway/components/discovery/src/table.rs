@@ -5,8 +5,8 @@ use engine::graph::{Definition, component};
 use crate::{
     aws, azure, consul, consulagent, digitalocean, dns, docker, dockerswarm, ec2, eureka, file,
     gce, hetzner, http, ionos, kubelet, kubernetes, kuma, lightsail, linode, local, marathon,
-    nerve, nomad, openstack, ovhcloud, process, puppetdb, relabel, scaleway, serverset, triton,
-    uyuni, vultr,
+    nerve, nomad, oci, openstack, outscale, ovhcloud, process, puppetdb, relabel, scaleway,
+    serverset, stackit, triton, uyuni, vultr,
 };
 
 /// One definition per component.
@@ -34,13 +34,16 @@ pub static TABLE: &[Definition] = &[
     component::<marathon::Component>("discovery.marathon"),
     component::<nerve::Component>("discovery.nerve"),
     component::<nomad::Component>("discovery.nomad"),
+    component::<oci::Component>("discovery.oci"),
     component::<openstack::Component>("discovery.openstack"),
+    component::<outscale::Component>("discovery.outscale"),
     component::<ovhcloud::Component>("discovery.ovhcloud"),
     component::<process::Component>("discovery.process"),
     component::<puppetdb::Component>("discovery.puppetdb"),
     component::<relabel::Component>("discovery.relabel").runs_in_tests(),
     component::<scaleway::Component>("discovery.scaleway"),
     component::<serverset::Component>("discovery.serverset"),
+    component::<stackit::Component>("discovery.stackit"),
     component::<triton::Component>("discovery.triton"),
     component::<uyuni::Component>("discovery.uyuni"),
     component::<vultr::Component>("discovery.vultr"),

@@ -59,10 +59,16 @@ const KINDS: &[DiscoveryKind] = &[
     kind("msk_sd_configs", "discovery.aws", MSK),
     kind("nerve_sd_configs", "discovery.nerve", ZOOKEEPER),
     kind("nomad_sd_configs", "discovery.nomad", NOMAD),
+    kind("oci_sd_configs", "discovery.oci", clouds::OCI),
     kind(
         "openstack_sd_configs",
         "discovery.openstack",
         clouds::OPENSTACK,
+    ),
+    kind(
+        "outscale_sd_configs",
+        "discovery.outscale",
+        clouds::OUTSCALE,
     ),
     kind(
         "ovhcloud_sd_configs",
@@ -77,6 +83,7 @@ const KINDS: &[DiscoveryKind] = &[
         clouds::SCALEWAY,
     ),
     kind("serverset_sd_configs", "discovery.serverset", ZOOKEEPER),
+    kind("stackit_sd_configs", "discovery.stackit", clouds::STACKIT),
     kind("triton_sd_configs", "discovery.triton", clouds::TRITON),
     kind("uyuni_sd_configs", "discovery.uyuni", UYUNI),
     kind("vultr_sd_configs", "discovery.vultr", clouds::VULTR),
@@ -97,9 +104,6 @@ const fn kind(
 const ALTERNATIVES: &str =
     "provide these targets through `file_sd_configs` or `http_sd_configs` and convert again";
 
-const MISSING: &str = "there is no equivalent component; provide these targets through `file_sd_configs` or \
-     `http_sd_configs` and convert again";
-
 const KIND_KEYS: [FieldMapping; KINDS.len()] = {
     let mut keys = [elsewhere(""); KINDS.len()];
     let mut index = 0;
@@ -111,13 +115,7 @@ const KIND_KEYS: [FieldMapping; KINDS.len()] = {
 };
 
 /// The service discovery keys of a job.
-pub(crate) const KEYS: &[FieldMapping] = &[
-    elsewhere("static_configs"),
-    also(&KIND_KEYS),
-    unsupported("oci_sd_configs", MISSING),
-    unsupported("outscale_sd_configs", MISSING),
-    unsupported("stackit_sd_configs", MISSING),
-];
+pub(crate) const KEYS: &[FieldMapping] = &[elsewhere("static_configs"), also(&KIND_KEYS)];
 
 const CONSUL: &[FieldMapping] = &[
     text("server").default("localhost:8500"),

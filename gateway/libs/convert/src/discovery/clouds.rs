@@ -49,9 +49,7 @@ fn azure_authentication(converter: &mut Converter, source: &YamlNode, body: &mut
 }
 
 pub(super) const DIGITALOCEAN: &[FieldMapping] = &[
-    custom("role", |converter, source, _| {
-        converter.require(source, "role", "droplets", super::ALTERNATIVES);
-    }),
+    text("role").default("droplets"),
     INTERVAL,
     PORT,
     text("bearer_token"),
@@ -97,6 +95,21 @@ pub(super) const LINODE: &[FieldMapping] = &[
     also(CLIENT),
 ];
 
+pub(super) const OCI: &[FieldMapping] = &[
+    text("region"),
+    texts("compartments"),
+    text("auth").default("api_key"),
+    text("tenancy"),
+    text("user"),
+    text("fingerprint"),
+    text("key_file"),
+    text("key_passphrase"),
+    text("key_passphrase_file"),
+    INTERVAL,
+    PORT,
+    also(CLIENT),
+];
+
 pub(super) const OPENSTACK: &[FieldMapping] = &[
     text("role"),
     text("region"),
@@ -118,6 +131,17 @@ pub(super) const OPENSTACK: &[FieldMapping] = &[
     block("tls_config", TLS),
 ];
 
+pub(super) const OUTSCALE: &[FieldMapping] = &[
+    text("region").default("eu-west-2"),
+    text("endpoint"),
+    text("access_key"),
+    text("secret_key"),
+    text("secret_key_file"),
+    INTERVAL,
+    PORT,
+    also(CLIENT),
+];
+
 pub(super) const OVHCLOUD: &[FieldMapping] = &[
     text("service"),
     text("endpoint").default("ovh-eu"),
@@ -137,6 +161,20 @@ pub(super) const SCALEWAY: &[FieldMapping] = &[
     text("secret_key_file"),
     text("name_filter"),
     texts("tags_filter"),
+    INTERVAL,
+    PORT,
+    also(CLIENT),
+];
+
+pub(super) const STACKIT: &[FieldMapping] = &[
+    text("project"),
+    text("region").default("eu01"),
+    text("endpoint"),
+    text("service_account_key"),
+    text("service_account_key_path"),
+    text("private_key"),
+    text("private_key_path"),
+    text("credentials_file_path"),
     INTERVAL,
     PORT,
     also(CLIENT),

@@ -64,6 +64,12 @@ scrape_configs:
       - {role: baremetal, project_id: shop, access_key: key, secret_key: secret, zone: nl-ams-1}
     triton_sd_configs:
       - {account: shop, role: cn, dns_suffix: cmon.example, endpoint: cmon.example}
+    oci_sd_configs:
+      - {region: eu-frankfurt-1, auth: instance_principal, compartments: [a]}
+    outscale_sd_configs:
+      - {access_key: a, secret_key: b, region: us-east-2}
+    stackit_sd_configs:
+      - {project: p, service_account_key: key, port: 9100}
     vultr_sd_configs:
       - bearer_token: token
   - job_name: registries

@@ -31,8 +31,6 @@ scrape_configs:
         action: drop
 
   - job_name: machines
-    stackit_sd_configs:
-      - port: 9100
     dns_sd_configs:
       - names: [_metrics._tcp.example]
 
