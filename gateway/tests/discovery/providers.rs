@@ -193,3 +193,56 @@ async fn unrelated_json_is_an_error_instead_of_an_empty_list() {
         fails_with(kind, &arguments, "the response has no list of").await;
     }
 }
+
+#[test]
+fn cloud_arguments_without_an_effect_are_reported() {
+    for (component, arguments, ignored) in [
+        (
+            "discovery.scaleway",
+            "role = 'instance';secret_key = 'k';project_id = 'p';access_key = 'a'",
+            "project_id access_key",
+        ),
+        (
+            "discovery.triton",
+            "dns_suffix = 'd';endpoint = 'e';account = 'a'",
+            "account",
+        ),
+        (
+            "discovery.stackit",
+            "project = 'p';private_key = 'k';endpoint = 'http://e';region = 'r'",
+            "private_key region",
+        ),
+        (
+            "discovery.openstack",
+            "role = 'loadbalancer';region = 'r';all_tenants = true;port = 1",
+            "all_tenants port",
+        ),
+        (
+            "discovery.openstack",
+            "role = 'instance';region = 'r';identity_endpoint = 'http://e';password = 'p';\
+             userid = 'u';username = 'n';application_credential_id = 'a'",
+            "username application_credential_id",
+        ),
+        (
+            "loki.source.azure_event_hubs",
+            "event_hubs = ['h'];forward_to = [];fully_qualified_namespace = 'n:1';\
+             authentication {;mechanism = 'oauth';connection_string = 'c';}",
+            "connection_string",
+        ),
+        (
+            "otelcol.receiver.googlecloudpubsub",
+            "subscription = 'projects/p/subscriptions/s';insecure = true;output { }",
+            "insecure",
+        ),
+    ] {
+        let text = format!("{component} 'x' {{;{arguments};}}")
+            .replace(';', "\n")
+            .replace('\'', "\"");
+        let files = [syntax::SourceFile::new("test.alloy", &text)];
+        let report = corten::app::check(corten::graph::Stability::Experimental, &files).render();
+        for name in ignored.split(' ') {
+            let warns = |line: &str| line.contains(name) && line.contains("no effect");
+            assert!(report.lines().any(warns), "{name}: {report}");
+        }
+    }
+}

@@ -26,7 +26,7 @@ use source::CredentialSource;
 /// Signs requests with AWS Signature Version 4. Without `access_key` and `secret_key`, credentials
 /// come from the environment, a profile, or the role of the pod, ECS task or EC2 instance.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Sigv4 {
     /// AWS access key ID.
     #[attr(default)]
@@ -55,6 +55,11 @@ pub struct Sigv4 {
 }
 
 impl Sigv4 {
+    fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        let is_ignored = self.role_arn.is_empty() && !self.external_id.is_empty();
+        Vec::from_iter(is_ignored.then_some(("external_id", "has no effect without role_arn")))
+    }
+
     /// Uses the default credentials, and assumes `role_arn` with them unless it is empty.
     pub fn of_role(
         region: &str,

@@ -40,7 +40,7 @@ use super::{
 
 /// Arguments of `discovery.openstack`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
     /// The resources to discover.
     #[attr]
@@ -90,6 +90,16 @@ enum EndpointInterface {
 }
 
 impl Arguments {
+    fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        let tenants = (self.all_tenants && self.role != OpenStackRole::Instance)
+            .then_some(("all_tenants", "has no effect unless role is \"instance\""));
+        let port = (self.port != 80 && self.role == OpenStackRole::Loadbalancer).then_some((
+            "port",
+            "has no effect: load balancers have the port of their listener",
+        ));
+        tenants.into_iter().chain(port).collect()
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         require::positive("refresh_interval", self.refresh_interval)
     }

@@ -5,8 +5,6 @@
 //! ```alloy
 //! discovery.scaleway "instances" {
 //!     role            = "instance"
-//!     project_id      = "11111111-1111-1111-1111-111111111111"
-//!     access_key      = "SCWXXXXXXXXXXXXXXXXX"
 //!     secret_key_file = "/etc/corten/token"
 //! }
 //! ```
@@ -50,12 +48,14 @@ pub struct Arguments {
     /// Type of server to discover.
     #[attr]
     role: ScalewayRole,
-    /// ID of the project. As in Prometheus, it is not a filter: the API key determines which
-    /// servers are discovered.
-    #[attr]
+    /// ID of the project. As in Prometheus, it is not a filter.
+    #[attr(
+        default,
+        unused = "the API key determines the projects; select one with a relabel rule on its project_id label"
+    )]
     project_id: String,
-    /// ID of the API key. As in Prometheus, only the secret key is sent.
-    #[attr]
+    /// ID of the API key.
+    #[attr(default, unused = "Scaleway authenticates with the secret key alone")]
     access_key: String,
     /// Secret of the API key.
     #[attr]
@@ -98,8 +98,6 @@ pub enum ScalewayRole {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        require::not_empty("project_id", &self.project_id)?;
-        require::not_empty("access_key", &self.access_key)?;
         require::http_url("api_url", &self.api_url)?;
         require::one_secret_key(exposed(&self.secret_key), &self.secret_key_file)?;
         if self.zone.split('-').count() != 3 {

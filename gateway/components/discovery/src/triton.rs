@@ -4,7 +4,6 @@
 //!
 //! ```alloy
 //! discovery.triton "containers" {
-//!     account    = "monitoring"
 //!     dns_suffix = "cmon.example.com"
 //!     endpoint   = "cmon.example.com"
 //! }
@@ -31,9 +30,8 @@ use super::{
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Name of the account. As in Prometheus, it is not sent: the client certificate identifies the
-    /// account.
-    #[attr]
+    /// Name of the account.
+    #[attr(default, unused = "the client certificate identifies the account")]
     account: String,
     /// Type of target to discover.
     #[attr(default = TritonRole::Container)]
@@ -74,7 +72,6 @@ pub enum TritonRole {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        require::not_empty("account", &self.account)?;
         require::not_empty("dns_suffix", &self.dns_suffix)?;
         if self.endpoint.contains('/') || self.url().is_err() {
             return Err(ArgumentError::new(

@@ -5,6 +5,8 @@ use http::Uri;
 use serde_json::{Value, json};
 use syntax::Secret;
 
+use crate::credentials::exposed;
+
 /// The Keystone server and the credentials for it.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
@@ -55,11 +57,50 @@ impl KeystoneCredentials {
     }
 
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
-        let is_ignored = self.identity_endpoint.is_empty() && *self != Self::default();
+        if !self.identity_endpoint.is_empty() {
+            return self.overridden();
+        }
+        let is_ignored = *self != Self::default();
         Vec::from_iter(is_ignored.then_some((
             "identity_endpoint",
             "is not set, so the OS_* environment variables replace all credential arguments",
         )))
+    }
+
+    /// Finds the arguments without which the token request would be the same.
+    fn overridden(&self) -> Vec<(&'static str, &'static str)> {
+        type ClearField = fn(&mut KeystoneCredentials);
+        let fields: [(&str, ClearField); 9] = [
+            ("username", |it| it.username.clear()),
+            ("userid", |it| it.userid.clear()),
+            ("project_name", |it| it.project_name.clear()),
+            ("project_id", |it| it.project_id.clear()),
+            ("domain_name", |it| it.domain_name.clear()),
+            ("domain_id", |it| it.domain_id.clear()),
+            ("application_credential_name", |it| {
+                it.application_credential_name.clear()
+            }),
+            ("application_credential_id", |it| {
+                it.application_credential_id.clear()
+            }),
+            ("application_credential_secret", |it| {
+                it.application_credential_secret
+                    .take_if(|secret| !secret.expose().is_empty());
+            }),
+        ];
+        let request = self.token_request();
+        let mut warnings = Vec::new();
+        for (name, clear) in fields {
+            let mut without = self.clone();
+            clear(&mut without);
+            if request.is_ok() && without != *self && without.token_request() == request {
+                warnings.push((
+                    name,
+                    "has no effect: the other credential arguments take precedence",
+                ));
+            }
+        }
+        warnings
     }
 
     /// Like Gophercloud, uses either the arguments or the environment.
@@ -104,8 +145,7 @@ impl KeystoneCredentials {
     }
 
     pub(super) fn token_request(&self) -> Result<Value, ArgumentError> {
-        let [password, secret] = [&self.password, &self.application_credential_secret]
-            .map(|secret| secret.as_ref().map_or("", |secret| secret.expose()));
+        let [password, secret] = [&self.password, &self.application_credential_secret].map(exposed);
         if !password.is_empty() {
             let mut user = self.user()?;
             user["password"] = password.into();

@@ -103,7 +103,7 @@ pub struct Arguments {
 
 /// Configures authentication with Event Hubs.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct AuthenticationBlock {
     /// Authentication mechanism: `connection_string`, or `oauth` for Microsoft Entra ID with
     /// credentials from the environment or a managed identity.
@@ -119,6 +119,18 @@ pub struct AuthenticationBlock {
 }
 
 impl AuthenticationBlock {
+    fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        Vec::from_iter(if self.mechanism == "oauth" {
+            (!self.password().is_empty()).then_some((
+                "connection_string",
+                "has no effect if mechanism is \"oauth\"",
+            ))
+        } else {
+            (!self.scopes.is_empty())
+                .then_some(("scopes", "has no effect unless mechanism is \"oauth\""))
+        })
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         match self.mechanism.as_str() {
             "connection_string" if self.password().is_empty() => Err(ArgumentError::new(

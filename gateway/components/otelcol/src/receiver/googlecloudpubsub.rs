@@ -48,7 +48,7 @@ use crate::{DebugMetrics, OutputBlock};
 
 /// Arguments of `otelcol.receiver.googlecloudpubsub`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
     /// The subscription, as `projects/PROJECT/subscriptions/NAME`.
     #[attr]
@@ -134,6 +134,16 @@ impl FlowControlBlock {
 }
 
 impl Arguments {
+    fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        Vec::from_iter(if self.endpoint.is_empty() {
+            self.insecure
+                .then_some(("insecure", "has no effect without endpoint"))
+        } else {
+            (!matches!(self.universe_domain.as_str(), "" | "googleapis.com"))
+                .then_some(("universe_domain", "has no effect with endpoint"))
+        })
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         self.project_and_name()?;
         MessageEncoding::named(&self.encoding)?;
