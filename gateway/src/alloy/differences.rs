@@ -67,7 +67,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "discovery.ovhcloud",
-        "a temporary error for one server fails the refresh instead of removing its target",
+        "a temporary error for one server fails the refresh instead of removing its target, \
+         and an IPv6 target address has brackets",
     ),
     ("discovery.serverset", ZOOKEEPER_MEMBERS),
     (

@@ -18,7 +18,7 @@ PATHS = {
     "/vps/a.test/ips": ["192.0.2.1", "2001:0db8:0000::1", "192.0.2.2"],
     "/vps/expired.test": Response(460, {"message": "This service is expired"}),
     "/vps/b.test": {"name": "b.test", "displayName": None},
-    "/vps/b.test/ips": ["2001:db8::2"],
+    "/vps/b.test/ips": ["2001:db8::2", "192.0.2.4"],
     "/dedicated/server": ["ns1.ip-192.test"],
     "/dedicated/server/ns1.ip-192.test": SERVER,
     "/dedicated/server/ns1.ip-192.test/ips": ["192.0.2.3/32", "198.51.100.0/28", "2001:db8::/64"],

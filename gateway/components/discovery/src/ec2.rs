@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
+use common::{ArgumentError, cloud_api::PageTokens};
 use engine::{
     discovery::{TARGETS_MAX, Target, sanitize},
     graph::ComponentError,
@@ -125,7 +125,7 @@ impl Ec2Discovery {
         zones: &Zones,
     ) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
-        let mut next = String::new();
+        let (mut next, mut tokens) = (String::new(), PageTokens::default());
         while targets.len() <= TARGETS_MAX {
             let mut parameters = vec![("MaxResults".to_owned(), PAGE)];
             for (at, filter) in self.filter.iter().enumerate() {
@@ -140,7 +140,10 @@ impl Ec2Discovery {
                 parameters.push(("NextToken".to_owned(), &next));
             }
             let page = session.query("DescribeInstances", &parameters).await?;
-            for reservation in list(&page["reservationSet"]) {
+            let reservations = page
+                .get("reservationSet")
+                .ok_or("the response has no list of reservations")?;
+            for reservation in list(reservations) {
                 let instances = list(&reservation["instancesSet"]).iter();
                 targets.extend(instances.filter_map(|instance| {
                     let mut labels = PrefixedLabels::new("__meta_ec2_");
@@ -149,7 +152,7 @@ impl Ec2Discovery {
                     target(labels, instance, zones, self.aws.account.port)
                 }));
             }
-            next = text(&page["nextToken"]);
+            next = tokens.advance(&page["nextToken"])?.unwrap_or_default();
             if next.is_empty() {
                 break;
             }

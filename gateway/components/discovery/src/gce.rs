@@ -31,7 +31,7 @@ use engine::{
 use serde_json::Value;
 
 use crate::{
-    json::{PrefixedLabels, joined, list, text},
+    json::{PrefixedLabels, first_text, joined, list, text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -111,7 +111,12 @@ impl Arguments {
         if access["type"] == "ONE_TO_ONE_NAT" {
             labels.set("public_ip", &access["natIP"]);
         }
-        Some(labels.at(&text(&primary["networkIP"]), self.port))
+        let host = first_text([
+            &primary["networkIP"],
+            &primary["ipv6Address"],
+            &primary["ipv6AccessConfigs"][0]["externalIpv6"],
+        ]);
+        Some(labels.at(host.unwrap_or_default(), self.port))
     }
 }
 

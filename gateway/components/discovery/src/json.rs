@@ -10,6 +10,22 @@ use engine::{
 use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::Value;
 
+/// Where providers describe the cause in an error response.
+const ERROR_POINTERS: [&str; 9] = [
+    "/message",
+    "/msg",
+    "/error/message",
+    "/error_description",
+    "/error",
+    "/errors/0/reason",
+    "/messages/0/message",
+    "/Errors/0/Details",
+    "/Errors/0/Type",
+];
+
+/// Larger error responses are not parsed, which also limits the length of a message.
+const ERROR_BYTES_MAX: usize = 2048;
+
 /// Fetches JSON from a URL. The caller applies the timeout.
 ///
 /// # Errors
@@ -17,8 +33,8 @@ use serde_json::Value;
 pub(super) async fn fetch(client: &HttpClient, url: &Uri) -> Result<Value, ComponentError> {
     let json = HeaderValue::from_static("application/json");
     let headers = HeaderMap::from_iter([(header::ACCEPT, json)]);
-    let answer = client.get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
-    read(url, &answer.await?)
+    let response = client.get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
+    read(url, &response.await?)
 }
 
 /// Parses a JSON response.
@@ -27,13 +43,21 @@ pub(super) async fn fetch(client: &HttpClient, url: &Uri) -> Result<Value, Compo
 /// Fails on an error status or invalid JSON.
 pub(super) fn read(
     url: &Uri,
-    answer: &http::Response<bytes::Bytes>,
+    response: &http::Response<bytes::Bytes>,
 ) -> Result<Value, ComponentError> {
-    if !answer.status().is_success() {
-        return Err(format!("{url} returned {}", answer.status()).into());
+    if !response.status().is_success() {
+        let cause = error_cause(response.body()).unwrap_or_default();
+        return Err(format!("{url} returned {}{cause}", response.status()).into());
     }
-    serde_json::from_str(&protos::lenient::repair_json(answer.body()))
+    serde_json::from_str(&protos::lenient::repair_json(response.body()))
         .with_context(|| format!("invalid response from {url}"))
+}
+
+/// Returns the provider's error message as a suffix.
+fn error_cause(body: &[u8]) -> Option<String> {
+    let error: Value = serde_json::from_slice(&body[..body.len().min(ERROR_BYTES_MAX)]).ok()?;
+    let message = first_text(ERROR_POINTERS.iter().filter_map(|it| error.pointer(it)))?;
+    Some(format!(": {}", message.replace(char::is_control, " ")))
 }
 
 /// Appends a path and query parameters to a base URL.

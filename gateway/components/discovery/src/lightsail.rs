@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use common::cloud_api::PageTokens;
 use engine::{
     discovery::{TARGETS_MAX, Target, sanitize},
     graph::ComponentError,
@@ -65,18 +66,18 @@ impl TargetSource for LightsailDiscovery {
 impl LightsailDiscovery {
     async fn instances(&self, session: &AwsSession) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
-        let mut question = json!({});
+        let (mut request, mut tokens) = (json!({}), PageTokens::default());
         while targets.len() <= TARGETS_MAX {
-            let page = session.call("GetInstances", &question).await?;
+            let page = session.call("GetInstances", &request).await?;
             let instances = list(&page["instances"]).iter();
             targets.extend(instances.filter_map(|instance| {
                 let mut labels = PrefixedLabels::new("__meta_lightsail_");
                 labels.set_text("region", session.region());
                 target(labels, instance, self.0.account.port)
             }));
-            match text(&page["nextPageToken"]) {
-                next if next.is_empty() => break,
-                next => question = json!({ "pageToken": next }),
+            match tokens.advance(&page["nextPageToken"])? {
+                None => break,
+                Some(next) => request = json!({ "pageToken": next }),
             }
         }
         Ok(targets)

@@ -1,8 +1,8 @@
 //! The `msk` role: one target per endpoint of a broker or controller.
 
+use common::cloud_api::escape;
 use engine::{discovery::Target, graph::ComponentError};
 use futures::future::try_join_all;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use super::{Arguments, AwsService, AwsSession};
@@ -13,13 +13,6 @@ pub(super) const SERVICE: AwsService = AwsService {
     host: "kafka",
     version: "",
 };
-
-/// The characters that the SDKs escape in a path segment. The signature depends on them.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
 
 pub(super) async fn targets(
     msk: &AwsSession,
@@ -43,7 +36,7 @@ pub(super) async fn targets(
 }
 
 async fn describe(msk: &AwsSession, arn: &str) -> Result<Value, ComponentError> {
-    let path = format!("/api/v2/clusters/{}", utf8_percent_encode(arn, ESCAPED));
+    let path = format!("/api/v2/clusters/{}", escape(arn));
     Ok(msk.get("DescribeClusterV2", &path, &[]).await?["clusterInfo"].clone())
 }
 
@@ -53,7 +46,7 @@ async fn nodes(
     port: u16,
 ) -> Result<Vec<Target>, ComponentError> {
     let arn = text(&cluster["clusterArn"]);
-    let path = format!("/v1/clusters/{}/nodes", utf8_percent_encode(&arn, ESCAPED));
+    let path = format!("/v1/clusters/{}/nodes", escape(&arn));
     let mut targets = Vec::new();
     for node in msk.get_all("ListNodes", &path, "nodeInfoList").await? {
         for kind in ["broker", "controller"] {

@@ -202,6 +202,9 @@ impl AwsSession {
         }
         let mut body = body.with_context(|| format!("invalid {service} response to {action}"))?;
         let result = body.get_mut(format!("{action}Result")).map(Value::take);
+        if result.is_none() && service != crate::ec2::EC2.name {
+            return Err(format!("invalid {service} response to {action}: it has no result").into());
+        }
         Ok(result.unwrap_or(body))
     }
 

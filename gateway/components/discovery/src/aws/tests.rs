@@ -7,7 +7,8 @@ use super::*;
 async fn arguments(role: &str, extra: &str, responses: Vec<(u16, String)>) -> Arguments {
     let address = mock_server(responses).await;
     let account = "region = \"r\"\naccess_key = \"a\"\nsecret_key = \"b\"";
-    decode(&format!("role = {role:?}\nendpoint = \"http://{address}\"\nrequest_concurrency = 1\n{account}\n{extra}")).unwrap()
+    let concurrency = u8::from(!matches!(role, "ec2" | "lightsail"));
+    decode(&format!("role = {role:?}\nendpoint = \"http://{address}\"\nrequest_concurrency = {concurrency}\n{account}\n{extra}")).unwrap()
 }
 
 async fn discover(
@@ -85,7 +86,13 @@ async fn ecs_task_has_the_address_of_its_interface_or_host() {
         .session()
         .await
         .unwrap();
-    let targets = ecs::targets(&session, &session, &arguments).await.unwrap();
+    let ec2 = arguments
+        .client(ec2::EC2, 1)
+        .unwrap()
+        .session()
+        .await
+        .unwrap();
+    let targets = ecs::targets(&session, &ec2, &arguments).await.unwrap();
     assert_targets(
         &targets,
         "ecs",
@@ -187,4 +194,23 @@ async fn errors_name_their_cause() {
     }
     let error = decode::<Arguments>("role = \"ec2\"\nclusters = [\"a\"]").unwrap_err();
     assert!(error.contains("requires the role ecs"), "{error}");
+}
+
+#[tokio::test]
+async fn unrelated_pages_and_endless_listings_are_errors() {
+    let html = "<html><body>maintenance</body></html>";
+    for (role, page, cause) in [
+        ("ec2", html, "no list of reservations"),
+        ("rds", html, "no result"),
+        ("elasticache", html, "no result"),
+        (
+            "ec2",
+            "<R><reservationSet/><nextToken>1</nextToken></R>",
+            "same page token",
+        ),
+        ("lightsail", r#"{"nextPageToken": "1"}"#, "same page token"),
+    ] {
+        let error = discover(role, "", vec![ok(page); 3]).await.unwrap_err();
+        assert!(error.to_string().contains(cause), "{role}: {error}");
+    }
 }

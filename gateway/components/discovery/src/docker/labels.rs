@@ -120,7 +120,8 @@ fn places(
     container: &ContainerSummary,
     network: &EndpointSettings,
 ) -> Vec<Labels> {
-    let ip = address(network.ip_address.as_deref());
+    let ipv4 = network.ip_address.as_deref().filter(|ip| !ip.is_empty());
+    let ip = address(ipv4.or(network.global_ipv6_address.as_deref()));
     let ports = container.ports.iter().flatten();
     let tcp = ports.filter(|port| port.typ == Some(PortSummaryTypeEnum::TCP));
     let place = |port: &bollard::models::PortSummary| {

@@ -28,7 +28,7 @@ pub(super) fn target(service: OvhService, server: &Value, ips: &Value) -> Option
     labels.set_text("ipv4", ipv4.as_deref().unwrap_or_default());
     labels.set_text("ipv6", ipv6.as_deref().unwrap_or_default());
     let labels = labels.with("instance", text(&server["name"]));
-    Some(labels.into_target(ipv4.or(ipv6)?))
+    Some(labels.into_target(ipv4.or(ipv6.map(|ip| format!("[{ip}]")))?))
 }
 
 fn dedicated_server(server: &Value) -> PrefixedLabels {
@@ -80,7 +80,7 @@ mod tests {
             (json!(["192.0.2.1/32", "2001:db8::1"]), Some("192.0.2.1")),
             (
                 json!(["192.0.2.0/28", "2001:0db8:0::1"]),
-                Some("2001:db8::1"),
+                Some("[2001:db8::1]"),
             ),
             (json!(["0.0.0.0", "2001:db8::/64"]), None),
         ] {
