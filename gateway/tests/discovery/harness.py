@@ -57,6 +57,10 @@ class Component:
         """Returns one label of each target."""
         return [labels.get(name, "") for labels in self.targets()]
 
+    def labels(self, prefix: str) -> Labels:
+        """Returns the labels of the first target that have `prefix`, without it."""
+        return {name.removeprefix(prefix): value for name, value in self.targets()[0].items() if name.startswith(prefix)}
+
     def error(self) -> str:
         """Returns the health message if the component is unhealthy."""
         health = json.loads(get(self.url))["health"]
@@ -94,10 +98,7 @@ class DiscoveryTest(ProcessTest):
         `newer_labels` are prefixes of labels that only later versions of Prometheus have; assert those separately.
         """
         port = free_port()
-        config = self.directory / f"{port}.yaml"
-        # Dropping every target prevents scrapes.
-        job = {"job_name": "test", f"{mechanism}_sd_configs": [settings], "relabel_configs": [{"action": "drop"}]}
-        config.write_text(json.dumps({"scrape_configs": [job], "remote_write": [{"url": f"http://127.0.0.1:{port}/api/v1/write"}]}))
+        config = self.prometheus_config(mechanism, settings, port)
         binary = os.environ["CONDA_PROMETHEUS"] if mechanism in NOT_IN_DEBIAN else "prometheus"
         prometheus = self.start(port, binary, f"--config.file={config}", f"--storage.tsdb.path={port}", f"--web.listen-address=127.0.0.1:{port}")
         component = self.converted(mechanism, config) if arguments is None else self.component(mechanism, arguments)
@@ -113,6 +114,24 @@ class DiscoveryTest(ProcessTest):
         self.assertEqual(len(found), count)
         prometheus.kill()
         return component
+
+    def prometheus_config(self, mechanism: str, settings: Mapping[str, object], port: int) -> Path:
+        """Writes a configuration with one entry of `MECHANISM_sd_configs`."""
+        config = self.directory / f"{port}.yaml"
+        # Dropping every target prevents scrapes.
+        job = {"job_name": "test", f"{mechanism}_sd_configs": [settings], "relabel_configs": [{"action": "drop"}]}
+        config.write_text(json.dumps({"scrape_configs": [job], "remote_write": [{"url": f"http://127.0.0.1:{port}/api/v1/write"}]}))
+        return config
+
+    def discover(self, mechanism: str, settings: Mapping[str, object]) -> Component:
+        """Runs only Corten, with converted settings, and waits for the first refresh."""
+        component = self.converted(mechanism, self.prometheus_config(mechanism, settings, free_port()))
+        self.wait_until(lambda: component.error() or '"found ' in get(component.url), "a refresh")
+        return component
+
+    def expect(self, component: Component, *addresses: str) -> None:
+        """Asserts that the component is healthy and has these targets."""
+        self.assertEqual((component.error(), component.values("__address__")), ("", list(addresses)))
 
     def converted(self, mechanism: str, config: Path) -> Component:
         """Runs Corten with a converted Prometheus configuration."""

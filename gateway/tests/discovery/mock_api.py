@@ -27,6 +27,7 @@ class Request:
     queries: dict[str, list[str]]
     headers: Message
     body: bytes
+    raw_target: str
 
 
 @dataclass
@@ -89,7 +90,7 @@ class Connection(BaseHTTPRequestHandler):
         queries = urllib.parse.parse_qs(url.query, keep_blank_values=True)
         query = {name: values[-1] for name, values in queries.items()}
         body = self.rfile.read(int(self.headers.get("Content-Length", "0")))
-        request = Request(self.command, self.headers["Host"], urllib.parse.unquote(url.path), query, queries, self.headers, body)
+        request = Request(self.command, self.headers["Host"], urllib.parse.unquote(url.path), query, queries, self.headers, body, self.path)
         self.server.requests.append(request)
         response = self.server.handler(request)
         if not isinstance(response, Response):

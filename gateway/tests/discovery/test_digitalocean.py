@@ -27,3 +27,13 @@ class DigitalOceanTest(DiscoveryTest):
         self.environment["SSL_CERT_FILE"] = api.ca_file
         settings = {"authorization": {"credentials": "token"}, "proxy_url": api.url, "refresh_interval": "2s"}
         self.check_failures(api, self.compare("digitalocean", settings, 2), only="page=2")
+
+    def test_databases(self) -> None:
+        """Prometheus 2 does not have this role."""
+        first = {"id": "1", "engine": "pg", "num_nodes": 2, "tags": ["t"], "private_connection": {"host": "a"}, "connection": {"host": "b"}}
+        pages = {"1": [first], "2": [{"connection": {"host": "c"}}, {"status": "creating"}]}
+        api = self.serve(lambda request: {"databases": pages.get(request.query["page"])}, "api.digitalocean.com")
+        component = self.discover("digitalocean", api.proxy_settings | {"role": "databases", "bearer_token": "token"})
+        self.expect(component, "a:80", "c:80")
+        expected = {"id": "1", "engine": "pg", "num_nodes": "2", "tag_t": "true", "private_host": "a", "host": "b"}
+        self.assertEqual(component.labels("__meta_digitalocean_db_"), expected)
