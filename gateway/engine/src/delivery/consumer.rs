@@ -72,6 +72,8 @@ pub(crate) struct QueueConsumer {
     pub(super) settings: QueueSettings,
     pub(super) retry: RetryPolicy,
     pub(super) pauses: Arc<BlockedQueues>,
+    /// Whether the queue had been empty for a while when the consumer started.
+    pub(super) is_sparse: bool,
 }
 
 impl QueueConsumer {

@@ -174,6 +174,7 @@ impl QueueSender {
         queue: wal::Queue,
         slot: QueueSlot,
         settings: &QueueSettings,
+        is_sparse: bool,
     ) -> QueueConsumer {
         QueueConsumer {
             ctx: self.ctx.clone(),
@@ -183,6 +184,7 @@ impl QueueSender {
             settings: settings.clone(),
             retry: self.settings.retry.clone(),
             pauses: self.pauses.clone(),
+            is_sparse,
         }
     }
 

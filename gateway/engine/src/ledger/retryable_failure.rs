@@ -54,6 +54,9 @@ impl Ledger {
 
     /// Clears a queue's failure, after a success or when its consumer stops.
     pub fn goes_on(&self, queue: &str) {
-        self.shared.setbacks.lock().remove(&failure_key(queue));
+        let mut failures = self.shared.setbacks.lock();
+        if !failures.is_empty() {
+            failures.remove(&failure_key(queue));
+        }
     }
 }

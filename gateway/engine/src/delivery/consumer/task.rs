@@ -161,14 +161,22 @@ impl QueueConsumer {
         kind: TaskKind,
     ) -> RequestTask {
         let consumer = self.clone();
-        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+        // A queue's only record has nothing to run in parallel with, so it needs no task of its own.
+        let is_inline = self.is_sparse
+            && matches!(kind, TaskKind::Send(_))
+            && self.queue.pending_records() == 1;
+        let task = async move {
             let work = consumer.run_task(&outgoing.request, &mut outgoing.progress, kind);
             let unfinished = work.await.err();
             TaskResult {
                 outgoing,
                 unfinished,
             }
-        }));
+        };
+        if is_inline {
+            return Box::pin(task);
+        }
+        let task = AbortOnDropHandle::new(tokio::spawn(task));
         Box::pin(async move {
             match task.await {
                 Ok(result) => result,

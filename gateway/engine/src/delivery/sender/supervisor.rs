@@ -259,8 +259,8 @@ impl<'a> ConsumerSupervisor<'a> {
         });
         let (queue, slot) = (parked.queue.clone(), QueueSlot { pair, place });
         let context = sender.context(key, limit, self.permits.for_queue(), &self.bisection);
-        let consumer = sender.consumer(context, queue, slot, &self.settings);
-        let supervised = supervise(Arc::new(consumer), stop, may_park, parked.is_sparse);
+        let consumer = sender.consumer(context, queue, slot, &self.settings, parked.is_sparse);
+        let supervised = supervise(Arc::new(consumer), stop, may_park);
         self.tasks
             .spawn(supervised.map(|is_idle| is_idle.then_some(parked)));
     }
@@ -269,8 +269,10 @@ impl<'a> ConsumerSupervisor<'a> {
     fn release_limit(&mut self, key: &QueueKey) {
         if self.limits.get(key).map(Arc::strong_count) == Some(1) {
             self.limits.remove(key);
-            let metrics = self.sender.ctx.services().metrics();
-            AdaptiveConcurrency::remove_metric(metrics, &self.sender.name(), key);
+            let services = self.sender.ctx.services();
+            if services.ledger().tenant_label(&key.tenant) == key.tenant {
+                AdaptiveConcurrency::remove_metric(services.metrics(), &self.sender.name(), key);
+            }
         }
     }
 
@@ -369,7 +371,6 @@ async fn supervise(
     consumer: Arc<QueueConsumer>,
     stop: Arc<CancellationToken>,
     may_park: bool,
-    is_sparse: bool,
 ) -> bool {
     let (ctx, queue) = (&consumer.ctx, consumer.queue.name());
     let queue_lock = ctx.services().queues().lock_of(queue);
@@ -382,7 +383,7 @@ async fn supervise(
         let ended = tokio::select! {
             biased;
             ended = &mut run => ended,
-            () = until_idle(&consumer, is_sparse), if may_park => {
+            () = until_idle(&consumer), if may_park => {
                 // The consumer runs in this task, so it cannot start a request before it stops.
                 pause.cancel();
                 match run.await {
@@ -418,8 +419,8 @@ async fn supervise(
 
 /// Completes when a consumer has had nothing to send for one interval. The intervals grow, so the
 /// consumer of a busy queue outlasts short gaps.
-async fn until_idle(consumer: &QueueConsumer, is_sparse: bool) {
-    if is_sparse {
+async fn until_idle(consumer: &QueueConsumer) {
+    if consumer.is_sparse {
         // No waker is needed: the consumer acknowledges records in this task, and is polled first.
         return poll_fn(|_| {
             if consumer.is_replaceable() {
