@@ -3,14 +3,20 @@
 //! The `beats_*` operators follow Filebeat's rules for merging, missing fields and errors, which
 //! differ from those of the Collector's operators.
 
+mod autodiscover;
 mod condition;
+mod convert;
 mod dissect;
 pub(crate) mod event;
 mod fields;
+mod metadata;
+pub(crate) mod multiline;
 pub(crate) mod processors;
 pub(crate) mod select;
 mod time;
 
+pub use autodiscover::{ContainerCondition, apply_hints};
+pub use metadata::{ContainerIndex, ContainerMetadata, FileMetadata, NodeMetadata, container_id};
 use protos::{lenient::repair_json, otlp::Message};
 
 use crate::{EntryError, LogEntry, Map, SettingError, Value, settings::OperatorSettings};

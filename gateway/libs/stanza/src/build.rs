@@ -210,6 +210,7 @@ fn kind(
         "add" => transform::add(settings, compile),
         "assign_keys" => transform::assign_keys(settings),
         "beats_event" => return beats::event::build(settings, compile),
+        "beats_multiline" => return beats::multiline::build(settings, compile),
         "beats_processors" => return beats::processors::build(settings, compile),
         "beats_select" => beats::select::build(settings, compile),
         "container" => parse::container(settings),

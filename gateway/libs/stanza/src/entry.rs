@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Map, Value};
+use crate::{Map, Value, beats::FileMetadata};
 
 /// A log entry, before it is encoded as a log record.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,6 +37,8 @@ pub struct LogEntry {
     pub goes_on: Option<bool>,
     /// The path of the source file, even if it is not included as an attribute.
     pub path: Option<Arc<str>>,
+    /// The metadata that the `beats_*` operators can add.
+    pub metadata: Option<Arc<FileMetadata>>,
     /// The numbers of the entry's first and last line, as assigned by the reader.
     pub lines: (u64, u64),
 }
@@ -108,6 +110,7 @@ impl LogEntry {
             resource: Value::Object(Map::new()),
             goes_on: None,
             path: None,
+            metadata: None,
             lines,
         }
     }

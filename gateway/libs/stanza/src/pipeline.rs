@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use ottl::Compile;
 
 use crate::{
-    ConfigError, EntryError, LogEntry, OperatorError, Value, build,
+    ConfigError, EntryError, LogEntry, OperatorError, Value,
+    beats::multiline::{MultilineOperator, PartialEvent},
+    build,
     expression::Expression,
     operators::recombine::{PendingBatch, RecombineError, RecombineOperator},
 };
@@ -45,6 +47,7 @@ pub(crate) enum OperatorKind {
     /// Sends each entry along the first matching route.
     Router(Vec<OperatorRoute>),
     Recombine(RecombineOperator),
+    Multiline(MultilineOperator),
 }
 
 pub(crate) struct OperatorRoute {
@@ -58,6 +61,8 @@ pub(crate) struct OperatorRoute {
 pub struct PipelineState {
     /// Incomplete entries, by the index of the operator that holds them and by source.
     pub(crate) held: BTreeMap<(usize, String), PendingBatch>,
+    /// The incomplete events of `beats_multiline`, by the index of the operator.
+    partial: BTreeMap<usize, PartialEvent>,
     done: Vec<LogEntry>,
     /// The number of entries in `done` that have been measured, and their size.
     measured: (usize, usize),
@@ -95,6 +100,9 @@ impl OperatorPipeline {
     /// Whether [`flush`](Self::flush) would release any entry.
     #[must_use]
     pub fn has_late(&self, now: i64, state: &PipelineState) -> bool {
+        if state.partial.values().any(|event| event.deadline <= now) {
+            return true;
+        }
         let mut held = state.held.iter();
         held.any(|((place, _), batch)| {
             let operator = self.operators.get(*place);
@@ -106,13 +114,24 @@ impl OperatorPipeline {
     /// Releases incomplete entries whose flush period has elapsed. `now` is in Unix nanoseconds.
     pub fn flush(&self, now: i64, state: &mut PipelineState) {
         self.release(state, |recombine, batch| recombine.is_expired(batch, now));
+        self.release_partial(now, state);
     }
 
     /// Releases all incomplete entries, at the end of the input.
     pub fn finish(&self, state: &mut PipelineState) {
         // A later operator may buffer an entry that an earlier one releases.
-        while !state.held.is_empty() {
+        while !(state.held.is_empty() && state.partial.is_empty()) {
             self.release(state, |_, _| true);
+            self.release_partial(i64::MAX, state);
+        }
+    }
+
+    fn release_partial(&self, now: i64, state: &mut PipelineState) {
+        let due = state
+            .partial
+            .extract_if(.., |_, event| event.deadline <= now);
+        for (index, event) in due.collect::<Vec<_>>() {
+            self.forward(index, event.finish(), state);
         }
     }
 
@@ -178,6 +197,14 @@ impl OperatorPipeline {
                     worked => worked.map(drop).map_err(EntryError::from),
                 },
                 OperatorKind::Router(routes) => return self.route(operator, routes, entry, state),
+                OperatorKind::Multiline(multiline) => {
+                    let mut partial = state.partial.remove(&to);
+                    let complete = multiline.add(&mut partial, entry);
+                    state.partial.extend(partial.map(|event| (to, event)));
+                    let Some(complete) = complete else { return };
+                    entry = complete;
+                    Ok(())
+                }
                 OperatorKind::Recombine(recombine) => {
                     match recombine.add_entry(self, to, entry, state) {
                         Ok(()) => return,
@@ -243,7 +270,7 @@ impl PipelineState {
     /// Whether there are no entries in the pipeline.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.done.is_empty()
+        self.held.is_empty() && self.partial.is_empty() && self.done.is_empty()
     }
 
     /// Number of fully processed entries.
@@ -286,6 +313,7 @@ impl PipelineState {
     /// a later one are held back, because they would be read again after a crash.
     pub fn ready(&mut self, next: u64) -> (Vec<LogEntry>, u64) {
         let held = self.held.values().map(PendingBatch::first_line);
+        let held = held.chain(self.partial.values().map(PartialEvent::first_line));
         let mut bound = held.min().unwrap_or(next).min(next);
         loop {
             let waiting = self.done.iter().filter(|entry| entry.lines.1 >= bound);

@@ -77,6 +77,11 @@ pub trait LineForwarder: Send + 'static {
     /// Does any setup needed before the first line. May block.
     fn prepare(&mut self) {}
 
+    /// Lowers the number of lines that are added at once.
+    fn lines_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Buffers lines that were read.
     fn add(&mut self, lines: Vec<TailedLine>);
 

@@ -95,7 +95,8 @@ impl<L: LineForwarder> TailedFile<L> {
             if self.unprocessed.as_slice().is_empty() {
                 self.unprocessed = self.read(work).await.into_iter();
             }
-            let lines: Vec<_> = self.unprocessed.by_ref().take(LINES_AT_ONCE).collect();
+            let count = self.lines.lines_max().unwrap_or(LINES_AT_ONCE);
+            let lines: Vec<_> = self.unprocessed.by_ref().take(count).collect();
             if lines.is_empty() {
                 return;
             }

@@ -28,10 +28,10 @@ mod clouds;
 mod detect;
 mod detected;
 mod gcp;
-mod host_env;
+pub(crate) mod host_env;
 mod kubernetes;
 mod local;
-mod system;
+pub(crate) mod system;
 mod toggles;
 
 use std::{sync::Arc, time::Duration};

@@ -21,6 +21,7 @@
 //! }
 //! ```
 
+mod filebeat;
 mod legacy;
 mod order;
 mod owner;
@@ -44,6 +45,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     relabel::search,
 };
+use filebeat::{FileInputs, FileSelector, FilebeatBlock};
 use legacy::{LegacyPositions, LegacyPositionsBlock};
 use order::OrderingCriteria;
 use owner::FileAttributes;
@@ -147,6 +149,9 @@ pub struct Arguments {
     storage: Option<AuthHandler>,
     #[squash]
     trimming: WhitespaceTrimming,
+    /// Selects files and collects metadata like a Filebeat input. Specific to Corten.
+    #[block]
+    filebeat: Option<FilebeatBlock>,
     /// Configures header lines at the start of a file, whose metadata applies to all of its
     /// records.
     #[block]
@@ -368,6 +373,21 @@ impl graph::Component for Component {
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
         let files = FilelogSource::new(&self.arguments, &self.ctx).await?;
+        let mut selector = None;
+        if let Some(block) = &self.arguments.filebeat {
+            let (operators, inputs) = (&self.arguments.operators, files.inputs.clone());
+            let start = Box::pin(FileSelector::start(
+                block,
+                operators,
+                &self.ctx,
+                files.first_run,
+                inputs,
+            ));
+            let Some(started) = stop.run_until_cancelled(start).await else {
+                return Ok(());
+            };
+            selector = Some(started?);
+        }
         let mut logs = TailedFiles::new(Arc::new(files));
         let mut known = None;
         loop {
@@ -383,9 +403,12 @@ impl graph::Component for Component {
                         Some(order) => order.choose(found),
                         None => found,
                     };
+                    let found = match &mut selector {
+                        Some(selector) => selector.select(found),
+                        None => found.into_iter().map(|path| (path, Labels::default())).collect(),
+                    };
                     if known.as_ref() != Some(&found) {
-                        let paths = found.iter().map(|path| (path.clone(), Labels::default()));
-                        logs.follow(paths.collect()).await?;
+                        logs.follow(found.clone()).await?;
                         known = Some(found);
                     }
                 }
@@ -408,6 +431,8 @@ struct FilelogSource {
     /// Offsets imported from a Collector.
     known: KnownFiles,
     legacy: LegacyPositions,
+    filebeat: Option<FilebeatBlock>,
+    inputs: FileInputs,
     first_run: u64,
     component: Arc<str>,
     failures: Arc<RateLimitedLog>,
@@ -458,6 +483,8 @@ impl FilelogSource {
                 ctx.id(),
             ),
             legacy,
+            filebeat: arguments.filebeat.clone(),
+            inputs: FileInputs::default(),
             first_run,
             from_end_before: (arguments.start_at == StartAt::End).then_some(first_run),
             component: ctx.id().clone(),
@@ -499,7 +526,8 @@ impl TailSource for FilelogSource {
             let before = self.first_run;
             return StartPosition::At(tail::TailStart::Offset { offset, before });
         }
-        let from_end = self.from_end_before;
+        let is_old = self.filebeat.as_ref().is_some_and(|it| it.is_too_old(path));
+        let from_end = is_old.then(clock::nanoseconds).or(self.from_end_before);
         from_end.map_or(StartPosition::Beginning, |before| {
             StartPosition::At(tail::TailStart::End { before })
         })

@@ -167,7 +167,7 @@ pub(super) fn pipeline(operators: &[Object]) -> Result<OperatorPipeline, ConfigE
 }
 
 /// Converts a configuration value to the JSON that operators are built from.
-fn json(value: &Value) -> Result<Json, String> {
+pub(super) fn json(value: &Value) -> Result<Json, String> {
     Ok(match value {
         Value::Null | Value::Unknown => Json::Null,
         Value::Bool(value) => (*value).into(),

@@ -1,7 +1,9 @@
 //! The `dissect` processor, which splits a field at fixed delimiters.
 
 use super::{
-    Event, fields,
+    Event,
+    convert::{TypeConversion, conversion},
+    fields,
     processors::{Processor, edit},
     required_text,
 };
@@ -12,6 +14,7 @@ struct DissectKey {
     /// Empty if the value is skipped.
     name: String,
     appends: bool,
+    convert: TypeConversion,
     /// Whether the delimiter may be repeated.
     is_padded: bool,
     delimiter: String,
@@ -24,7 +27,7 @@ struct Tokenizer {
 
 pub(super) fn build(settings: &OperatorSettings<'_>) -> Result<Processor, SettingError> {
     let tokenizer = Tokenizer::new(&required_text(settings, "tokenizer")?).ok_or_else(|| {
-        SettingError::invalid("'tokenizer' supports only %{key}, %{+key}, %{?key} and %{key->}, with delimiters between them")
+        SettingError::invalid("'tokenizer' supports only %{key}, %{+key}, %{?key}, %{key|type} and %{key->}, with delimiters between them")
     })?;
     let field = settings.text("field")?.unwrap_or("message").to_owned();
     let prefix = match settings.text("target_prefix")?.unwrap_or("dissect") {
@@ -57,7 +60,8 @@ impl Tokenizer {
         let (prefix, mut keys) = (parts.next()?.to_owned(), Vec::<DissectKey>::new());
         for part in parts {
             let (key, delimiter) = part.split_once('}')?;
-            if key.contains(['&', '*', '/', '|', '#'])
+            let (key, kind) = key.split_once('|').unwrap_or((key, ""));
+            if key.contains(['&', '*', '/', '#'])
                 || keys.last().is_some_and(|key| key.delimiter.is_empty())
             {
                 return None;
@@ -69,6 +73,7 @@ impl Tokenizer {
                     .trim_end_matches("->")
                     .to_owned(),
                 appends: key.starts_with('+'),
+                convert: conversion(kind)?,
                 is_padded: key.ends_with("->") && !delimiter.is_empty(),
                 delimiter: delimiter.to_owned(),
             });
@@ -98,7 +103,10 @@ impl Tokenizer {
             match values.get_mut(&path) {
                 _ if key.name.is_empty() => {}
                 Some(Value::String(start)) if key.appends => start.extend([previous, value]),
-                _ => drop(values.insert(path, value.into())),
+                _ => {
+                    let value = Value::from(value);
+                    values.insert(path, (key.convert)(&value).unwrap_or(value));
+                }
             }
             previous = delimiter;
         }

@@ -4,17 +4,22 @@ use ottl::Compile;
 use regex::Regex;
 use serde_json::json;
 
-use super::{Event, METADATA, TIMESTAMP, deny_unknown, fields, finish, parse_time, set_time};
+use super::{
+    Event, METADATA, TIMESTAMP, deny_unknown, fields, finish, metadata, multiline::FLAGS,
+    parse_time, set_time,
+};
 use crate::{
     FILE_OFFSET, FILE_PATH, LogEntry, SettingError, Value, operators::container::STREAM,
     pipeline::OperatorKind, settings::OperatorSettings,
 };
 
 /// The attributes that become fields.
-const SOURCE_FIELDS: [(&str, &str); 3] = [
+const SOURCE_FIELDS: [(&str, &str); 5] = [
     (FILE_PATH, "log.file.path"),
     (FILE_OFFSET, "log.offset"),
     (STREAM, "stream"),
+    (FLAGS, FLAGS),
+    ("attrs", "docker.attrs"),
 ];
 
 /// How decoded JSON is added to an event.
@@ -51,22 +56,31 @@ pub(crate) fn build(
         .as_ref()
         .map(JsonLines::new)
         .transpose()?;
+    let is_filestream = settings.flag("filestream", false)?;
+    let bytes_max = settings.count("max_bytes", usize::MAX)?;
     let removes_nulls = !settings.flag("keep_null", false)? && json.is_some();
     Ok(OperatorKind::Retain(Box::new(move |entry| {
         let Value::String(line) = &mut entry.body else {
             return true;
         };
-        let line = std::mem::take(line);
+        let mut line = std::mem::take(line);
         let mut event = source_fields(entry);
         if line.is_empty() && !event.contains_key("stream") {
             return false;
         }
-        if line.contains('\n') {
-            fields::put(&mut event, "log.flags", json!(["multiline"]));
+        if let Some(source) = entry.metadata.as_ref().filter(|_| is_filestream) {
+            metadata::add(&mut event, &source.file, true);
+        }
+        if line.contains('\n') && fields::get(&event, FLAGS).is_none() {
+            fields::put(&mut event, FLAGS, json!(["multiline"]));
         }
         let text = match &json {
             Some(json) => json.decode(line, &mut event),
             None => {
+                if line.len() > bytes_max {
+                    line.truncate(line.floor_char_boundary(bytes_max));
+                    fields::append(&mut event, FLAGS, &["truncated".into()]);
+                }
                 event.insert("message".to_owned(), line.as_str().into());
                 line
             }
@@ -139,7 +153,13 @@ impl JsonLines {
                         .merge
                         .fail(&mut object, &format!("Key '{key}' not found")),
                 }
-                text.flatten().unwrap_or_default()
+                let text = text.flatten().unwrap_or_default();
+                // Only the `log` input removes the line ending after it has decoded the line.
+                if self.sets_message {
+                    text
+                } else {
+                    text.trim_end_matches(['\r', '\n']).to_owned()
+                }
             }
             other => {
                 let cause =

@@ -5,8 +5,8 @@ use regex::Regex;
 use serde_json::json;
 
 use super::{
-    DEPTH_MAX, Event, METADATA, TIMESTAMP, condition, deny_unknown, dissect, elements,
-    event::JsonMerge, fields, finish, required_text, time,
+    DEPTH_MAX, Event, FileMetadata, METADATA, TIMESTAMP, condition, convert, deny_unknown, dissect,
+    elements, event::JsonMerge, fields, finish, metadata, required_text, time,
 };
 use crate::{
     SettingError, Value, build::string_list, pipeline::OperatorKind, settings::OperatorSettings,
@@ -23,7 +23,8 @@ pub(super) enum ProcessorOutcome {
     Dropped,
 }
 
-pub(super) type Processor = Box<dyn Fn(&mut Event) -> ProcessorOutcome + Send + Sync>;
+pub(super) type Processor =
+    Box<dyn Fn(&mut Event, Option<&FileMetadata>) -> ProcessorOutcome + Send + Sync>;
 
 /// One step of `rename`, `copy_fields` or `replace`, which returns why it failed.
 type FieldStep = Box<dyn Fn(&mut Event) -> Result<(), &'static str> + Send + Sync>;
@@ -37,9 +38,10 @@ pub(crate) fn build(
         let Value::Object(event) = &mut entry.body else {
             return true;
         };
+        let metadata = entry.metadata.as_deref();
         let is_kept = processors
             .iter()
-            .all(|run| run(event) != ProcessorOutcome::Dropped);
+            .all(|run| run(event, metadata) != ProcessorOutcome::Dropped);
         finish(entry);
         is_kept
     })))
@@ -47,7 +49,7 @@ pub(crate) fn build(
 
 /// Creates a processor from a function that returns whether it succeeded.
 pub(super) fn edit(change: impl Fn(&mut Event) -> bool + Send + Sync + 'static) -> Processor {
-    Box::new(move |event| {
+    Box::new(move |event, _| {
         if change(event) {
             ProcessorOutcome::Done
         } else {
@@ -84,9 +86,9 @@ fn processor(config: &Value, compile: Compile) -> Result<Processor, SettingError
     };
     deny_unknown(&settings)?;
     let test = condition::build(test, compile)?;
-    Ok(Box::new(move |event| {
+    Ok(Box::new(move |event, metadata| {
         let branch = if test(event) { &then } else { &otherwise };
-        let mut outcomes = branch.iter().map(|run| run(event));
+        let mut outcomes = branch.iter().map(|run| run(event, metadata));
         outcomes
             .find(|outcome| *outcome != ProcessorOutcome::Done)
             .unwrap_or(ProcessorOutcome::Done)
@@ -102,6 +104,12 @@ fn action(
         OperatorSettings::required(name, settings.value(name).and_then(Value::as_object))
     };
     match name {
+        "add_agent_metadata" => Ok(metadata::agent()),
+        "add_autodiscover_metadata" => Ok(metadata::autodiscover()),
+        "add_cloud_metadata" => metadata::cloud(settings),
+        "add_docker_metadata" => metadata::docker(settings),
+        "add_host_metadata" => metadata::host(settings),
+        "add_kubernetes_metadata" => metadata::kubernetes(settings),
         "add_fields" => {
             let target = settings.text("target")?.unwrap_or("fields");
             Ok(add_fields(
@@ -111,6 +119,7 @@ fn action(
             ))
         }
         "add_labels" => add_labels(map("labels")?),
+        "add_locale" => add_locale(settings),
         "add_tags" => {
             let tags: Vec<Value> = elements(settings.value("tags"))
                 .iter()
@@ -123,16 +132,19 @@ fn action(
                 true
             }))
         }
+        "convert" => convert::build(settings),
         "copy_fields" => all_or_none(settings, "from", &|step| transfer(step, false)),
         "decode_json_fields" => decode_json_fields(settings),
         "dissect" => dissect::build(settings),
-        "drop_event" => Ok(Box::new(|_| ProcessorOutcome::Dropped)),
+        "drop_event" => Ok(Box::new(|_, _| ProcessorOutcome::Dropped)),
         "drop_fields" => drop_fields(settings, compile),
         "include_fields" => include_fields(settings),
         "rename" => all_or_none(settings, "from", &|step| transfer(step, true)),
         "replace" => all_or_none(settings, "field", &|step| replace(step, compile)),
         "timestamp" => time::build(settings),
-        _ => Err(SettingError::invalid("unsupported processor")),
+        _ => Err(SettingError::invalid(
+            "unsupported processor; use an ingest pipeline or otelcol.processor.transform",
+        )),
     }
 }
 
@@ -162,6 +174,22 @@ fn add_labels(labels: &Event) -> Result<Processor, SettingError> {
         .into_iter()
         .map(|(name, value)| (name, to_string(value)));
     Ok(add_fields("labels", labels.collect(), true))
+}
+
+fn add_locale(settings: &OperatorSettings<'_>) -> Result<Processor, SettingError> {
+    let format = match settings.text("format")? {
+        None | Some("offset") => "%:z",
+        Some("abbreviation") => "%Z",
+        Some(_) => {
+            return Err(SettingError::invalid(
+                "'format' must be 'offset' or 'abbreviation'",
+            ));
+        }
+    };
+    Ok(edit(move |event| {
+        let zone = jiff::Zoned::now().strftime(format).to_string();
+        fields::put(event, "event.timezone", zone.into())
+    }))
 }
 
 fn drop_fields(

@@ -14,13 +14,13 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The host environment that detectors inspect.
 #[derive(Clone)]
-pub(super) struct HostEnvironment {
+pub(crate) struct HostEnvironment {
     pub(super) environment: Arc<dyn Environment>,
     /// The root of the file system.
     pub(super) root: PathBuf,
-    pub(super) client: HttpClient,
+    pub(crate) client: HttpClient,
     /// Timeout for each request.
-    pub(super) limit: Duration,
+    pub(crate) limit: Duration,
     /// The `host:port` of a mock server that replaces all services in tests.
     pub(super) mock_address: Option<String>,
 }
@@ -30,7 +30,7 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be created.
-    pub(super) fn new(limit: Duration) -> Result<Self, ComponentError> {
+    pub(crate) fn new(limit: Duration) -> Result<Self, ComponentError> {
         Ok(Self {
             environment: Arc::new(System),
             root: PathBuf::from("/"),
@@ -47,7 +47,7 @@ impl HostEnvironment {
     }
 
     /// Reads a file by its absolute path.
-    pub(super) fn file(&self, path: &str) -> io::Result<String> {
+    pub(crate) fn file(&self, path: &str) -> io::Result<String> {
         std::fs::read_to_string(self.root.join(path.trim_start_matches('/')))
     }
 
@@ -55,7 +55,7 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// Fails if the request fails or the status is not a success.
-    pub(super) async fn fetch(
+    pub(crate) async fn fetch(
         &self,
         method: Method,
         url: &str,
@@ -81,7 +81,7 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// See [`HostEnvironment::fetch`].
-    pub(super) async fn get(
+    pub(crate) async fn get(
         &self,
         url: &str,
         headers: &[(&str, &str)],

@@ -166,10 +166,10 @@ fn architecture() -> &'static str {
 }
 
 /// `/etc/os-release`.
-struct OsRelease(String);
+pub(crate) struct OsRelease(String);
 
 impl OsRelease {
-    fn read(host_env: &HostEnvironment) -> Self {
+    pub(crate) fn read(host_env: &HostEnvironment) -> Self {
         let file = host_env.file("/etc/os-release");
         Self(
             file.or_else(|_| host_env.file("/usr/lib/os-release"))
@@ -177,7 +177,7 @@ impl OsRelease {
         )
     }
 
-    fn value(&self, name: &str) -> Option<String> {
+    pub(crate) fn value(&self, name: &str) -> Option<String> {
         let mut pairs = self.0.lines().filter_map(|line| line.split_once('='));
         let (_, value) = pairs.find(|(found, _)| found.trim() == name)?;
         Some(value.trim().trim_matches(['"', '\'']).to_owned())

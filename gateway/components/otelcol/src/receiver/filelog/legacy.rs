@@ -17,7 +17,14 @@ use engine::graph::{ComponentError, ErrorContext};
 use sha2::{Digest, Sha256};
 
 /// The default length of Filebeat's fingerprints.
-const FINGERPRINT_BYTES: usize = 1024;
+pub(super) const FINGERPRINT_BYTES: usize = 1024;
+
+/// Returns Filebeat's fingerprint of a file that is long enough.
+pub(super) fn fingerprint(file: &File) -> Option<String> {
+    let mut head = [0; FINGERPRINT_BYTES];
+    file.read_exact_at(&mut head, 0).ok()?;
+    Some(HEXLOWER.encode(&Sha256::digest(head)))
+}
 
 /// The offsets of another agent. They apply to files that existed when this component first ran,
 /// until it has its own offset for them. The agent's files are never modified.
@@ -117,12 +124,7 @@ impl LegacyPositions {
         }
         let file = File::open(path).ok()?;
         let metadata = file.metadata().ok()?;
-        let (mut identities, mut head) = (Vec::new(), [0; FINGERPRINT_BYTES]);
-        if file.read_exact_at(&mut head, 0).is_ok() {
-            identities.push(FileIdentity::Fingerprint(
-                HEXLOWER.encode(&Sha256::digest(head)),
-            ));
-        }
+        let mut identities = Vec::from_iter(fingerprint(&file).map(FileIdentity::Fingerprint));
         if metadata.created().ok() <= self.saved {
             identities.extend([
                 FileIdentity::InodeOnDevice(metadata.ino(), metadata.dev()),

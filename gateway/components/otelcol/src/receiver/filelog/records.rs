@@ -9,11 +9,11 @@ use common::{
     source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
 use protos::StateCharge;
-use stanza::{EntrySplitter, LogEntry, Map, Piece, PipelineState, Value};
+use stanza::{EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState, Value};
 use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, TailStart, TailedLine, Tailer};
 use tokio::time::Instant;
 
-use super::{FilelogSettings, FilelogSource};
+use super::{FilelogSettings, FilelogSource, filebeat::FileMetadataSource};
 use crate::{
     rate_limited_log::RateLimitedLog,
     receiver::operators::{log_failures, payload},
@@ -26,6 +26,9 @@ const BATCH_RECORDS: usize = 2000;
 /// many files hold their records while they wait for the next read.
 const BATCH_MAP_RECORDS: usize = 32;
 
+/// The most lines that are processed at once if each gets kilobytes of Filebeat metadata.
+const ENRICHED_LINES: usize = 256;
+
 /// Approximate maximum size of a batch, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -35,6 +38,8 @@ const DECODED_BYTES_MAX: usize = 4 << 20;
 /// The records of one file that have not been accepted yet.
 pub(super) struct PendingRecords {
     settings: Arc<FilelogSettings>,
+    pipeline: OperatorPipeline,
+    metadata: Option<FileMetadataSource>,
     outlet: SourceOutput,
     position: TargetPosition<5>,
     component: Arc<str>,
@@ -64,7 +69,13 @@ pub(super) struct PendingRecords {
 impl PendingRecords {
     pub(super) fn new(files: &FilelogSource, path: &str, position: TargetPosition<5>) -> Self {
         let settings = files.settings.clone();
+        let input = files.inputs.lock().get(path).cloned();
+        let (pipeline, metadata) = input.map(|it| (it.pipeline, it.metadata)).unzip();
         Self {
+            pipeline: pipeline
+                .flatten()
+                .unwrap_or_else(|| settings.pipeline.clone()),
+            metadata,
             is_header: settings.header.is_some(),
             settings,
             outlet: files.outlet.clone(),
@@ -200,6 +211,7 @@ impl PendingRecords {
             let mut entry = LogEntry::new(text, observed, lines);
             entry.is_raw = self.settings.text.is_bytes;
             entry.path = Some(self.path.clone());
+            entry.metadata = self.metadata.as_ref().map(|it| it.current.clone());
             if let Err(why) = self.settings.attributes.apply(&mut entry)
                 && let Some(times) = self.failures.count("attributes", Instant::now())
             {
@@ -220,7 +232,7 @@ impl PendingRecords {
                 let index = self.ends.partition_point(|(line, _)| *line < lines.0);
                 entry.set_attribute(stanza::FILE_OFFSET, self.starts.get(index).copied());
             }
-            self.settings.pipeline.process(entry, &mut self.state);
+            self.pipeline.process(entry, &mut self.state);
         }
     }
 
@@ -276,11 +288,18 @@ impl LineForwarder for PendingRecords {
         self.ends.is_empty() && self.state.is_empty()
     }
 
+    fn lines_max(&self) -> Option<usize> {
+        self.metadata.as_ref().map(|_| ENRICHED_LINES)
+    }
+
     fn add(&mut self, lines: Vec<TailedLine>) {
         if !lines.is_empty() {
             self.news = Instant::now();
         }
         for mut line in lines {
+            if let Some(metadata) = &mut self.metadata {
+                metadata.update(&line);
+            }
             line.text = self.settings.text.charset.text(line.text);
             let pieces = self.split(line);
             self.add_pieces(pieces);
@@ -290,7 +309,7 @@ impl LineForwarder for PendingRecords {
     fn is_late(&self) -> bool {
         let now = clock::nanoseconds().cast_signed();
         self.splitter.first_line().is_some() && self.is_quiet()
-            || self.settings.pipeline.has_late(now, &self.state)
+            || self.pipeline.has_late(now, &self.state)
     }
 
     async fn forward_full(&mut self) -> bool {
@@ -315,10 +334,10 @@ impl LineForwarder for PendingRecords {
             self.add_pieces(pieces);
         }
         if is_over {
-            self.settings.pipeline.finish(&mut self.state)
+            self.pipeline.finish(&mut self.state)
         } else {
             let now = clock::nanoseconds().cast_signed();
-            self.settings.pipeline.flush(now, &mut self.state);
+            self.pipeline.flush(now, &mut self.state);
         }
         self.offer().await;
     }
@@ -341,7 +360,7 @@ impl LineForwarder for PendingRecords {
 }
 
 /// Returns the current path of a file that may have been renamed within its directory.
-fn path_of(path: &str, file: u64) -> Option<String> {
+pub(super) fn path_of(path: &str, file: u64) -> Option<String> {
     let path = Path::new(path);
     let is_it = |path: &Path| HostFileSystem.stat(path).is_ok_and(|stat| stat.id == file);
     if is_it(path) {

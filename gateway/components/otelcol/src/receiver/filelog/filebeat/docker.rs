@@ -1,0 +1,73 @@
+//! The metadata of Docker containers.
+
+use std::{path::Path, sync::Arc};
+
+use bollard::query_parameters::ListContainersOptionsBuilder;
+use common::docker::DockerHost;
+use engine::graph::ComponentError;
+use serde_json::{Value, json};
+use stanza::beats::{ContainerIndex, ContainerMetadata};
+
+use super::{dedot, elements, text, with_prefix, without_empty};
+use crate::processor::resourcedetection::host_env::HostEnvironment;
+
+/// Lists the containers of a Docker daemon.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(super) struct DockerBlock {
+    /// The address of the daemon.
+    #[attr(default = "unix:///var/run/docker.sock")]
+    pub(super) host: String,
+}
+
+impl DockerBlock {
+    /// Whether this host may run Docker.
+    pub(super) fn is_present(&self) -> bool {
+        let socket = self.host.strip_prefix("unix://");
+        socket.is_none_or(|path| Path::new(path).try_exists().unwrap_or(true))
+    }
+
+    /// Lists all containers. Those created since `first_run`, in Unix seconds, are active even if
+    /// they have exited, because they may have run between two polls.
+    pub(super) async fn list(
+        &self,
+        environment: &HostEnvironment,
+        first_run: u64,
+    ) -> Result<ContainerIndex, ComponentError> {
+        let daemon =
+            DockerHost::parse(&self.host)?.connect(&environment.client, environment.limit)?;
+        let options = ListContainersOptionsBuilder::new().all(true).build();
+        let containers = daemon.list_containers(Some(options)).await?;
+        let containers = serde_json::to_value(containers)?;
+        let entry = |it: &Value| {
+            (
+                text(&it["Id"]).to_owned(),
+                Arc::new(metadata(it, first_run)),
+            )
+        };
+        Ok(elements(&containers).map(entry).collect())
+    }
+}
+
+fn metadata(summary: &Value, first_run: u64) -> ContainerMetadata {
+    let (id, image, labels) = (&summary["Id"], &summary["Image"], &summary["Labels"]);
+    let name = text(&summary["Names"][0]).trim_start_matches('/');
+    let container = |labels: &Value| {
+        without_empty(
+            json!({ "id": id, "name": name, "image": { "name": image }, "labels": labels }),
+        )
+    };
+    ContainerMetadata {
+        fields: json!({ "container": container(&dedot(labels)) }),
+        discovered: json!({
+            "container": container(&Value::Null),
+            "docker": { "container": { "labels": dedot(labels) } },
+        }),
+        selectors: json!({
+            "container": container(labels),
+            "docker": { "container": { "id": id, "name": name, "image": image, "labels": labels } },
+        }),
+        hints: with_prefix(labels, "co.elastic.logs/"),
+        is_active: matches!(text(&summary["State"]), "running" | "restarting" | "paused")
+            || summary["Created"].as_u64() >= Some(first_run),
+    }
+}
