@@ -3,11 +3,12 @@
 use std::{
     fs,
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
     process::ExitCode,
 };
 
 use ::convert::{Diagnostic, DiagnosticLevel};
+use common::files::Glob;
 use syntax::SourceFile;
 
 use super::{CommandError, fail, sources::ConfigSources, write_out};
@@ -28,11 +29,12 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
     }
     let files = ConfigSources::new(Some(options.file.clone())).read()?;
     let flags: Vec<_> = options.extra_args.split_whitespace().collect();
-    let mut conversion = ::convert::convert(
+    let mut conversion = ::convert::convert_with_files(
         options.source_format.into(),
         files[0].text(),
         &flags,
         exists,
+        &|pattern| read_matching(&options.file, pattern),
     );
     let flag = conversion.text.as_deref().and_then(needed_flag);
     conversion.diagnostics.extend(flag);
@@ -71,6 +73,25 @@ fn bypassed_comment(diagnostics: &[Diagnostic]) -> String {
         "// This configuration does not behave like its source:\n// {}\n\n",
         lines.join("\n// ")
     )
+}
+
+/// Reads the files that a glob pattern in the configuration file `source` matches.
+pub(super) fn read_matching(source: &Path, pattern: &str) -> io::Result<Vec<(PathBuf, String)>> {
+    let pattern = std::path::absolute(source.with_file_name("").join(pattern))?;
+    // The search skips an unreadable directory, which would look like an empty one.
+    if let Some(Err(error)) = pattern.parent().map(fs::read_dir)
+        && error.kind() == io::ErrorKind::PermissionDenied
+    {
+        return Err(error);
+    }
+    let mut paths = Glob::new(&pattern.to_string_lossy())
+        .map_err(io::Error::other)?
+        .files();
+    paths.extend(pattern.is_file().then_some(pattern));
+    paths
+        .into_iter()
+        .map(|path| fs::read_to_string(&path).map(|text| (path, text)))
+        .collect()
 }
 
 /// Whether Corten implements this component.

@@ -125,8 +125,13 @@ impl ConfigSources {
         let files = self.read_unconverted()?;
         let convert = |file: &SourceFile| {
             let flags: Vec<_> = options.extra_args.split_whitespace().collect();
-            let conversion =
-                ::convert::convert(format, file.text(), &flags, super::convert::exists);
+            let conversion = ::convert::convert_with_files(
+                format,
+                file.text(),
+                &flags,
+                super::convert::exists,
+                &|pattern| super::convert::read_matching(path, pattern),
+            );
             match conversion.runnable(options.bypass_conversion_errors) {
                 Some(text) => {
                     for diagnostic in &conversion.diagnostics {

@@ -1,6 +1,8 @@
 //! Runs Filebeat configurations on files, and compares the indexed documents with Filebeat's
 //! documented behaviour.
 
+mod metadata;
+
 use std::{
     fs,
     os::unix::fs::MetadataExt,
@@ -37,7 +39,7 @@ async fn run(directory: &Path, source: &str, count: usize) -> Vec<Value> {
     tokio::spawn(async { axum::serve(listener, routes).await });
     let source = format!("{source}\npath.data: DIR\noutput.elasticsearch.hosts: ['{address}']");
     let source = source.replace("DIR", directory.to_str().unwrap());
-    let variables = [("FILEBEAT_VERSION", "8.1.2")];
+    let variables = [("FILEBEAT_VERSION", "8.17.2"), ("CLOUD", "")];
     let flags = [
         "--config.format=filebeat",
         "--stability.level=public-preview",
@@ -49,7 +51,12 @@ async fn run(directory: &Path, source: &str, count: usize) -> Vec<Value> {
     assert!(arrived, "{documents:?}\n{}", gateway.log());
     gateway.end().await.unwrap();
     let mut sorted = documents.lock().unwrap().clone();
-    sorted.sort_by_key(|it| (it["log"]["file"].to_string(), it["log"]["offset"].as_u64()));
+    sorted.sort_by_key(|it| {
+        (
+            it["log"]["file"]["path"].to_string(),
+            it["log"]["offset"].as_u64(),
+        )
+    });
     sorted
 }
 
@@ -100,6 +107,7 @@ filebeat.inputs:
             "a.txt",
             "[1] DEBUG\r\n x\r\n[2] failed \r\n\r\n  at main\r\n[3] held\r\n",
         ),
+        ("meta.json", r#"{"uuid":"stored-id"}"#),
         ("a.gz", "[4]\n[5]\n"),
         ("a.old", "[6]\n[7]\n"),
         ("b.txt", "\none \\\ntwo\n  \nunterminated"),
@@ -120,15 +128,16 @@ filebeat.inputs:
             .unwrap()
             .ends_with("/a.txt")
     );
+    assert!(found[0]["agent"]["ephemeral_id"].take().is_string());
     let expected = json!({
-        "_index": "filebeat-8.1.2",
+        "_index": "filebeat-8.17.2",
         "@timestamp": null,
         "message": first,
         "log": { "file": null, "offset": 15, "flags": ["multiline"] },
         "input": { "type": "log" },
         "tags": ["global", "own"],
         "fields": { "env": "prod", "team": "shop" },
-        "agent": { "name": "web-1", "type": "filebeat", "version": "8.1.2" },
+        "agent": { "name": "web-1", "type": "filebeat", "version": "8.17.2", "id": "stored-id", "ephemeral_id": null },
         "ecs": { "version": "8.0.0" },
         "host": { "name": "web-1" },
     });
@@ -285,12 +294,20 @@ fn settings_without_an_exact_translation_are_errors() {
         ),
         ("processors: [drop_fields: {fields: [a], wen: 1}]", "'wen'"),
         ("processors: [drop_fields: SECRET]", "expected an object"),
-        (
-            "processors: [dissect.tokenizer: '%{a|integer}']",
-            "'tokenizer'",
-        ),
+        ("processors: [dissect.tokenizer: '%{&a}']", "'tokenizer'"),
         ("fields.a: ${path.home}", "substitute"),
-        ("filebeat.modules: [module: nginx]", "`modules`"),
+        (
+            "filebeat.modules: [{module: mysql, slowlog: ~}]",
+            "`mysql.slowlog`",
+        ),
+        (
+            "filebeat.autodiscover.providers: [{type: docker, templates: [config.paths: /a]}]",
+            "container's ID",
+        ),
+        (
+            "processors: [add_kubernetes_metadata.matchers: [fields: ~]]",
+            "`logs_path`",
+        ),
         ("output.elasticsearch.index: 'a-%{+MMM}'", "format string"),
         (
             "output.elasticsearch.ssl.verification_mode: certificate",
@@ -319,7 +336,7 @@ async fn an_empty_index_means_the_default() {
     let source =
         "filebeat.inputs: [{paths: [DIR/a.txt], index: ''}]\noutput.elasticsearch.index: ''";
     let found = run_on(&[("a.txt", "line\n")], source, 1).await;
-    assert_eq!(found[0]["_index"], "filebeat-8.1.2");
+    assert_eq!(found[0]["_index"], "filebeat-8.17.2");
 }
 
 #[test]
@@ -338,4 +355,96 @@ output.elasticsearch: {hosts: [a], pipeline: rest}
         let consumer = format!(".pipeline_{label}.input");
         assert_eq!(config.matches(&consumer).count(), inputs, "{config}");
     }
+}
+
+#[tokio::test]
+async fn long_events_are_truncated() {
+    let source = "
+filebeat.inputs:
+- {paths: [DIR/a.txt], multiline: {pattern: '^ ', match: after, max_lines: 2, flush_pattern: END}}
+- {paths: [DIR/b.txt], max_bytes: 3}
+- paths: [DIR/c.txt]
+  json: {message_key: message, keys_under_root: true}
+  multiline: {pattern: '^ ', match: after, timeout: 10ms}
+";
+    let files = [
+        ("a.txt", "a\n 1\n 2\nb\nEND\n"),
+        ("b.txt", "far above the limit\nabcd\n"),
+        ("c.txt", "{\"message\":\"c\\n\"}\n{\"message\":\" 1\\n\"}\n"),
+    ];
+    let found = run_on(&files, source, 4).await;
+    assert_eq!(
+        column(&found, "/message"),
+        json!(["a\n 1", "b\nEND", "abc", "c\n 1"])
+    );
+    let flags = json!([
+        ["truncated", "multiline"],
+        ["multiline"],
+        ["truncated"],
+        ["multiline"]
+    ]);
+    assert_eq!(column(&found, "/log/flags"), flags);
+}
+
+#[tokio::test]
+async fn links_and_old_files_are_skipped() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    for name in ["a.txt", "target", "c.txt"] {
+        fs::write(path(name), format!("{name}\n")).unwrap();
+    }
+    let old = fs::File::open(path("a.txt")).unwrap();
+    old.set_modified(std::time::UNIX_EPOCH).unwrap();
+    std::os::unix::fs::symlink(path("target"), path("b.txt")).unwrap();
+    let source = "filebeat.inputs: [{type: filestream, paths: [DIR/?.txt], ignore_older: 24h}]";
+    let found = run(directory.path(), source, 1).await;
+    assert_eq!(column(&found, "/message"), json!(["c.txt"]));
+    let inode = path("c.txt").metadata().unwrap().ino();
+    assert_eq!(found[0]["log"]["file"]["inode"], inode.to_string());
+}
+
+#[tokio::test]
+async fn external_files_add_modules_and_inputs() {
+    let directory = tempfile::tempdir().unwrap();
+    let input = "
+- paths: [DIR/b.txt]
+  processors:
+  - dissect.tokenizer: '%{status|integer} %{time}'
+  - convert: {fields: [{from: dissect.time, to: dissect.seconds, type: float}], mode: rename}
+";
+    for (name, content) in [
+        (
+            "a.module",
+            "- {module: nginx, access.var.paths: [DIR/a.txt], error.enabled: false}",
+        ),
+        ("b.module.disabled", "- module: mysql"),
+        ("b.input", input),
+        ("a.txt", "GET /\n"),
+        ("b.txt", "200 0.1\n"),
+    ] {
+        let content = content.replace("DIR", directory.path().to_str().unwrap());
+        fs::write(directory.path().join(name), content).unwrap();
+    }
+    let source = "filebeat.config: {modules.path: 'DIR/*.module', inputs.path: DIR/b.input}";
+    let found = run(directory.path(), source, 2).await;
+    assert_eq!(found[0]["event"]["dataset"], "nginx.access");
+    assert!(found[0]["event"]["timezone"].is_string());
+    assert_eq!(
+        found[1]["dissect"],
+        json!({ "status": 200, "seconds": 0.1 })
+    );
+}
+
+#[tokio::test]
+async fn prospectors_have_the_fields_of_version_6() {
+    let source = "name: web\nfilebeat.prospectors: [{type: log, paths: [DIR/a.txt]}]";
+    let event = run_on(&[("a.txt", "line\n")], source, 1).await.remove(0);
+    assert_eq!(event["source"], event["log"]["file"]["path"]);
+    let fields = json!([
+        event["offset"],
+        event["beat"]["name"],
+        event["prospector"],
+        event["agent"]
+    ]);
+    assert_eq!(fields, json!([0, "web", { "type": "log" }, null]));
 }

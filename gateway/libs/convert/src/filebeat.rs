@@ -3,7 +3,11 @@
 //! Each input becomes an `otelcol.receiver.filelog` whose operators build Filebeat's event as the
 //! record's body, and run the input's and the global processors on it.
 
+mod autodiscover;
+mod external;
 mod inputs;
+mod metadata;
+mod modules;
 mod operators;
 mod outputs;
 mod parsers;
@@ -13,41 +17,34 @@ mod settings;
 pub(crate) use settings::read;
 
 use crate::{
-    Exists,
+    Exists, ReadFiles,
     body::BlockBody,
     scalar::VariableSyntax,
-    table::{Converter, FieldMapping, elsewhere, group, ignored, inexact, moved, unsupported},
+    table::{
+        Converter, FieldMapping, elsewhere, group, ignored, inexact, moved, suggestion, unsupported,
+    },
     yaml::YamlNode,
 };
 
 const WAL: &str = "events and offsets are stored in the WAL";
 const MONITORING: &str = "scrape Corten's `/metrics` instead";
-const EXTERNAL: &str = "copy the inputs from these files into `filebeat.inputs`";
 
 const FILEBEAT: &[FieldMapping] = &[
     elsewhere("inputs"),
-    unsupported(
-        "prospectors",
-        "this file is for Filebeat 6 or older; upgrade it to `filebeat.inputs`",
-    ),
-    unsupported(
-        "modules",
-        "add an input with the module's `paths` and `pipeline`",
-    ),
-    unsupported(
-        "autodiscover",
-        "use `loki.source.docker` or `loki.source.kubernetes`, or send from Filebeat to `otelcol.receiver.beats`",
-    ),
+    elsewhere("prospectors"),
+    elsewhere("modules"),
+    group("autodiscover", &[elsewhere("providers")]),
     group(
         "config",
         &[
-            inexact(
-                "modules",
-                "modules are not loaded; remove this setting if `filebeat modules list` shows none as enabled",
-            ),
-            unsupported("inputs", EXTERNAL),
-            unsupported("prospectors", EXTERNAL),
+            elsewhere("inputs"),
+            elsewhere("modules"),
+            elsewhere("prospectors"),
         ],
+    ),
+    unsupported(
+        "config_dir",
+        "copy the inputs from these files into `filebeat.inputs`",
     ),
     group(
         "registry",
@@ -65,7 +62,7 @@ const FILEBEAT: &[FieldMapping] = &[
 ];
 
 const ROOT: &[FieldMapping] = &[
-    group("filebeat", FILEBEAT),
+    elsewhere("filebeat"),
     elsewhere("output"),
     elsewhere("processors"),
     elsewhere("name"),
@@ -73,10 +70,18 @@ const ROOT: &[FieldMapping] = &[
     elsewhere("fields"),
     elsewhere("fields_under_root"),
     elsewhere("path"),
+    group("cloud", &[elsewhere("id"), elsewhere("auth")]),
+    unsupported("shipper", "move its settings to the top level"),
     unsupported(
-        "cloud",
-        "put the deployment's URL and credentials in `output.elasticsearch`",
+        "management",
+        "convert the configuration that Fleet generates",
     ),
+    inexact(
+        "features",
+        "`host.name` is not fully qualified; set `name` in `add_host_metadata`",
+    ),
+    inexact("timestamp", "`@timestamp` has a precision of milliseconds"),
+    moved("instrumentation", "use the `tracing` block"),
     moved(
         "setup",
         "Corten installs no templates, lifecycle policies or dashboards; run `filebeat setup` for a new cluster",
@@ -94,11 +99,42 @@ const ROOT: &[FieldMapping] = &[
     ),
 ];
 
-pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
+pub(crate) fn convert(
+    root: &YamlNode,
+    exists: Exists,
+    read_files: ReadFiles<'_>,
+) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
-    let mut body = converter.convert(ROOT, root);
+    check_section(&mut converter, ROOT, root);
+    if let Some(section) = root.get("filebeat") {
+        check_section(&mut converter, FILEBEAT, section);
+    }
     let mut output = outputs::FilebeatOutput::new(&mut converter, root);
-    inputs::convert(&mut converter, root, &mut output, &mut body);
+    let inputs = inputs::collect(&mut converter, root, read_files);
+    let mut body = inputs::convert(&mut converter, root, inputs, &mut output);
     body.append(output.components());
     (converter, body)
+}
+
+/// Checks a section for which `fields` has all keys that affect events, so others are only warnings.
+fn check_section(converter: &mut Converter, fields: &[FieldMapping], section: &YamlNode) {
+    converter.part(fields, section);
+    let known: Vec<&str> = fields.iter().map(FieldMapping::key).collect();
+    for entry in section.entries() {
+        if !known.contains(&entry.key.as_str()) {
+            let help = suggestion(&entry.key, known.iter().copied());
+            let message = format!(
+                "`{}` is ignored: it has no effect here in Filebeat either{help}",
+                entry.key
+            );
+            converter.report.warn(entry.line, message);
+        }
+    }
+}
+
+/// Whether the file is for Filebeat 6, whose events predate the Elastic Common Schema.
+fn is_version_6(root: &YamlNode) -> bool {
+    ["filebeat.prospectors", "filebeat.config.prospectors"]
+        .iter()
+        .any(|path| settings::at(root, path).is_some())
 }

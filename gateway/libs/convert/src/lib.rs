@@ -38,7 +38,7 @@ mod yaml;
 
 pub use report::{Diagnostic, DiagnosticLevel};
 
-use std::borrow::Cow;
+use std::{borrow::Cow, io, path::PathBuf};
 
 use body::BlockBody;
 use report::ConversionReport;
@@ -47,6 +47,10 @@ use yaml::{NodeContent, YamlNode};
 
 /// Returns whether a component is available.
 pub type Exists = fn(&str) -> bool;
+
+/// Returns the path and content of each file that matches a glob pattern. A relative pattern starts
+/// at the directory of the source file.
+pub type ReadFiles<'a> = &'a dyn Fn(&str) -> io::Result<Vec<(PathBuf, String)>>;
 
 /// The supported source formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +128,17 @@ const EXPAND: [&str; 2] = ["-config.expand-env", "-config.expand-env=true"];
 /// affect the configuration are rejected. Parts without an available component are reported as
 /// errors.
 pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> ConversionResult {
+    convert_with_files(format, text, flags, exists, &|_| Ok(Vec::new()))
+}
+
+/// Like [`convert`], for a configuration that may refer to other files.
+pub fn convert_with_files(
+    format: Format,
+    text: &str,
+    flags: &[&str],
+    exists: Exists,
+    read_files: ReadFiles<'_>,
+) -> ConversionResult {
     let mut text = Cow::Borrowed(text);
     for flag in flags {
         let single = flag
@@ -140,20 +155,22 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
             );
         }
     }
-    let convert_tree = match format {
-        Format::Filebeat => filebeat::convert,
-        Format::Fluentbit => fluentbit::convert,
+    let convert_filebeat =
+        |root: &YamlNode, exists: Exists| filebeat::convert(root, exists, read_files);
+    let convert_tree: &dyn Fn(&YamlNode, Exists) -> (table::Converter, BlockBody) = match format {
+        Format::Filebeat => &convert_filebeat,
+        Format::Fluentbit => &fluentbit::convert,
         Format::Fluentd => {
             return match fluentd::convert(&text) {
                 Ok((report, body)) => finish(report, &body),
                 Err(error) => fail(Some(error.line), error.message),
             };
         }
-        Format::Otelcol => otelcol::convert,
-        Format::Prometheus => prometheus::convert,
-        Format::Promtail => promtail::convert,
-        Format::Static => agent::convert,
-        Format::Vector => vector::convert,
+        Format::Otelcol => &otelcol::convert,
+        Format::Prometheus => &prometheus::convert,
+        Format::Promtail => &promtail::convert,
+        Format::Static => &agent::convert,
+        Format::Vector => &vector::convert,
     };
     let root = match format {
         Format::Filebeat => filebeat::read(&text),

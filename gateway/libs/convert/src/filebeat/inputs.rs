@@ -5,18 +5,19 @@ use std::collections::HashSet;
 use serde_json::{Value, json};
 
 use super::{
+    autodiscover, external, is_version_6,
+    metadata::MetadataBlocks,
+    modules,
     operators::expression,
     outputs::FilebeatOutput,
-    parsers::{self, CONTAINER, EVENT_SIZE_MAX, TRUNCATES},
+    parsers::{self, CONTAINER, EVENT_SIZE_MAX},
     processors,
-    settings::{at, check_references, duration, flag, list_at},
+    settings::{at, check_references, duration, flag, list_at, replace},
 };
 use crate::{
+    ReadFiles,
     body::{BlockBody, GeneratedBlock, label, list, quote},
-    table::{
-        Converter, FieldMapping, also, elsewhere, group, ignored, inexact, moved, texts,
-        unsupported,
-    },
+    table::{Converter, FieldMapping, also, elsewhere, group, ignored, moved, texts, unsupported},
     yaml::YamlNode,
 };
 
@@ -25,7 +26,6 @@ const DATA_DIRECTORIES: [&str; 3] = ["/var/lib/filebeat", "/usr/share/filebeat/d
 
 const POLLING: &str = "files are polled every `poll_interval`";
 const TRACKING: &str = "files are identified by their content and read to the end after rotation";
-const SYMLINKS: &str = "symbolic links are always followed";
 const OTHER_TYPE: &str = "Filebeat ignores it for this input type too";
 
 const SHARED: &[FieldMapping] = &[
@@ -43,10 +43,9 @@ const SHARED: &[FieldMapping] = &[
     elsewhere("processors"),
     elsewhere("index"),
     elsewhere("pipeline"),
-    inexact(
-        "ignore_older",
-        "if a skipped file changes and has no offset, Corten also sends its old lines",
-    ),
+    elsewhere("ignore_older"),
+    elsewhere("input_type"),
+    moved("document_type", "Filebeat ignores it since version 6"),
     unsupported(
         "publisher_pipeline",
         "remove `host` with a global `drop_fields`",
@@ -67,7 +66,6 @@ const SHARED: &[FieldMapping] = &[
     ignored("clean_inactive", TRACKING),
     ignored("clean_removed", TRACKING),
     ignored("file_identity", TRACKING),
-    ignored("symlinks", SYMLINKS),
 ];
 
 const LOG: &[FieldMapping] = &[
@@ -76,26 +74,37 @@ const LOG: &[FieldMapping] = &[
     elsewhere("tail_files"),
     elsewhere("json"),
     elsewhere("multiline"),
-    inexact("max_bytes", TRUNCATES),
+    elsewhere("max_bytes"),
+    elsewhere("symlinks"),
+    moved("prospector", OTHER_TYPE),
     ignored("allow_deprecated_use", "Corten supports this input"),
     moved("parsers", OTHER_TYPE),
 ];
 
 const CONTAINER_INPUT: &[FieldMapping] = &[also(LOG), also(CONTAINER)];
 
+const DOCKER_INPUT: &[FieldMapping] = &[
+    also(CONTAINER_INPUT),
+    elsewhere("containers"),
+    elsewhere("combine_partial"),
+    ignored("cri", "the format of each line is detected"),
+];
+
 const SCANNER: &[FieldMapping] = &[
     elsewhere("exclude_files"),
     elsewhere("fingerprint"),
     unsupported("include_files", "narrow `paths`"),
     ignored("check_interval", POLLING),
-    ignored("symlinks", SYMLINKS),
+    elsewhere("symlinks"),
 ];
 
 const FILESTREAM: &[FieldMapping] = &[
     also(SHARED),
     elsewhere("parsers"),
     group("prospector", &[group("scanner", SCANNER)]),
-    inexact("message_max_bytes", TRUNCATES),
+    elsewhere("message_max_bytes"),
+    moved("max_bytes", OTHER_TYPE),
+    moved("symlinks", OTHER_TYPE),
     unsupported("ignore_inactive", "set `start_at` to `end`"),
     ignored(
         "take_over",
@@ -107,18 +116,82 @@ const FILESTREAM: &[FieldMapping] = &[
     moved("tail_files", OTHER_TYPE),
 ];
 
+/// An input from any part of the configuration.
+pub(super) struct FilebeatInput {
+    pub(super) settings: YamlNode,
+    pub(super) blocks: MetadataBlocks,
+}
+
+impl FilebeatInput {
+    /// Gives a `docker` input the settings of the `container` input that has replaced it.
+    pub(super) fn new(mut settings: YamlNode) -> Self {
+        if settings.text_of("type") == "docker" {
+            let containers = settings.get("containers").cloned().unwrap_or_default();
+            let texts = |key: &str| -> Vec<String> {
+                let values = list_at(&containers, key).iter().filter_map(YamlNode::text);
+                values.map(str::to_owned).collect()
+            };
+            let directory = containers.get("path").and_then(YamlNode::text);
+            let directory = directory
+                .unwrap_or("/var/lib/docker/containers")
+                .trim_end_matches('/');
+            let mut paths = texts("paths");
+            paths.extend(
+                texts("ids")
+                    .iter()
+                    .map(|id| format!("{directory}/{id}/*.log")),
+            );
+            replace(&mut settings, "paths", &paths);
+            replace(&mut settings, "stream", &[containers.text_of("stream")]);
+        }
+        Self {
+            settings,
+            blocks: MetadataBlocks::default(),
+        }
+    }
+}
+
+/// Returns the plain inputs, then those of modules and of autodiscover.
+pub(super) fn collect(
+    converter: &mut Converter,
+    root: &YamlNode,
+    read_files: ReadFiles<'_>,
+) -> Vec<FilebeatInput> {
+    let mut plain = external::entries(converter, root, "inputs", read_files);
+    plain.extend(external::entries(
+        converter,
+        root,
+        "prospectors",
+        read_files,
+    ));
+    for module in external::entries(converter, root, "modules", read_files) {
+        plain.extend(modules::inputs(converter, &module));
+        if is_version_6(root) {
+            let message = "the modules of Filebeat 6 are not converted: replace each with an input that has its `paths` and `pipeline`";
+            converter.report.error(module.line, message);
+        }
+    }
+    let mut inputs: Vec<_> = plain.into_iter().map(FilebeatInput::new).collect();
+    for provider in list_at(root, "filebeat.autodiscover.providers") {
+        inputs.extend(autodiscover::inputs(converter, provider));
+    }
+    inputs
+}
+
 pub(super) fn convert(
     converter: &mut Converter,
     root: &YamlNode,
+    inputs: Vec<FilebeatInput>,
     output: &mut FilebeatOutput<'_>,
-    components: &mut BlockBody,
-) {
-    let mut labels = HashSet::new();
-    for (number, input) in (1..).zip(list_at(root, "filebeat.inputs")) {
+) -> BlockBody {
+    let (mut components, mut labels) = (BlockBody::default(), HashSet::new());
+    for (number, FilebeatInput { settings, blocks }) in (1..).zip(inputs) {
+        let input = &settings;
         if !flag(converter, input, "enabled", true) {
             continue;
         }
-        let kind = input.get("type").and_then(YamlNode::text).unwrap_or("log");
+        let kind = input.get("type").or(input.get("input_type"));
+        let kind = kind.and_then(YamlNode::text).unwrap_or("log");
         // The label identifies the offsets, so it should survive a reordering of the inputs.
         let name = input.get("id").or(list_at(input, "paths").first());
         let mut name =
@@ -126,23 +199,26 @@ pub(super) fn convert(
         if !labels.insert(name.clone()) {
             name = format!("{name}_{number}");
         }
-        if let Some(body) = receiver(converter, root, input, kind, output) {
+        if let Some(body) = receiver(converter, root, input, kind, blocks, output) {
             components.push(GeneratedBlock::new("otelcol.receiver.filelog", &name, body));
         }
     }
-    if labels.is_empty() {
-        converter
-            .report
-            .error(root.line, "`filebeat.inputs` has no enabled input");
-    } else {
-        let message = "set the environment variable `FILEBEAT_VERSION` to Filebeat's version, which is part of events and of default index names";
-        converter.report.warn(root.line, message);
+    let report = &mut converter.report;
+    let no_input = "no input is enabled, so nothing is read: set `enabled: true` on an input";
+    if !labels.is_empty() {
+        report.warn(root.line, "set the environment variable `FILEBEAT_VERSION` to Filebeat's version, which is part of events and of default index names");
+        report.warn(root.line, "unlike in Filebeat, a single line above 10 MiB is split instead of truncated, and `error.message` is worded differently");
+    } else if at(root, "filebeat.config").is_some() {
+        // Filebeat starts like this too, and its default configuration does.
+        report.warn(root.line, no_input);
+    } else if report.errors() == 0 {
+        report.error(root.line, no_input);
     }
+    components
 }
 
 fn alternative(kind: &str) -> &'static str {
     match kind {
-        "docker" => "replace it with a `container` input",
         "journald" => "add a `loki.source.journal`",
         "kafka" => "add an `otelcol.receiver.kafka`",
         "syslog" | "udp" => "add an `otelcol.receiver.syslog`",
@@ -156,11 +232,13 @@ fn receiver(
     root: &YamlNode,
     input: &YamlNode,
     kind: &str,
+    mut blocks: MetadataBlocks,
     output: &mut FilebeatOutput<'_>,
 ) -> Option<BlockBody> {
     let (fields, excluded) = match kind {
         "log" => (LOG, "exclude_files"),
         "container" => (CONTAINER_INPUT, "exclude_files"),
+        "docker" => (DOCKER_INPUT, "exclude_files"),
         "filestream" => (FILESTREAM, "prospector.scanner.exclude_files"),
         _ => {
             converter.report.error(
@@ -176,13 +254,28 @@ fn receiver(
         .iter()
         .filter_map(YamlNode::text)
         .collect();
-    if paths.is_empty() || paths.iter().any(|path| path.get(1..2) == Some(":")) {
-        converter.report.error(
-            input.line,
-            "this input needs `paths`, without Windows drive letters",
-        );
+    if paths.is_empty() {
+        let key = if kind == "docker" {
+            "containers.ids"
+        } else {
+            "paths"
+        };
+        converter
+            .report
+            .error(input.line, format!("this input needs `{key}`"));
         return None;
     }
+    if paths.iter().any(|path| path.get(1..2) == Some(":")) {
+        let message = "`paths` has a Windows path, and Corten does not run on Windows: keep Filebeat there and send to `otelcol.receiver.beats`";
+        converter.report.error(input.line, message);
+        return None;
+    }
+    converter.require(
+        input,
+        "combine_partial",
+        "true",
+        "remove it, so that partial lines are joined",
+    );
     let mut operators = exclude_files(list_at(input, excluded), &mut body);
     reading(converter, input, kind, &mut body);
     operators.extend(parsers::operators(converter, input, kind));
@@ -192,6 +285,7 @@ fn receiver(
         input,
         kind,
         output.beat_name(),
+        &mut blocks,
     ));
     let mut outputs = BlockBody::default();
     outputs.set(
@@ -199,16 +293,64 @@ fn receiver(
         list(output.connect(converter, input, &mut operators).as_slice()),
     );
     body.set("operators", expression(&Value::Array(operators)));
-    body.block("legacy_positions", registry(converter, root, input, kind));
+    let mut selection = selection(converter, root, input, kind);
+    blocks.append_to(&mut selection);
+    body.block("filebeat", selection);
+    // With autodiscover, each container has its own input ID in the registry.
+    let has_id = kind == "filestream" && !blocks.has("autodiscover");
+    body.block("legacy_positions", registry(converter, root, input, has_id));
     body.block("output", outputs);
     Some(body)
 }
 
+/// Returns the arguments of the `filebeat` block.
+fn selection(
+    converter: &mut Converter,
+    root: &YamlNode,
+    input: &YamlNode,
+    kind: &str,
+) -> BlockBody {
+    let mut body = BlockBody::default();
+    body.set(
+        "version",
+        converter.variables.expression(processors::version(root)),
+    );
+    body.set(
+        "data_paths",
+        expression(&Value::from(data_directories(root))),
+    );
+    if let Some(age) = duration(converter, input, "ignore_older") {
+        body.set("ignore_older", quote(&age));
+    }
+    let scanner = match kind {
+        "filestream" => at(input, "prospector.scanner"),
+        _ => Some(input),
+    };
+    if scanner.is_some_and(|it| {
+        flag(
+            converter,
+            it,
+            "symlinks",
+            matches!(kind, "container" | "docker"),
+        )
+    }) {
+        body.set("symlinks", "true");
+    }
+    if let Some(fingerprint) = scanner.and_then(|it| it.get("fingerprint"))
+        && fingerprint.get("enabled").is_some()
+    {
+        let is_enabled = flag(converter, fingerprint, "enabled", false);
+        body.set("fingerprint", is_enabled.to_string());
+        if is_enabled {
+            let message = "Filebeat waits until a file has 1,024 bytes, but Corten sends its first lines without `log.file.fingerprint`";
+            converter.report.warn(fingerprint.line, message);
+        }
+    }
+    body
+}
+
 /// Sets the arguments with which lines are read as in Filebeat.
 fn reading(converter: &mut Converter, input: &YamlNode, kind: &str, body: &mut BlockBody) {
-    if let Some(age) = duration(converter, input, "ignore_older") {
-        body.set("exclude_older_than", quote(&age));
-    }
     match converter
         .constant(input, "encoding")
         .to_lowercase()
@@ -263,26 +405,40 @@ fn suffix_glob(pattern: &str) -> Option<String> {
     (is_plain && !pattern.contains('?')).then(|| format!("**/*{suffix}"))
 }
 
-fn registry(converter: &mut Converter, root: &YamlNode, input: &YamlNode, kind: &str) -> BlockBody {
+fn data_directories(root: &YamlNode) -> Vec<String> {
+    let text = |path: &str| at(root, path).and_then(YamlNode::text);
+    let data = text("path.data").filter(|path| *path != "${path.home}/data");
+    match (data, text("path.home")) {
+        (Some(data), _) => vec![data.to_owned()],
+        (None, Some(home)) => vec![format!("{home}/data")],
+        (None, None) => DATA_DIRECTORIES.map(str::to_owned).to_vec(),
+    }
+}
+
+fn registry(
+    converter: &mut Converter,
+    root: &YamlNode,
+    input: &YamlNode,
+    has_id: bool,
+) -> BlockBody {
     let text = |path: &str| at(root, path).and_then(YamlNode::text);
     let registry = text("filebeat.registry.path")
         .or(text("filebeat.registry_file"))
         .unwrap_or("registry");
     let registry = registry.trim_start_matches("${path.data}/");
-    let data = text("path.data").filter(|path| *path != "${path.home}/data");
-    let paths = match (data, text("path.home")) {
-        _ if registry.starts_with('/') => vec![registry.to_owned()],
-        (Some(data), _) => vec![format!("{data}/{registry}")],
-        (None, Some(home)) => vec![format!("{home}/data/{registry}")],
-        (None, None) => DATA_DIRECTORIES
+    let paths = if registry.starts_with('/') {
+        vec![registry.to_owned()]
+    } else {
+        let directories = data_directories(root).into_iter();
+        directories
             .map(|data| format!("{data}/{registry}"))
-            .to_vec(),
+            .collect()
     };
     check_references(converter, &YamlNode::of(root.line, &paths.concat()));
     let mut body = BlockBody::default();
     body.set("format", quote("filebeat"));
     body.set("paths", expression(&Value::from(paths)));
-    if kind == "filestream" {
+    if has_id {
         let id = input
             .get("id")
             .and_then(YamlNode::text)

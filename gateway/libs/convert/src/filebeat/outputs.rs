@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{
+    is_version_6,
     operators::{check, to_json},
-    settings::{check_references, duration, flag, list_at, non_empty},
+    processors::VERSION,
+    settings::{at, check_references, duration, flag, list_at, non_empty},
 };
 use crate::{
     body::{BlockBody, GeneratedBlock, label, list, quote},
@@ -14,7 +16,7 @@ use crate::{
         Converter, FieldMapping, also, boolean, elsewhere, group, ignored, inexact, map, moved,
         number, text, texts, unsupported, within, word,
     },
-    yaml::YamlNode,
+    yaml::{NodeContent, YamlNode},
 };
 
 const DELIVERY: &str = "the exporter sets its own batch size, concurrency and retries";
@@ -22,6 +24,7 @@ const DELIVERY: &str = "the exporter sets its own batch size, concurrency and re
 const SHARED: &[FieldMapping] = &[
     elsewhere("enabled"),
     elsewhere("ssl"),
+    unsupported("tls", "rename it to `ssl`, as Filebeat 5 did"),
     elsewhere("timeout"),
     ignored("worker", DELIVERY),
     ignored("workers", DELIVERY),
@@ -33,6 +36,12 @@ const SHARED: &[FieldMapping] = &[
     ignored("escape_html", "it does not change the decoded event"),
 ];
 
+/// The settings of the output that `cloud.id` enables implicitly.
+static NO_SETTINGS: YamlNode = YamlNode {
+    line: 1,
+    content: NodeContent::Map(Vec::new()),
+};
+
 /// The enabled output.
 #[derive(Default)]
 pub(super) struct FilebeatOutput<'a> {
@@ -43,6 +52,7 @@ pub(super) struct FilebeatOutput<'a> {
     instances: BTreeMap<String, BlockBody>,
     /// The ingest pipeline of each label. Names that differ only in punctuation must not share one.
     pipelines: BTreeMap<String, String>,
+    default_index: &'static str,
 }
 
 impl<'a> FilebeatOutput<'a> {
@@ -53,15 +63,21 @@ impl<'a> FilebeatOutput<'a> {
                 !entry.value.is_null() && flag(converter, &entry.value, "enabled", true)
             })
             .collect();
-        let [entry] = enabled[..] else {
-            converter
-                .report
-                .error(root.line, "exactly one output must be enabled");
-            return Self::default();
+        let cloud = root
+            .entry("cloud")
+            .filter(|it| it.value.get("id").is_some());
+        let (entry, kind, settings) = match (enabled.as_slice(), cloud) {
+            (&[entry], _) => (entry, entry.key.as_str(), &entry.value),
+            (&[], Some(entry)) => (entry, "elasticsearch", &NO_SETTINGS),
+            _ => {
+                converter
+                    .report
+                    .error(root.line, "exactly one output must be enabled");
+                return Self::default();
+            }
         };
-        let (kind, settings) = (entry.key.as_str(), &entry.value);
         let (kind, body) = match kind {
-            "elasticsearch" => (kind, elasticsearch(converter, settings)),
+            "elasticsearch" => (kind, elasticsearch(converter, root, settings)),
             "logstash" => (kind, logstash(converter, settings)),
             "kafka" => (kind, kafka(converter, settings)),
             "console" => {
@@ -87,7 +103,7 @@ impl<'a> FilebeatOutput<'a> {
             entry,
             "use another output",
         );
-        if kind != "debug" && list_at(settings, "hosts").is_empty() {
+        if kind != "debug" && cloud.is_none() && list_at(settings, "hosts").is_empty() {
             converter
                 .report
                 .error(entry.line, "this output needs `hosts`");
@@ -95,6 +111,11 @@ impl<'a> FilebeatOutput<'a> {
         Self {
             exporter: Some((kind, settings)),
             body,
+            default_index: if is_version_6(root) {
+                "filebeat-%{[@metadata.version]}-%{+yyyy.MM.dd}"
+            } else {
+                "filebeat-%{[@metadata.version]}"
+            },
             ..Self::default()
         }
     }
@@ -121,7 +142,7 @@ impl<'a> FilebeatOutput<'a> {
         if kind == "elasticsearch" {
             let mut indices = rules(converter, settings, "indices", "index");
             if non_empty(settings, "index").is_none() {
-                indices.push(json!({ "value": "filebeat-%{[@metadata.version]}" }));
+                indices.push(json!({ "value": self.default_index }));
             }
             let indices = own_index.unwrap_or(indices);
             operators.extend(select(
@@ -138,7 +159,10 @@ impl<'a> FilebeatOutput<'a> {
                 if text.contains("%{") {
                     converter.report.error(pipeline.line, "a format string in `pipeline` is not converted: set `pipeline` on each input");
                 }
-                name = label(&format!("pipeline_{text}"));
+                name = label(&format!(
+                    "pipeline_{}",
+                    text.replace(&format!("{VERSION}-"), "")
+                ));
                 while self.pipelines.get(&name).is_some_and(|other| other != text) {
                     name.push('_');
                 }
@@ -174,7 +198,10 @@ impl<'a> FilebeatOutput<'a> {
         Some(consumer)
     }
 
-    pub(super) fn components(self) -> BlockBody {
+    pub(super) fn components(mut self) -> BlockBody {
+        if self.instances.is_empty() {
+            self.instances.insert(label(""), BlockBody::default());
+        }
         let mut components = BlockBody::default();
         if let Some((kind, _)) = self.exporter {
             for (name, mut body) in self.instances {
@@ -228,12 +255,13 @@ fn select(
     check(converter, source.line, "the index or topic", &operator).then_some(operator)
 }
 
-fn elasticsearch(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
+fn elasticsearch(converter: &mut Converter, root: &YamlNode, settings: &YamlNode) -> BlockBody {
     const CLIENT: &[FieldMapping] = &[map("headers"), text("proxy_url")];
     const FIELDS: &[FieldMapping] = &[
         also(SHARED),
-        text("username").named("user"),
-        text("password"),
+        elsewhere("username"),
+        elsewhere("password"),
+        moved("template", "Corten installs no index templates"),
         elsewhere("api_key"),
         elsewhere("hosts"),
         elsewhere("protocol"),
@@ -256,16 +284,26 @@ fn elasticsearch(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
         ),
     ];
     let mut body = converter.convert(FIELDS, settings);
+    credentials(converter, root, settings, &mut body);
+    check_version(converter, root, settings);
     if let Some(key) = settings.get("api_key") {
         body.set(
             "api_key",
             format!("encoding.to_base64({})", converter.text(key)),
         );
     }
-    let urls: Vec<_> = list_at(settings, "hosts")
+    let mut urls: Vec<_> = list_at(settings, "hosts")
         .iter()
         .map(|host| url(converter, settings, host))
         .collect();
+    if let Some(id) = at(root, "cloud.id").filter(|id| !id.is_off()) {
+        if urls.len() > 1 {
+            converter
+                .report
+                .error(id.line, "`cloud.id` replaces `hosts`: remove one of them");
+        }
+        urls = Vec::from_iter(first_non_empty(Some(cloud_url(converter, id)), urls.pop()));
+    }
     let mut client = converter.part(CLIENT, settings);
     if let Some((first, others)) = urls.split_first() {
         client.set("endpoint", first);
@@ -281,25 +319,88 @@ fn elasticsearch(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
     body
 }
 
+/// Reports the behaviour of older Filebeat versions that the result lacks.
+fn check_version(converter: &mut Converter, root: &YamlNode, settings: &YamlNode) {
+    let has_lifecycle = at(root, "setup.ilm").is_none_or(|it| it.text_of("enabled") != "false");
+    let message = match (non_empty(settings, "index"), has_lifecycle) {
+        _ if is_version_6(root) => {
+            "documents have no mapping type, so Elasticsearch must be version 7 or later"
+        }
+        (Some(_), true) => {
+            "`index` applies as in Filebeat 8; remove it if you run Filebeat 7, which ignores it while index lifecycle management is on"
+        }
+        (None, false) => {
+            "the default index has no date, as in Filebeat 8; set `index` if you run Filebeat 7"
+        }
+        _ => return,
+    };
+    converter.report.warn(settings.line, message);
+}
+
+/// Combines two expressions, because Elastic's manifests set `cloud.*` to variables that may be empty.
+fn first_non_empty(first: Option<String>, second: Option<String>) -> Option<String> {
+    match (first, second) {
+        (Some(first), Some(second)) => Some(format!("coalesce({first}, {second})")),
+        (first, second) => first.or(second),
+    }
+}
+
+fn credentials(
+    converter: &mut Converter,
+    root: &YamlNode,
+    settings: &YamlNode,
+    body: &mut BlockBody,
+) {
+    let cloud = at(root, "cloud.auth").map(|auth| {
+        check_references(converter, auth);
+        let auth = converter.text(auth);
+        let user = format!(r#"string.split({auth}, ":")[0]"#);
+        let password = format!(r#"string.trim_prefix({auth}, {user} + ":")"#);
+        (user, password)
+    });
+    let (user, password) = cloud.unzip();
+    for (name, key, cloud) in [
+        ("user", "username", user),
+        ("password", "password", password),
+    ] {
+        let own = non_empty(settings, key).map(|value| converter.text(value));
+        if let Some(value) = first_non_empty(cloud, own) {
+            body.set(name, value);
+        }
+    }
+}
+
+/// Decodes `NAME:BASE64`, where the encoded text is `DOMAIN$CLUSTER$KIBANA`. An empty ID stays empty.
+fn cloud_url(converter: &mut Converter, id: &YamlNode) -> String {
+    check_references(converter, id);
+    let id = converter.text(id);
+    let encoded = format!(r#"coalesce(string.split({id} + ":", ":")[1], {id})"#);
+    let parts = format!(r#"string.split(encoding.from_base64({encoded}) + "$", "$")"#);
+    format!(r#"string.trim_prefix("https://" + {parts}[1] + "." + {parts}[0], "https://.")"#)
+}
+
 /// Completes a host with the default scheme, port and path.
 fn url(converter: &mut Converter, settings: &YamlNode, host: &YamlNode) -> String {
     let text = host.text().unwrap_or_default();
-    let variable = text
-        .strip_prefix("${")
-        .and_then(|rest| rest.split_once('}'));
-    if variable.is_some_and(|(inner, after)| {
-        inner.contains("://") || (after.is_empty() && !inner.contains(':'))
-    }) {
-        converter.report.warn(
-            host.line,
-            "this host must expand to one URL with its scheme and port",
-        );
-        return converter.text(host);
-    }
     let protocol = settings
         .get("protocol")
         .and_then(YamlNode::text)
         .unwrap_or("http");
+    if text.starts_with("${") && (text.ends_with('}') || text.contains("://")) {
+        converter.report.warn(
+            host.line,
+            "this host must expand to one `host:port`, or to one URL with its port",
+        );
+        let path = format!("/{}", settings.text_of("path").trim_start_matches('/'));
+        let expression = |text: String| converter.variables.expression(&text);
+        let mut url = expression(format!("{protocol}://{text}{}", path.trim_end_matches('/')));
+        // A scheme in the variable replaces the default.
+        for scheme in ["http://", "https://"] {
+            let doubled = expression(format!("{protocol}://{scheme}"));
+            url = format!("string.replace({url}, {doubled}, {})", quote(scheme));
+        }
+        return url;
+    }
     let (scheme, rest) = text.split_once("://").unwrap_or((protocol, text));
     let (authority, path) = rest
         .split_once('/')

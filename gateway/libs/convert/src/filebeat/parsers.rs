@@ -2,19 +2,18 @@
 
 use serde_json::{Value, json};
 
-use super::settings::{duration, flag, list_at};
+use super::{
+    operators::{check, to_json},
+    settings::{duration, flag, list_at},
+};
 use crate::{
-    body::quote,
-    table::{Converter, FieldMapping, elsewhere, ignored, inexact, unsupported},
+    table::{Converter, FieldMapping, elsewhere, ignored, unsupported},
     yaml::YamlNode,
 };
 
-/// Filebeat's default limits for an event.
+/// Filebeat's default limit for an event.
 pub(super) const EVENT_SIZE_MAX: &str = "10MiB";
-const EVENT_LINES_MAX: u64 = 500;
-
-pub(super) const TRUNCATES: &str =
-    "Filebeat truncates a longer event, but Corten sends all of it, in parts of up to 10 MiB";
+const EVENT_BYTES_MAX: u64 = 10 << 20;
 
 /// Returns the operators of an input, up to and including `beats_event`.
 pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str) -> Vec<Value> {
@@ -24,7 +23,7 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
         let entries = list_at(input, "parsers").iter().flat_map(YamlNode::entries);
         parsers.extend(entries.map(|entry| (entry.key.as_str(), &entry.value)));
     } else {
-        parsers.extend((kind == "container").then_some(("container", input)));
+        parsers.extend((kind != "log").then_some(("container", input)));
         parsers.extend(input.get("json").map(|settings| ("ndjson", settings)));
         parsers.extend(
             input
@@ -33,8 +32,25 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
         );
     }
     let (mut operators, mut event) = (Vec::new(), json!({ "type": "beats_event" }));
+    event["filestream"] = is_filestream.then_some(true).into();
+    let bytes_max = bytes_max(converter, input, is_filestream);
+    event["max_bytes"] = bytes_max.into();
+    if let Some(bytes) = bytes_max {
+        // Filebeat skips a line that is this far above the limit.
+        operators.push(json!({ "type": "filter", "expr": format!("len(body) > {}", 4 * bytes) }));
+    }
     for (name, settings) in parsers {
+        let json_key = event["json"]["message_key"].clone();
         match name {
+            "multiline"
+                if event.get("json").is_none() || (!is_filestream && json_key.is_string()) =>
+            {
+                let options = multiline(converter, settings);
+                let operator = json!({ "type": "beats_multiline", "multiline": options, "max_bytes": bytes_max, "json_key": json_key });
+                if check(converter, settings.line, "`multiline`", &operator) {
+                    operators.push(operator);
+                }
+            }
             _ if event.get("json").is_some() => {
                 let message = format!(
                     "`{name}` is not converted after JSON decoding: use the `decode_json_fields` processor"
@@ -47,7 +63,6 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
                 }
                 operators.extend(container(converter, settings));
             }
-            "multiline" => operators.extend(multiline(converter, settings)),
             "ndjson" => event["json"] = ndjson(converter, settings, is_filestream),
             _ => {
                 let message = format!(
@@ -56,6 +71,11 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
                 converter.report.error(settings.line, message);
             }
         }
+    }
+    if bytes_max.is_some() && event["json"]["message_key"].is_string() {
+        let message =
+            "the size limit does not truncate the value of `message_key`: remove the limit";
+        converter.report.inexact(input.line, message);
     }
     for key in ["include_lines", "exclude_lines"] {
         if let Some(patterns) = input.get(key) {
@@ -67,6 +87,24 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
         .into();
     operators.push(event);
     operators
+}
+
+/// Returns the size at which events are truncated, if it is below the default.
+fn bytes_max(converter: &mut Converter, input: &YamlNode, is_filestream: bool) -> Option<u64> {
+    let key = if is_filestream {
+        "message_max_bytes"
+    } else {
+        "max_bytes"
+    };
+    let line = input.get(key)?.line;
+    let bytes = input.text_of(key).parse().unwrap_or(u64::MAX);
+    if !(1..=EVENT_BYTES_MAX).contains(&bytes) {
+        let message = format!(
+            "`{key}` is converted only as a number up to {EVENT_BYTES_MAX}, which applies instead"
+        );
+        converter.report.inexact(line, message);
+    }
+    (1..EVENT_BYTES_MAX).contains(&bytes).then_some(bytes)
 }
 
 pub(super) const CONTAINER: &[FieldMapping] = &[elsewhere("stream"), elsewhere("format")];
@@ -104,52 +142,25 @@ fn container(converter: &mut Converter, settings: &YamlNode) -> Vec<Value> {
     operators
 }
 
-fn multiline(converter: &mut Converter, settings: &YamlNode) -> Option<Value> {
-    const FIELDS: &[FieldMapping] = &[
-        elsewhere("type"),
-        elsewhere("pattern"),
-        elsewhere("negate"),
-        elsewhere("match"),
-        elsewhere("timeout"),
-        elsewhere("skip_newline"),
-        inexact(
-            "max_lines",
-            "Filebeat discards further lines, but Corten sends them as another event",
-        ),
-        unsupported("flush_pattern", "add a second `recombine` operator"),
-    ];
-    converter.convert(FIELDS, settings);
-    converter.require(settings, "type", "pattern", "add a `recombine` operator");
-    let pattern = converter.constant(settings, "pattern");
-    let boundary = match settings.text_of("match") {
-        "after" if !pattern.is_empty() => "is_first_entry",
-        "before" if !pattern.is_empty() => "is_last_entry",
-        _ => {
-            converter.report.error(
-                settings.line,
-                "`multiline` needs a `pattern`, and `match` set to `after` or `before`",
+fn multiline(converter: &mut Converter, settings: &YamlNode) -> Value {
+    let mut options = to_json(settings);
+    if let Value::Object(options) = &mut options {
+        // These may be quoted, or lack a unit.
+        for key in ["negate", "skip_newline"] {
+            options.insert(
+                key.to_owned(),
+                flag(converter, settings, key, false).then_some(true).into(),
             );
-            return None;
         }
-    };
-    let mut operator = json!({
-        "type": "recombine",
-        "combine_field": "body",
-        "combine_with": flag(converter, settings, "skip_newline", false).then_some(""),
-        "force_flush_period": duration(converter, settings, "timeout"),
-        "max_batch_size": settings.text_of("max_lines").parse().unwrap_or(EVENT_LINES_MAX),
-        "max_unmatched_batch_size": 0,
-        "max_log_size": EVENT_SIZE_MAX,
-    });
-    // Filebeat's pattern selects the continuation lines.
-    let matches = format!("body matches {}", quote(pattern));
-    let is_negated = flag(converter, settings, "negate", false);
-    operator[boundary] = Value::String(if is_negated {
-        matches
-    } else {
-        format!("not ({matches})")
-    });
-    Some(operator)
+        options.insert(
+            "timeout".to_owned(),
+            duration(converter, settings, "timeout").into(),
+        );
+        if let Ok(lines) = settings.text_of("max_lines").parse::<u64>() {
+            options.insert("max_lines".to_owned(), lines.into());
+        }
+    }
+    options
 }
 
 fn ndjson(converter: &mut Converter, settings: &YamlNode, is_filestream: bool) -> Value {

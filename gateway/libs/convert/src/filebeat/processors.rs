@@ -3,30 +3,23 @@
 use serde_json::{Value, json};
 
 use super::{
+    is_version_6,
+    metadata::MetadataBlocks,
     operators::{HOSTNAME, check, to_json},
     settings::{check_references, flag, list_at, non_empty},
 };
 use crate::{table::Converter, yaml::YamlNode};
 
 /// Index names often contain Filebeat's version, which its configuration does not state.
-const VERSION: &str = "${FILEBEAT_VERSION:8.19.0}";
+pub(super) const VERSION: &str = "${FILEBEAT_VERSION:8.19.0}";
 
-/// Alternatives for common processors that have no equivalent.
-const ALTERNATIVES: [(&str, &str); 4] = [
-    (
-        "add_cloud_metadata",
-        "remove it, or use `otelcol.processor.resourcedetection`",
-    ),
-    (
-        "add_docker_metadata",
-        "remove it, or use `discovery.docker` and `loki.source.docker`",
-    ),
-    (
-        "add_kubernetes_metadata",
-        "remove it, or use `otelcol.processor.k8sattributes`",
-    ),
-    ("script", "use `otelcol.processor.transform`"),
-];
+pub(super) fn version(root: &YamlNode) -> &'static str {
+    if is_version_6(root) {
+        "${FILEBEAT_VERSION:6.8.23}"
+    } else {
+        VERSION
+    }
+}
 
 /// Returns the operator for all processing of an input, in Filebeat's order. `beat` is the value of
 /// `@metadata.beat`.
@@ -36,11 +29,15 @@ pub(super) fn operator(
     input: &YamlNode,
     kind: &str,
     beat: &str,
+    blocks: &mut MetadataBlocks,
 ) -> Value {
     let pipeline =
         non_empty(input, "pipeline").map(|_| json!({ "pipeline": input.text_of("pipeline") }));
     let own = json!({ "input": { "type": kind }, "@metadata": pipeline });
     let mut processors = vec![json!({ "add_fields": { "target": "", "fields": own } })];
+    if is_version_6(root) {
+        processors.extend(version_6_fields(converter, input, kind));
+    }
     for level in [root, input] {
         if let Some(tags) = level.get("tags").filter(|tags| !tags.elements().is_empty()) {
             check_references(converter, tags);
@@ -55,50 +52,85 @@ pub(super) fn operator(
             processors.extend(checked(converter, fields, "`fields`", processor));
         }
     }
-    processors.extend(convert_list(converter, input, "processors"));
+    if blocks.has("autodiscover") {
+        processors.push(json!({ "add_autodiscover_metadata": {} }));
+    }
+    processors.extend(convert_list(converter, input, "processors", blocks));
     let name = root
         .get("name")
         .and_then(YamlNode::text)
         .unwrap_or(HOSTNAME);
-    let agent = json!({
-        "@metadata": { "beat": beat, "type": "_doc", "version": VERSION },
-        "agent": { "name": name, "type": "filebeat", "version": VERSION },
-        "ecs": { "version": "8.0.0" },
-        "host": { "name": name },
-    });
+    let version = version(root);
+    let agent = if is_version_6(root) && !blocks.has("autodiscover") {
+        json!({
+            "@metadata": { "beat": beat, "type": "doc", "version": version },
+            "beat": { "name": name, "hostname": HOSTNAME, "version": version },
+            "host": { "name": name },
+        })
+    } else {
+        processors.push(json!({ "add_agent_metadata": {} }));
+        json!({
+            "@metadata": { "beat": beat, "type": "_doc", "version": version },
+            "agent": { "name": name, "type": "filebeat", "version": version },
+            "ecs": { "version": "8.0.0" },
+            "host": { "name": name },
+        })
+    };
     processors
         .push(json!({ "add_fields": { "target": "", "overwrite_keys": false, "fields": agent } }));
-    processors.extend(convert_list(converter, root, "processors"));
+    processors.extend(convert_list(converter, root, "processors", blocks));
+    let has_metadata = ["cloud", "docker", "kubernetes"]
+        .iter()
+        .any(|name| blocks.has(name))
+        || processors
+            .iter()
+            .any(|it| it.get("add_host_metadata").is_some());
+    if is_version_6(root) && has_metadata {
+        let message = "host, cloud and container metadata has the fields of Filebeat 8, not of Filebeat 6: adapt your queries";
+        converter.report.inexact(input.line, message);
+    }
     json!({ "type": "beats_processors", "processors": processors })
 }
 
-fn convert_list(converter: &mut Converter, parent: &YamlNode, key: &str) -> Vec<Value> {
+fn version_6_fields(converter: &mut Converter, input: &YamlNode, kind: &str) -> [Value; 3] {
+    if input.get("type").is_none() {
+        let message = "events have the fields of Filebeat 6.8, without the `type` and `input_type` of older versions: add those under `fields` if you need them, and set `type: log`";
+        converter.report.inexact(input.line, message);
+    }
+    let step = |from: &str, to: &str| json!({ "fields": { "from": from, "to": to }, "fail_on_error": false });
+    [
+        json!({ "add_fields": { "target": "prospector", "fields": { "type": kind } } }),
+        json!({ "copy_fields": step("log.file.path", "source") }),
+        json!({ "rename": step("log.offset", "offset") }),
+    ]
+}
+
+fn convert_list(
+    converter: &mut Converter,
+    parent: &YamlNode,
+    key: &str,
+    blocks: &mut MetadataBlocks,
+) -> Vec<Value> {
     list_at(parent, key)
         .iter()
-        .filter_map(|node| convert(converter, node))
+        .filter_map(|node| convert(converter, node, blocks))
         .collect()
 }
 
-fn convert(converter: &mut Converter, node: &YamlNode) -> Option<Value> {
+fn convert(
+    converter: &mut Converter,
+    node: &YamlNode,
+    blocks: &mut MetadataBlocks,
+) -> Option<Value> {
     let mut processor = to_json(node);
     if node.get("if").is_some() {
         for branch in ["then", "else"] {
-            processor[branch] = convert_list(converter, node, branch).into();
+            processor[branch] = convert_list(converter, node, branch, blocks).into();
         }
     } else if let [entry] = node.entries() {
         let name = entry.key.as_str();
-        if let Some((_, alternative)) = ALTERNATIVES.iter().find(|(other, _)| *other == name) {
-            converter.report.error(
-                node.line,
-                format!("`{name}` is not converted: {alternative}"),
-            );
-            return None;
-        }
-        if name == "add_host_metadata" {
-            let message = "`add_host_metadata` adds only `host.hostname`, without the addresses, ID, architecture and operating system";
-            converter.report.inexact(node.line, message);
-            let when = entry.value.get("when").map(to_json);
-            processor = json!({ "add_fields": { "target": "host", "fields": { "hostname": HOSTNAME }, "when": when } });
+        if let Some(settings) = blocks.processor(converter, name, &entry.value) {
+            processor[name] = settings;
         } else if entry.value.is_null() {
             processor[name] = json!({});
         } else if controls_indexing(&entry.value) {

@@ -17,6 +17,48 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     Ok(root)
 }
 
+/// Reads settings from outside the source file. Their diagnostics refer to its `line`.
+pub(super) fn read_at_line(text: &str, line: usize) -> Result<YamlNode, SyntaxError> {
+    fn relocate(node: &mut YamlNode, line: usize) {
+        node.line = line;
+        match &mut node.content {
+            NodeContent::Scalar { .. } => {}
+            NodeContent::List(list) => list.iter_mut().for_each(|inner| relocate(inner, line)),
+            NodeContent::Map(entries) => {
+                for entry in entries {
+                    entry.line = line;
+                    relocate(&mut entry.value, line);
+                }
+            }
+        }
+    }
+    let mut root = read(text)?;
+    relocate(&mut root, line);
+    Ok(root)
+}
+
+/// Sets a key to one string or a list of strings.
+pub(super) fn replace(map: &mut YamlNode, key: &str, texts: &[impl AsRef<str>]) {
+    let line = map.get(key).map_or(map.line, |old| old.line);
+    let mut list: Vec<_> = texts
+        .iter()
+        .map(|text| YamlNode::of(line, text.as_ref()))
+        .collect();
+    let value = match list.len() {
+        1 => list.remove(0),
+        _ => YamlNode {
+            line,
+            content: NodeContent::List(list),
+        },
+    };
+    map.remove(key);
+    map.inherit(MapEntry {
+        key: key.to_owned(),
+        line,
+        value,
+    });
+}
+
 fn expand(node: &mut YamlNode, depth: usize) -> Result<(), SyntaxError> {
     if depth > NESTING_MAX {
         return Err(SyntaxError::new(

@@ -1,0 +1,99 @@
+//! Expands modules into inputs. The ingest pipelines that Filebeat has installed do the parsing.
+
+use serde_json::json;
+
+use super::{
+    processors::VERSION,
+    settings::{at, flag, read_at_line},
+};
+use crate::{
+    table::{Converter, FieldMapping, elsewhere, group},
+    yaml::{MapEntry, YamlNode},
+};
+
+const FILESET: &[FieldMapping] = &[
+    elsewhere("enabled"),
+    elsewhere("input"),
+    group("var", &[elsewhere("paths")]),
+];
+
+fn default_paths(dataset: &str) -> Option<&'static [&'static str]> {
+    match dataset {
+        "apache.access" => Some(&[
+            "/var/log/apache2/access.log*",
+            "/var/log/apache2/other_vhosts_access.log*",
+            "/var/log/httpd/access_log*",
+        ]),
+        "apache.error" => Some(&["/var/log/apache2/error.log*", "/var/log/httpd/error_log*"]),
+        "nginx.access" => Some(&["/var/log/nginx/access.log*"]),
+        "nginx.error" => Some(&["/var/log/nginx/error.log*"]),
+        _ => None,
+    }
+}
+
+/// Returns an input for each enabled fileset.
+pub(super) fn inputs(converter: &mut Converter, module: &YamlNode) -> Vec<YamlNode> {
+    if !flag(converter, module, "enabled", true) {
+        return Vec::new();
+    }
+    let is_fileset = |entry: &&MapEntry| !matches!(entry.key.as_str(), "module" | "enabled");
+    let filesets: Vec<_> = module.entries().iter().filter(is_fileset).collect();
+    if filesets.is_empty() {
+        let message = "this module lists no filesets, and their default depends on Filebeat's version: enable them explicitly";
+        converter.report.error(module.line, message);
+    }
+    filesets
+        .into_iter()
+        .filter_map(|fileset| input(converter, module.text_of("module"), fileset))
+        .collect()
+}
+
+fn input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<YamlNode> {
+    let (name, line, settings) = (&fileset.key, fileset.line, &fileset.value);
+    if !flag(converter, settings, "enabled", true) {
+        return None;
+    }
+    let dataset = format!("{module}.{name}");
+    let Some(paths) = default_paths(&dataset) else {
+        let message = format!(
+            "the fileset `{dataset}` is not converted: replace it with an input that has its `paths` and `pipeline`"
+        );
+        converter.report.error(line, message);
+        return None;
+    };
+    converter.convert(FILESET, settings);
+    if at(settings, "input.processors").is_some() {
+        let message = "the `processors` of a fileset are not converted: make them global, with a condition on `event.dataset`";
+        converter.report.error(line, message);
+    }
+    let fields = json!({
+        "ecs": { "version": "1.12.0" },
+        "event": { "module": module, "dataset": dataset },
+        "fileset": { "name": name },
+        "service": { "type": module },
+    });
+    let mut processors = vec![json!({ "add_fields": { "target": "", "fields": fields } })];
+    if dataset != "apache.access" {
+        processors.push(json!({ "add_locale": {} }));
+    }
+    let mut defaults = json!({
+        "id": dataset,
+        "paths": paths,
+        "exclude_files": [".gz$"],
+        "pipeline": format!("filebeat-{VERSION}-{module}-{name}-pipeline"),
+        "processors": processors,
+    });
+    if dataset == "nginx.error" {
+        defaults["multiline"] =
+            json!({ "pattern": r"^\d{4}/\d\d/\d\d ", "negate": true, "match": "after" });
+    }
+    let defaults = read_at_line(&format!("{defaults:#}"), line).ok()?;
+    let mut input = YamlNode::empty(line);
+    let layers = [settings.get("input"), settings.get("var"), Some(&defaults)];
+    for entry in layers.into_iter().flatten().flat_map(YamlNode::entries) {
+        if !entry.value.is_null() {
+            input.inherit(entry.clone());
+        }
+    }
+    Some(input)
+}
