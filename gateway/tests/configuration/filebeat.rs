@@ -448,3 +448,32 @@ async fn prospectors_have_the_fields_of_version_6() {
     ]);
     assert_eq!(fields, json!([0, "web", { "type": "log" }, null]));
 }
+
+#[tokio::test]
+async fn old_and_empty_registries_are_read() {
+    let duplicates = r#"[{FILE,"offset":2,"meta":{},"timestamp":"2018-07-02T00:00:00Z"},
+        {FILE,"offset":0,"meta":null,"timestamp":"2018-07-01T00:00:00Z"}]"#;
+    for (registry, lines) in [
+        (duplicates, vec!["b"]),
+        (r#"{"/a":{FILE,"offset":2}}"#, vec!["b"]),
+        ("", vec!["a", "b"]),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.txt");
+        fs::write(&path, "a\nb\n").unwrap();
+        let metadata = path.metadata().unwrap();
+        let identity = json!({ "inode": metadata.ino(), "device": metadata.dev() });
+        let registry = registry.replace(
+            "FILE",
+            &format!(r#""source":"/a","FileStateOS":{identity}"#),
+        );
+        fs::write(directory.path().join("registry"), registry).unwrap();
+        let found = run(
+            directory.path(),
+            "filebeat.inputs: [paths: [DIR/a.txt]]",
+            lines.len(),
+        )
+        .await;
+        assert_eq!(column(&found, "/message"), json!(lines));
+    }
+}

@@ -67,7 +67,7 @@ pub struct Arguments {
     max_decompressed_size: ByteSize,
     /// Maximum size of an event. A larger one is skipped and counted as refused, because the client
     /// would retry it indefinitely.
-    #[attr(default = "16MiB")]
+    #[attr(default = "32MiB")]
     max_event_size: ByteSize,
     /// TLS settings. Without this block, connections are not encrypted.
     #[block]

@@ -1,6 +1,6 @@
 //! Commits and acknowledges the windows of a connection, one at a time.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use common::{
     clock,
@@ -103,8 +103,9 @@ impl BeatsListener {
     ) {
         // The client is identified like an HTTP request without headers.
         let (mut client, ()) = Request::new(()).into_parts();
-        if let [Some(address), _] = stream.ends() {
-            client.extensions.insert(ClientAddress(address.ip()));
+        let address = stream.ends()[0].map(|address| address.ip());
+        if let Some(address) = address {
+            client.extensions.insert(ClientAddress(address));
         }
         let served = if let Some(tls) = &self.tls {
             let handshake = timeout(
@@ -113,9 +114,13 @@ impl BeatsListener {
             );
             let stream = match stop.run_until_cancelled(handshake).await {
                 Some(Ok(Ok(stream))) => stream,
-                Some(Ok(Err(error))) => {
-                    tracing::debug!(%error, "TLS handshake failed");
-                    return;
+                // Health checks, which only connect and disconnect, cause other errors.
+                Some(Ok(Err(error))) if error.kind() == io::ErrorKind::InvalidData => {
+                    let refusal = Refusal::invalid(
+                        "tls",
+                        format!("{error}; check the client's ssl settings"),
+                    );
+                    return self.warn("TLS handshake failed", address, &refusal);
                 }
                 _ => return,
             };
@@ -127,7 +132,7 @@ impl BeatsListener {
             self.receive(stream, &client, &activity, &stop).await
         };
         if let Err(refusal) = served {
-            self.warn("closing a Beats connection", &refusal);
+            self.warn("closing a Beats connection", address, &refusal);
         }
     }
 
@@ -258,7 +263,7 @@ impl BeatsListener {
             }
             Err(refusal) => {
                 self.count(&batch.sender, &refusal);
-                self.warn("skipping a Beats event", &refusal);
+                self.warn("skipping a Beats event", batch.sender.client, &refusal);
             }
         }
         Ok(())
@@ -298,7 +303,7 @@ impl BeatsListener {
             } else if let Some(halves) = part.halves() {
                 parts.extend(halves.into_iter().rev());
             } else {
-                self.warn("skipping a Beats event", &refusal);
+                self.warn("skipping a Beats event", sender.client, &refusal);
             }
         }
         Ok(())
@@ -309,10 +314,11 @@ impl BeatsListener {
             .refused(Signal::Logs, &sender.tenant, refusal.reason, 1);
     }
 
-    fn warn(&self, action: &str, refusal: &Refusal) {
+    fn warn(&self, action: &str, client: Option<IpAddr>, refusal: &Refusal) {
         if let Some(times) = self.failures.count(refusal.reason, Instant::now()) {
             let component = &**self.intake.component();
-            tracing::warn!(component, times, "{action}: {refusal}");
+            let client = client.map(tracing::field::display);
+            tracing::warn!(component, client, times, "{action}: {refusal}");
         }
     }
 }

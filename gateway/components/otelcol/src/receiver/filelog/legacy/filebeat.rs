@@ -2,7 +2,7 @@
 //!
 //! Since 7.9, `registry/filebeat` holds a checkpoint `NUMBER.json` and the later operations in
 //! `log.json`. Before, all states were one array: in `data.json` since 7.0, and in the file
-//! `registry` until then.
+//! `registry` until then. Version 1 has an object instead of the array.
 
 use std::{collections::HashMap, io, path::Path};
 
@@ -21,8 +21,11 @@ pub(super) fn read(path: &Path, input_id: &str, positions: &mut LegacyPositions)
         read_array(path, positions)?
     } else if path.join("log.json").try_exists()? {
         replay(path, positions)?
-    } else {
+    } else if path.join("data.json").try_exists()? {
         read_array(&path.join("data.json"), positions)?
+    } else {
+        warn_empty(path);
+        Vec::new()
     };
     for (key, state) in &states {
         match key.strip_prefix("filestream::") {
@@ -36,11 +39,37 @@ pub(super) fn read(path: &Path, input_id: &str, positions: &mut LegacyPositions)
     Ok(())
 }
 
-/// Returns states with their keys, which are empty before 7.9.
+fn warn_empty(path: &Path) {
+    tracing::warn!(path = %path.display(), "found no offsets in Filebeat's registry");
+}
+
+/// Returns states with their keys.
 fn read_array(path: &Path, positions: &mut LegacyPositions) -> io::Result<Vec<(String, Value)>> {
-    let states: Vec<Value> = serde_json::from_slice(&positions.read_file(path)?)?;
-    let keyed = |state: Value| (state["_key"].as_str().unwrap_or_default().to_owned(), state);
-    Ok(states.into_iter().map(keyed).collect())
+    let content = positions.read_file(path)?;
+    if content.is_empty() {
+        warn_empty(path);
+        return Ok(Vec::new());
+    }
+    let mut states = match serde_json::from_slice(&content) {
+        Ok(Value::Array(states)) => states,
+        Ok(Value::Object(states)) => states.into_values().collect(),
+        _ => {
+            return Err(io::Error::other(format!(
+                "{} is corrupt; restore it, or delete it to read the files from the beginning",
+                path.display()
+            )));
+        }
+    };
+    // Before 7.9, states have no key, and an upgrade can leave an outdated one for the same file.
+    states.sort_by_cached_key(|state| state["timestamp"].as_str()?.parse::<jiff::Timestamp>().ok());
+    let keyed = states.into_iter().map(|state| {
+        let file = || format!("{} {}", state["FileStateOS"], state["meta"]["stream"]);
+        (
+            state["_key"].as_str().map_or_else(file, str::to_owned),
+            state,
+        )
+    });
+    Ok(keyed.collect::<HashMap<_, _>>().into_iter().collect())
 }
 
 /// Applies the operations to the latest checkpoint, up to the first that is incomplete.
