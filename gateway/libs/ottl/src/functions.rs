@@ -15,6 +15,7 @@ mod network;
 mod numbers;
 mod parse;
 mod replace;
+mod ruby;
 mod security;
 mod semconv;
 mod text;
@@ -37,6 +38,7 @@ pub(crate) use inputs::FunctionInputs;
 pub use metrics::{aggregate_points, attributes_mut as point_attributes};
 pub use parse::{csv_fields, split_pairs};
 pub(crate) use replace::Glob;
+pub use ruby::ruby_time_format;
 pub use time::parse_duration;
 
 /// Compiles a regular expression in Go's syntax.
@@ -268,6 +270,7 @@ const COMMON: &[&[OttlFunction]] = &[
     parse::TABLE,
     grok::TABLE,
     xml::TABLE,
+    ruby::TABLE,
 ];
 
 /// The functions available in the context `level`.

@@ -50,6 +50,15 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |inputs| Ok(inputs.text_like(0)?.into()),
     ),
     converter(
+        "ToBytes",
+        &[required("target", ParameterKind::Text)],
+        |inputs| {
+            Ok(Value::Bytes(
+                inputs.text(0)?.into_owned().into_bytes().into(),
+            ))
+        },
+    ),
+    converter(
         "Int",
         &[required("target", ParameterKind::IntLike)],
         |inputs| Ok(crate::coerce::int_like(&inputs.any(0)?)?.into()),

@@ -213,7 +213,7 @@ fn ends_with_literal_z(format: &str) -> bool {
 fn location(name: &str, format: &str) -> Result<TimeZone, CheckError> {
     match name {
         "" if ends_with_literal_z(format) => Ok(TimeZone::UTC),
-        "" => Ok(TimeZone::system()),
+        "" | "Local" => Ok(TimeZone::system()),
         name => TimeZone::get(name).map_err(|_| CheckError::UnknownZone(name.to_owned())),
     }
 }
