@@ -81,6 +81,13 @@ async fn beats() {
 }
 
 #[tokio::test]
+async fn fluenthttp() {
+    let pipeline = to_otlp("otelcol.receiver.fluenthttp", ENDPOINT, "logs");
+    let input = |count: usize| json("[...]", "{}", count);
+    assert_bounded(&pipeline, Http("/tag", JSON), TINY / 4, input).await;
+}
+
+#[tokio::test]
 async fn datadog_logs() {
     let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "logs");
     let input = |count: usize| json("[...]", r#"{"message":"x"}"#, count);

@@ -116,6 +116,7 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     )
     .patient(),
+    component::<receiver::fluenthttp::Component>("otelcol.receiver.fluenthttp").patient(),
     component::<receiver::googlecloudpubsub::Component>("otelcol.receiver.googlecloudpubsub"),
     component::<receiver::influxdb::Component>("otelcol.receiver.influxdb").patient(),
     component::<receiver::jaeger::Component>("otelcol.receiver.jaeger").patient(),

@@ -8,6 +8,7 @@ mod connector;
 mod exporter;
 mod http_client;
 mod item;
+mod keyed;
 mod outcomes;
 mod partition;
 mod point;

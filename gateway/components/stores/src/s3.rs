@@ -37,7 +37,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS: usize = 10;
 
 /// The location of an archive.
-#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchiveArguments {
     /// The bucket.
     #[attr]
@@ -66,6 +66,24 @@ pub(crate) struct ArchiveArguments {
     /// ARN of a role to assume.
     #[attr(default)]
     role_arn: String,
+}
+
+impl ArchiveArguments {
+    /// A whole bucket, without partitions.
+    pub(crate) fn of_bucket(
+        bucket: &str,
+        region: &str,
+        endpoint: &str,
+        s3_force_path_style: bool,
+    ) -> Self {
+        Self {
+            s3_bucket: bucket.to_owned(),
+            region: region.to_owned(),
+            endpoint: endpoint.to_owned(),
+            s3_force_path_style,
+            ..Self::default()
+        }
+    }
 }
 
 pub(crate) struct S3Archive {

@@ -9,8 +9,8 @@ use engine::graph::{
 use crate::{
     connector::failover,
     exporter::{
-        awss3, clickhouse, elasticsearch, file, influxdb, jaeger, logstash, opensearch, splunkhec,
-        syslog, zipkin,
+        awss3, clickhouse, elasticsearch, file, fluentforward, influxdb, jaeger, logfile, logstash,
+        opensearch, s3logs, splunkhec, syslog, zipkin,
     },
     queued::QueuedExporter,
     receiver,
@@ -26,10 +26,13 @@ pub static TABLE: &[Definition] = &[
     component::<QueuedExporter<clickhouse::Arguments>>("otelcol.exporter.clickhouse"),
     component::<QueuedExporter<elasticsearch::Arguments>>("otelcol.exporter.elasticsearch"),
     component::<QueuedExporter<file::Arguments>>("otelcol.exporter.file"),
+    component::<QueuedExporter<fluentforward::Arguments>>("otelcol.exporter.fluentforward"),
     component::<QueuedExporter<influxdb::Arguments>>("otelcol.exporter.influxdb"),
     component::<QueuedExporter<jaeger::Arguments>>("otelcol.exporter.jaeger"),
+    component::<QueuedExporter<logfile::Arguments>>("otelcol.exporter.logfile"),
     component::<QueuedExporter<logstash::Arguments>>("otelcol.exporter.logstash"),
     component::<QueuedExporter<opensearch::Arguments>>("otelcol.exporter.opensearch"),
+    component::<QueuedExporter<s3logs::Arguments>>("otelcol.exporter.s3logs"),
     component::<QueuedExporter<splunkhec::Arguments>>("otelcol.exporter.splunkhec"),
     Definition::component::<QueuedExporter<syslog::Arguments>>(
         "otelcol.exporter.syslog",

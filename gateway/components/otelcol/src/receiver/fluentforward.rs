@@ -31,9 +31,7 @@ use common::{
 use engine::{
     batch::{Codec, CodecError, MemoryBudget, OtlpPayload, Payload, Refusal},
     graph::{self, ComponentContext, ComponentError},
-    net::{
-        ListenAddress, listener::has_port, reservation::RequestReservation, tls::ServerTlsHandle,
-    },
+    net::{ListenAddress, listener::has_port, reservation::RequestReservation},
 };
 use protos::{
     Budget, Signal,
@@ -42,7 +40,9 @@ use protos::{
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
-use super::super::{ConsumerHandle, DebugMetrics, OutputBlock, rate_limited_log::RateLimitedLog};
+use super::super::{
+    ConsumerHandle, DebugMetrics, OutputBlock, ServerTlsBlock, rate_limited_log::RateLimitedLog,
+};
 
 /// Maximum size of an event, before and after decompression.
 const EVENT_BYTES_MAX: u64 = 64 << 20;
@@ -77,6 +77,9 @@ pub struct Arguments {
     /// `message`, and the other fields become attributes. Specific to Corten.
     #[attr(default = false)]
     record_as_body: bool,
+    /// TLS settings. Without this block, connections are not encrypted. Specific to Corten.
+    #[block]
+    tls: Option<ServerTlsBlock>,
     /// Configures where to send the records.
     #[block]
     output: LogsOutput,
@@ -144,7 +147,7 @@ impl graph::Component for Component {
         };
         let listener = Arc::new(ForwardListener {
             way: ListenerContext {
-                encryption: ServerTlsHandle::from(None),
+                encryption: super::tcplog::encryption(self.arguments.tls.as_ref())?,
                 memory: ctx.services().memory().clone(),
                 outlet: SourceOutput::to(ctx, output.outputs(ctx).of(Signal::Logs).clone()),
             },

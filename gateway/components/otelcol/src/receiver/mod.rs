@@ -6,6 +6,7 @@ pub mod datadog;
 pub mod faro;
 pub mod filelog;
 pub mod fluentforward;
+pub mod fluenthttp;
 pub mod googlecloudpubsub;
 mod grpc;
 mod http;

@@ -70,6 +70,8 @@ pub struct Arguments {
     /// Whether each read is one entry, instead of each line.
     #[attr(default = false)]
     one_log_per_packet: bool,
+    #[squash]
+    whitespace: WhitespaceTrimming,
     /// How multi-line entries are delimited.
     #[block]
     multiline: Option<MultilineBlock>,
@@ -123,7 +125,7 @@ impl Arguments {
     fn settings(&self) -> Result<LineSettings, ComponentError> {
         let bytes_max = usize::try_from(self.max_log_size.bytes()).unwrap_or(usize::MAX);
         Ok(LineSettings {
-            split: WhitespaceTrimming::default().split(self.multiline.as_ref(), bytes_max)?,
+            split: self.whitespace.split(self.multiline.as_ref(), bytes_max)?,
             text: TextEncoding::new(&self.encoding)?,
             is_whole: self.one_log_per_packet,
             framing: None,

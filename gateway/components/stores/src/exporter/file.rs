@@ -19,7 +19,7 @@
 //! ```
 
 mod rotation;
-mod writer;
+pub(super) mod writer;
 
 use std::{io::ErrorKind, path::Path, sync::Arc, time::Duration};
 
@@ -48,7 +48,7 @@ use crate::{
 const ZSTD_LEVEL: i64 = 3;
 
 /// Errors that an attribute value in the path can cause.
-const NAME_ERRORS: [ErrorKind; 5] = [
+pub(super) const NAME_ERRORS: [ErrorKind; 5] = [
     ErrorKind::AlreadyExists,
     ErrorKind::InvalidFilename,
     ErrorKind::InvalidInput,

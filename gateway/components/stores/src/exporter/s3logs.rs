@@ -1,0 +1,302 @@
+//! Uploads the bodies of log records to Amazon S3 as text, with the object names of Fluentd.
+//!
+//! Each batch becomes one object for each path. A path needs a placeholder that makes it unique:
+//! `%{index}` for the next free number, `%{uuid_flush}`, `%{hex_random}`, or `%{hms_slice}` for the
+//! time of the upload in UTC. `%{index}` needs `s3:GetObject` and `s3:ListBucket`. Uploads are
+//! conditional, so they do not replace an object. To archive OTLP, use `otelcol.exporter.awss3`.
+//!
+//! This component is tested against moto, but not against Amazon S3.
+//!
+//! ```alloy
+//! otelcol.exporter.s3logs "default" {
+//!     s3_bucket = "logs"
+//!     region    = "eu-west-1"
+//!     path      = "app/%{uuid_flush}.gz"
+//!     gzip      = true
+//! }
+//! ```
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::{
+    clock,
+    sigv4::{Sigv4, Sigv4Signer},
+};
+use engine::{
+    batch::{MergeSettings, offload},
+    delivery::DeliveryVerdict,
+    graph::{ComponentContext, ComponentError},
+    net::client::BackendResponse,
+};
+use http::{HeaderValue, Method, StatusCode, Uri, header::RANGE};
+use otelcol::exporter::blocks::limit;
+use protos::Signal;
+use syntax::Secret;
+use tokio::sync::Mutex;
+use uuid::Uuid;
+
+use crate::{
+    http_client::{check_request_status, http_request},
+    item::{ItemContext, OtlpItem},
+    keyed::{self, LineArguments},
+    outcomes::{AttemptOutcomes, busy},
+    queued::{DeliveryBlocks, ExporterArguments},
+    records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+    s3::{ArchiveArguments, S3Archive},
+};
+
+/// The maximum size of an object before compression.
+const CHUNK_BYTES_MAX: usize = 8 << 20;
+
+/// Ends the search for a free index if a server responds with 200 to every key.
+const INDEX_MAX: u64 = 1 << 32;
+
+const INDEX: &str = "%{index}";
+
+/// Arguments of `otelcol.exporter.s3logs`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(crate) struct Arguments {
+    /// The bucket, which must exist.
+    #[attr]
+    s3_bucket: String,
+    #[squash]
+    lines: LineArguments,
+    /// The AWS region.
+    #[attr(default = "us-east-1")]
+    region: String,
+    /// The URL of an S3-compatible service.
+    #[attr(default)]
+    endpoint: String,
+    /// Whether the bucket is part of the URL's path instead of its host name.
+    #[attr(default = false)]
+    s3_force_path_style: bool,
+    /// AWS access key ID. By default, credentials are looked up as in the AWS SDKs.
+    #[attr(default)]
+    access_key: String,
+    /// AWS secret access key.
+    #[attr]
+    secret_key: Option<Secret>,
+    /// ARN of a role to assume.
+    #[attr(default)]
+    role_arn: String,
+    /// The content type of objects.
+    #[attr(default = "text/plain")]
+    content_type: String,
+    /// The canned ACL of objects.
+    #[attr(default)]
+    acl: String,
+    /// The storage class of objects.
+    #[attr(default)]
+    storage_class: String,
+    /// Timeout of each request; `"0s"` disables it.
+    #[attr(default = "30s")]
+    timeout: Duration,
+    #[squash]
+    delivery: DeliveryBlocks,
+}
+
+impl ExporterArguments for Arguments {
+    type Backend = RecordBackend<S3LogStore>;
+
+    const COLLECTOR_TYPE: &'static str = "s3logs";
+
+    /// S3 charges for each upload.
+    const BATCHING: Option<MergeSettings> = Some(MergeSettings {
+        items: u64::MAX,
+        items_max: 0,
+        wait_milliseconds: 5000,
+    });
+
+    fn delivery(&self) -> &DeliveryBlocks {
+        &self.delivery
+    }
+
+    fn signals(&self) -> &'static [Signal] {
+        &[Signal::Logs]
+    }
+
+    fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
+        let bucket = ArchiveArguments::of_bucket(
+            &self.s3_bucket,
+            &self.region,
+            &self.endpoint,
+            self.s3_force_path_style,
+        );
+        let mut archive = S3Archive::new(&bucket, false)?;
+        archive.signer = Sigv4Signer::new(&Sigv4 {
+            service_name: "s3".to_owned(),
+            access_key: self.access_key.clone(),
+            secret_key: self
+                .secret_key
+                .clone()
+                .filter(|key| !key.expose().is_empty()),
+            ..Sigv4::of_role(&self.region, (&self.role_arn, ""), false)
+        })?;
+        let store = S3LogStore {
+            arguments: self.clone(),
+            archive,
+            turn: Mutex::default(),
+        };
+        Ok(RecordBackend::new(store, ctx))
+    }
+}
+
+pub(crate) struct S3LogStore {
+    arguments: Arguments,
+    archive: S3Archive,
+    /// Keeps concurrent batches from choosing the same index.
+    turn: Mutex<()>,
+}
+
+fn unready(error: impl ToString) -> DeliveryVerdict {
+    DeliveryVerdict::Unready {
+        message: error.to_string(),
+    }
+}
+
+impl S3LogStore {
+    fn url(&self, key: &str, index: u64) -> Result<Uri, DeliveryVerdict> {
+        let url = self.archive.url(
+            &self.arguments.s3_bucket,
+            &key.replace(INDEX, &index.to_string()),
+            &[],
+        );
+        url.map_err(|error| {
+            DeliveryVerdict::refused("invalid", format!("invalid object key: {error}"))
+        })
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        url: Uri,
+        headers: http::HeaderMap,
+        body: Bytes,
+    ) -> Result<BackendResponse, DeliveryVerdict> {
+        let response = self
+            .archive
+            .client
+            .send(http_request(method, url, headers, body), self.timeout());
+        Box::pin(response)
+            .await
+            .map_err(|error| DeliveryVerdict::no_response(&error))
+    }
+
+    async fn exists(&self, url: Uri) -> Result<bool, DeliveryVerdict> {
+        let mut headers = self.archive.signer.sign_get(&url).await.map_err(unready)?;
+        headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+        let response = self.send(Method::GET, url, headers, Bytes::new()).await?;
+        match response.status {
+            StatusCode::NOT_FOUND => Ok(false),
+            StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => Ok(true),
+            _ => check_request_status(&response).map(|()| true),
+        }
+    }
+
+    /// Finds the end of the numbered objects with a logarithmic number of requests.
+    async fn free_index(&self, key: &str) -> Result<u64, DeliveryVerdict> {
+        let (mut low, mut free) = (0, 0);
+        while self.exists(self.url(key, free)?).await? {
+            (low, free) = (free + 1, 2 * free + 1);
+            if free > INDEX_MAX {
+                return Err(unready(
+                    "the server reports that every object exists; check endpoint",
+                ));
+            }
+        }
+        while low < free {
+            let middle = u64::midpoint(low, free);
+            if self.exists(self.url(key, middle)?).await? {
+                low = middle + 1;
+            } else {
+                free = middle;
+            }
+        }
+        Ok(free)
+    }
+
+    async fn upload(&self, path: &str, lines: Vec<u8>) -> Result<(), DeliveryVerdict> {
+        let (arguments, id) = (&self.arguments, Uuid::new_v4().to_string());
+        let codec = arguments.lines.codec();
+        let body = offload(lines.len(), move || codec.compress(&lines))
+            .await
+            .map_err(busy)?;
+        let time = clock::timestamp().strftime("%H%M%S").to_string();
+        let key = path
+            .replace("%{uuid_flush}", &id)
+            .replace("%{hex_random}", &id[..4])
+            .replace("%{hms_slice}", &time);
+        let (_turn, index) = if key.contains(INDEX) {
+            (Some(self.turn.lock().await), self.free_index(&key).await?)
+        } else {
+            (None, 0)
+        };
+        let url = self.url(&key, index)?;
+        let mut covered = vec![
+            ("content-type", arguments.content_type.as_str()),
+            ("if-none-match", "*"),
+            ("x-amz-acl", arguments.acl.as_str()),
+            ("x-amz-storage-class", arguments.storage_class.as_str()),
+        ];
+        covered.retain(|header| !header.1.is_empty());
+        let mut headers = self
+            .archive
+            .signer
+            .sign_put(&url, &covered, &body)
+            .await
+            .map_err(unready)?;
+        for (name, value) in covered {
+            headers.insert(name, HeaderValue::from_str(value).map_err(unready)?);
+        }
+        let response = self.send(Method::PUT, url, headers, body).await?;
+        match response.status {
+            StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => Err(busy(format!(
+                "the object {key:?} exists; if this persists, add %{{uuid_flush}} to the path"
+            ))),
+            _ => check_request_status(&response),
+        }
+    }
+}
+
+impl RecordStore for S3LogStore {
+    fn encode(
+        &self,
+        _: &ItemContext<'_>,
+        item: OtlpItem<'_>,
+        out: &mut RecordWriter<'_>,
+    ) -> Result<(), EncodeError> {
+        let OtlpItem::Log(record) = item else {
+            return Err(EncodeError::SIGNAL);
+        };
+        self.arguments.lines.encode(record, out)
+    }
+
+    fn chunk_limits(&self, _: Signal) -> (usize, usize) {
+        (CHUNK_BYTES_MAX, usize::MAX)
+    }
+
+    async fn write(
+        &self,
+        chunk: RecordChunk<'_>,
+        outcomes: &mut AttemptOutcomes,
+    ) -> Result<usize, DeliveryVerdict> {
+        let mut groups = keyed::groups(&chunk).into_iter();
+        while let Some((path, group)) = groups.next() {
+            if let Err(verdict) = Box::pin(self.upload(&path, group.body)).await {
+                let unsent = groups.flat_map(|(_, group)| group.items);
+                outcomes.fail(group.items.into_iter().chain(unsent), verdict);
+                break;
+            }
+        }
+        Ok(chunk.records.len())
+    }
+
+    fn ready(&self) -> Result<(), ComponentError> {
+        Ok(())
+    }
+
+    fn timeout(&self) -> Duration {
+        limit(self.arguments.timeout)
+    }
+}
