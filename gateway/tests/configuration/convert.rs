@@ -15,6 +15,7 @@ const FILES: &[(Format, &str)] = &[
     (Format::Filebeat, "filebeat.yml"),
     (Format::Fluentbit, "fluentbit.conf"),
     (Format::Fluentbit, "fluentbit.yaml"),
+    (Format::Fluentd, "fluentd.conf"),
     (Format::Otelcol, "otelcol.yaml"),
     (Format::Otelcol, "otelcol-aws.yaml"),
     (Format::Otelcol, "otelcol-components.yaml"),

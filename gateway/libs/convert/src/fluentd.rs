@@ -4,14 +4,23 @@
 //! is the tag. Parsers and filters become OTTL statements, and `<match>` directives become routes.
 //! Reading a parameter marks it as used, and every parameter that is left is reported as an error.
 
+mod archives;
 mod directive;
 mod elasticsearch;
 mod filters;
+mod formatters;
+mod forward;
+mod http;
+mod includes;
 mod inputs;
+mod kafka;
+mod kubernetes;
 mod loki;
 mod parsers;
 mod patterns;
+mod placeholders;
 mod reader;
+mod retag;
 mod statements;
 mod strings;
 mod time;
@@ -19,8 +28,9 @@ mod transformer;
 
 use std::collections::HashMap;
 
-use self::{directive::Directive, statements::StatementGroup};
+use self::{directive::Directive, includes::IncludedFiles, statements::StatementGroup};
 use crate::{
+    ReadFiles,
     body::{BlockBody, GeneratedBlock, label, list, quote},
     report::{ConversionReport, DiagnosticLevel},
     yaml::SyntaxError,
@@ -31,6 +41,9 @@ const ROOT: &str = "@ROOT";
 
 /// Limits the recursion through `relabel` outputs.
 const LABEL_DEPTH_MAX: usize = 32;
+
+/// Limits the copies of a label's filters and routes that `rewrite_tag_filter` needs.
+const REWRITES_MAX: usize = 8;
 
 /// The expressions for the inputs of the components that receive an event next.
 type NextInputs = Vec<String>;
@@ -47,16 +60,24 @@ struct EventRouter<'a> {
     components: ComponentList,
     converted: HashMap<&'a str, NextInputs>,
     in_progress: Vec<&'a str>,
+    /// The exporters by the line of their directive, so that each has one queue.
+    exporters: HashMap<usize, NextInputs>,
 }
 
 /// Converts a configuration.
-pub(crate) fn convert(text: &str) -> Result<(ConversionReport, BlockBody), SyntaxError> {
-    let root = reader::read(text)?;
+pub(crate) fn convert(
+    text: &str,
+    includes: ReadFiles<'_>,
+) -> Result<(ConversionReport, BlockBody), SyntaxError> {
+    let mut files = IncludedFiles::new(text, includes);
+    let root =
+        reader::read(text, &mut files).map_err(|error| files.locate(error.line, error.message))?;
     let mut router = EventRouter {
         root: &root,
         components: ComponentList::default(),
         converted: HashMap::new(),
         in_progress: Vec::new(),
+        exporters: HashMap::new(),
     };
     let sources = root.sections(&["source"]);
     if sources.is_empty() {
@@ -67,6 +88,7 @@ pub(crate) fn convert(text: &str) -> Result<(ConversionReport, BlockBody), Synta
         inputs::convert(source, next, &mut router.components);
     }
     router.report_unreached();
+    report_own_logs(&root);
     for system in root.sections(&["system"]) {
         system.ignore(
             "log_level workers root_dir process_name suppress_* ignore_* emit_error_log_interval",
@@ -84,13 +106,30 @@ pub(crate) fn convert(text: &str) -> Result<(ConversionReport, BlockBody), Synta
     for block in router.components.blocks.into_iter().rev() {
         body.push(block);
     }
-    Ok((report, body))
+    Ok((files.locate_all(report), body))
+}
+
+/// Reports the output that stores Fluentd's own log.
+fn report_own_logs(root: &Directive) {
+    let receives =
+        |it: &&Directive| it.argument.contains("fluent.") || patterns::tag_condition(it).is_none();
+    if !root.children.iter().any(|it| it.argument == "@FLUENT_LOG")
+        && let Some(output) = root.sections(&["match"]).into_iter().find(receives)
+        && !matches!(output.plugin(), "null" | "stdout")
+    {
+        output.report(DiagnosticLevel::Warning, "this output gets no `fluent.*` events; to store Corten's own log, set `write_to` in the `logging` block");
+    }
 }
 
 impl ComponentList {
     /// Returns an unused label. Queues and positions are tied to it, so it prefers the stable `@id`.
     fn label(&mut self, directive: &Directive) -> String {
-        let name = label(directive.constant("@id").unwrap_or(directive.plugin()));
+        self.unique(label(
+            directive.constant("@id").unwrap_or(directive.plugin()),
+        ))
+    }
+
+    fn unique(&mut self, name: String) -> String {
         let count = self.label_counts.entry(name.clone()).or_default();
         *count += 1;
         match *count {
@@ -121,6 +160,54 @@ impl ComponentList {
         self.add(component, label, body)
     }
 
+    /// Adds an exporter, and the statements that prepare its events.
+    fn add_exporter(
+        &mut self,
+        component: &str,
+        directive: &Directive,
+        body: BlockBody,
+        group: StatementGroup,
+    ) -> NextInputs {
+        let label = self.label(directive);
+        let exporter = self.add(component, &label, body);
+        self.add_statements(&label, &[group], exporter)
+    }
+
+    /// Adds a processor that moves attributes to the resource.
+    fn add_grouping(&mut self, label: &str, keys: &[&str], next: &[String]) -> NextInputs {
+        let mut body = BlockBody::default();
+        body.set(
+            "keys",
+            list(&keys.iter().map(|key| quote(key)).collect::<Vec<_>>()),
+        );
+        self.add_before("otelcol.processor.groupbyattrs", label, body, next)
+    }
+
+    /// Sends each event to the first route whose directive matches its tag, or else to `rest`.
+    fn add_routes(
+        &mut self,
+        targets: Vec<(&Directive, NextInputs)>,
+        mut rest: NextInputs,
+    ) -> NextInputs {
+        let mut routes = BlockBody::default();
+        for (directive, next) in targets {
+            let Some(condition) = patterns::tag_condition(directive) else {
+                rest = next;
+                continue;
+            };
+            let mut route = BlockBody::default();
+            route.set("context", quote("log"));
+            route.set("condition", strings::expression(&condition));
+            route.block("output", output(&next));
+            routes.block("route", route);
+        }
+        if routes.is_empty() {
+            return rest;
+        }
+        let label = self.unique("match".to_owned());
+        self.add_before("otelcol.connector.routing", &label, routes, &rest)
+    }
+
     /// Adds the processors that run statements and drop the events that they mark.
     fn add_statements(
         &mut self,
@@ -147,6 +234,18 @@ fn output(next: &[String]) -> BlockBody {
     let mut output = BlockBody::default();
     output.set("logs", list(next));
     output
+}
+
+/// The number of outputs in a directive that send events back to the start of their label.
+fn rewriters(directive: &Directive) -> usize {
+    match directive.plugin() {
+        "copy" => directive
+            .sections(&["store"])
+            .into_iter()
+            .map(rewriters)
+            .sum(),
+        plugin => usize::from(plugin == "rewrite_tag_filter" && directive.text("@label").is_none()),
+    }
 }
 
 impl<'a> EventRouter<'a> {
@@ -179,51 +278,63 @@ impl<'a> EventRouter<'a> {
                 "this directive is ignored: an earlier `<match>` receives all events",
             );
         }
-        let mut next = Vec::new();
-        for run in rules.chunk_by(|a, b| a.name == b.name).rev() {
-            next = if run[0].name == "match" {
-                self.routes(run, next)
-            } else {
-                let groups: Vec<_> = run.iter().copied().map(filters::convert).collect();
-                let label = self.components.label(run[0]);
-                self.components.add_statements(&label, &groups, next)
-            };
+        // The graph cannot have a cycle, so each rewrite of a tag leads to another copy of the rules.
+        let mut next = self.rules(&rules, &[]);
+        if let Some(first) = rules.iter().find(|rule| rewriters(rule) > 0) {
+            let count: usize = rules.iter().copied().map(rewriters).sum();
+            let rewrites = REWRITES_MAX.min(count + 1);
+            first.report(DiagnosticLevel::Warning, &format!("an event is dropped if its tag is rewritten more than {rewrites} times in this label; `@label` on the output avoids the limit"));
+            for _ in 0..rewrites {
+                next = self.rules(&rules, &next);
+            }
         }
         self.in_progress.pop();
         self.converted.insert(name, next.clone());
         next
     }
 
-    /// Converts consecutive `<match>` directives. Events that match none go to `rest`.
-    fn routes(&mut self, matches: &[&'a Directive], mut rest: NextInputs) -> NextInputs {
-        let mut routes = BlockBody::default();
-        for directive in matches.iter().copied() {
-            let next = self.output_plugin(directive);
-            let Some(condition) = patterns::tag_condition(directive) else {
-                rest = next;
-                continue;
+    /// Converts filters and matches. Events with a rewritten tag go to `restart`.
+    fn rules(&mut self, rules: &[&'a Directive], restart: &[String]) -> NextInputs {
+        let is_alone = |it: &Directive| {
+            it.name == "filter" && matches!(it.plugin(), "stdout" | "kubernetes_metadata")
+        };
+        let mut next = Vec::new();
+        for run in rules
+            .chunk_by(|a, b| a.name == b.name && !is_alone(a) && !is_alone(b))
+            .rev()
+        {
+            next = match (run[0].name.as_str(), run[0].plugin()) {
+                ("match", _) => {
+                    let targets = run
+                        .iter()
+                        .map(|&it| (it, self.output_plugin(it, restart)))
+                        .collect();
+                    self.components.add_routes(targets, next)
+                }
+                (_, "stdout") => {
+                    let both = [self.exporter(run[0]), next.clone()].concat();
+                    self.components.add_routes(vec![(run[0], both)], next)
+                }
+                (_, "kubernetes_metadata") => {
+                    kubernetes::convert(run[0], next, &mut self.components)
+                }
+                _ => {
+                    let groups: Vec<_> = run.iter().copied().map(filters::convert).collect();
+                    let label = self.components.label(run[0]);
+                    self.components.add_statements(&label, &groups, next)
+                }
             };
-            let mut route = BlockBody::default();
-            route.set("context", quote("log"));
-            route.set("condition", strings::expression(&condition));
-            route.block("output", output(&next));
-            routes.block("route", route);
         }
-        if routes.is_empty() {
-            return rest;
-        }
-        let label = format!("line_{}", matches[0].line);
-        self.components
-            .add_before("otelcol.connector.routing", &label, routes, &rest)
+        next
     }
 
-    fn output_plugin(&mut self, directive: &'a Directive) -> NextInputs {
+    fn output_plugin(&mut self, directive: &'a Directive, restart: &[String]) -> NextInputs {
         const QUEUED: &str = "data is queued in the WAL, and retried until the backend accepts it";
         directive.ignore("buffer_* flush_* retry_limit retry_wait max_retry_wait disable_retry_limit num_threads slow_flush_log_threshold", QUEUED);
         for buffer in directive.sections(&["buffer"]) {
             buffer.skip(
                 DiagnosticLevel::Info,
-                &format!("`<buffer>` is ignored: {QUEUED}"),
+                &format!("only the chunk keys of `<buffer>` apply: {QUEUED}"),
             );
         }
         match directive.plugin() {
@@ -232,7 +343,7 @@ impl<'a> EventRouter<'a> {
                 let mut next = Vec::new();
                 for store in directive.sections(&["store"]) {
                     match store.argument.as_str() {
-                        "" | "ignore_error" => next.extend(self.output_plugin(store)),
+                        "" | "ignore_error" => next.extend(self.output_plugin(store, restart)),
                         _ => store.skip(
                             DiagnosticLevel::Error,
                             "this `<store>` is not converted: use `otelcol.connector.failover`",
@@ -241,12 +352,34 @@ impl<'a> EventRouter<'a> {
                 }
                 next
             }
+            "null" => Vec::new(),
+            "relabel" => self.enter_label(directive, directive.required("@label")),
+            "rewrite_tag_filter" => {
+                let next = match directive.constant("@label") {
+                    Some(name) => self.enter_label(directive, name),
+                    None => restart.to_vec(),
+                };
+                let label = self.components.label(directive);
+                self.components
+                    .add_statements(&label, &[retag::convert(directive)], next)
+            }
+            _ => self.exporter(directive),
+        }
+    }
+
+    fn exporter(&mut self, directive: &Directive) -> NextInputs {
+        if let Some(inputs) = self.exporters.get(&directive.line) {
+            return inputs.clone();
+        }
+        let inputs = match directive.plugin() {
             "elasticsearch" | "opensearch" => {
                 elasticsearch::convert(directive, &mut self.components)
             }
+            "file" => archives::file(directive, &mut self.components),
+            "forward" => forward::convert(directive, &mut self.components),
+            "kafka2" => kafka::convert(directive, &mut self.components),
             "loki" => loki::convert(directive, &mut self.components),
-            "null" => Vec::new(),
-            "relabel" => self.enter_label(directive, directive.required("@label")),
+            "s3" => archives::s3(directive, &mut self.components),
             "stdout" => {
                 directive.skip(
                     DiagnosticLevel::Warning,
@@ -258,21 +391,17 @@ impl<'a> EventRouter<'a> {
             }
             plugin => {
                 directive.unsupported(match plugin {
-                    "file" => {
-                        "`otelcol.exporter.file` writes OTLP, and names its files differently"
-                    }
-                    "forward" => "send OTLP to the next hop with `otelcol.exporter.otlp`",
-                    "kafka" | "kafka2" | "rdkafka2" => {
-                        "add an `otelcol.exporter.kafka` with the `raw` encoding"
-                    }
-                    "rewrite_tag_filter" => "route by the field with `otelcol.connector.routing`",
-                    "s3" => "`otelcol.exporter.awss3` names and formats its objects differently",
+                    "kafka" | "kafka_buffered" | "rdkafka" | "rdkafka2" => "change it to `kafka2`",
                     "splunk_hec" => "add an `otelcol.exporter.splunkhec`",
-                    _ => "there is no equivalent component",
+                    _ => {
+                        "keep it in a Fluentd, and replace it here with a `forward` output to that"
+                    }
                 });
                 Vec::new()
             }
-        }
+        };
+        self.exporters.insert(directive.line, inputs.clone());
+        inputs
     }
 
     fn report_unreached(&self) {

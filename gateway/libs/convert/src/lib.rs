@@ -161,7 +161,7 @@ pub fn convert_with_files(
         Format::Filebeat => &convert_filebeat,
         Format::Fluentbit => &fluentbit::convert,
         Format::Fluentd => {
-            return match fluentd::convert(&text) {
+            return match fluentd::convert(&text, read_files) {
                 Ok((report, body)) => finish(report, &body),
                 Err(error) => fail(Some(error.line), error.message),
             };

@@ -571,7 +571,31 @@ fn fluentd_directives() {
         ),
         (output("@type relabel;@label @ROOT"), "cycle"),
         (output("@type relabel;@label @A"), "no `<label>`"),
-        (output("@type s3"), "the plugin `s3`"),
+        (output("@type mongo"), "the plugin `mongo`"),
+        (output("@type s3;s3_bucket b"), ""),
+        (
+            output("@type s3;s3_bucket b;s3_object_key_format a"),
+            "unique",
+        ),
+        (output("@type file;path a/${tag}"), "`<buffer KEYS>`"),
+        (output("@type file;path a;format csv"), "this format"),
+        (
+            output("@type file;path \"#{ENV['A'] || 'a/%Y'}\""),
+            "substitute",
+        ),
+        (
+            output("@type forward;<security>;</security>"),
+            "shared keys",
+        ),
+        (output("@type kafka2;use_event_time true"), "timestamp"),
+        (
+            output("@type rewrite_tag_filter;<rule>;key a;pattern a;tag $1;</rule>"),
+            "`$N`",
+        ),
+        (
+            "<filter>;@type kubernetes_metadata;</filter>".to_owned(),
+            "`namespace_id`",
+        ),
         ("@include a.conf".to_owned(), "`@include`"),
         ("<match>".to_owned(), "no end tag"),
     ] {

@@ -57,6 +57,14 @@ impl Directive {
         named.inspect(|it| it.is_used.set(true)).collect()
     }
 
+    /// The first section with this name.
+    pub(super) fn section(&self, name: &str) -> Option<&Self> {
+        self.children
+            .iter()
+            .find(|it| it.name == name)
+            .inspect(|it| it.is_used.set(true))
+    }
+
     pub(super) fn plugin(&self) -> &str {
         self.ignore("@id @log_level log_level", "");
         self.constant("@type")
@@ -75,8 +83,10 @@ impl Directive {
 
     /// All keys and values.
     pub(super) fn pairs(&self) -> Vec<(&str, &str)> {
-        let own = self.parameters.iter().filter(|it| it.key != "@include");
-        own.map(|it| (it.key.as_str(), self.read(it))).collect()
+        self.parameters
+            .iter()
+            .map(|it| (it.key.as_str(), self.read(it)))
+            .collect()
     }
 
     fn read<'a>(&self, parameter: &'a Parameter) -> &'a str {
@@ -85,6 +95,24 @@ impl Directive {
             self.reject(
                 &parameter.key,
                 "embedded Ruby can only read `ENV` or the host name",
+            );
+        }
+        if parameter.value.contains("\0coalesce(") {
+            let message = format!(
+                "the default in `{}` also applies if the variable is set but empty",
+                parameter.key
+            );
+            self.report_line(DiagnosticLevel::Warning, parameter.line, message);
+        }
+        if is_dynamic(&parameter.value)
+            && [r"\x24{", r"\x25Y"]
+                .iter()
+                .any(|it| parameter.value.contains(it))
+            && parameter.key != "logstash_dateformat"
+        {
+            self.reject(
+                &parameter.key,
+                "placeholders in a variable are not expanded, so substitute the variable",
             );
         }
         &parameter.value
@@ -184,6 +212,10 @@ impl Directive {
 
     /// The expression for a time such as `5`, `0.5s` or `1d`.
     pub(super) fn duration(&self, key: &str) -> Option<String> {
+        Some(quote(&format!("{}s", self.seconds(key)?)))
+    }
+
+    pub(super) fn seconds(&self, key: &str) -> Option<f64> {
         let text = self.constant(key)?;
         let units = [
             ("s", 1.0),
@@ -198,7 +230,7 @@ impl Directive {
         if seconds.is_none() {
             self.reject(key, "expected a time such as `30s`");
         }
-        Some(quote(&format!("{}s", seconds?)))
+        seconds
     }
 
     /// Converts string parameters, given as pairs of a key and an argument name.
@@ -266,6 +298,10 @@ impl Directive {
             .iter()
             .rfind(|it| it.key == key)
             .map_or(self.line, |it| it.line);
+        self.report_line(level, line, message);
+    }
+
+    pub(super) fn report_line(&self, level: DiagnosticLevel, line: usize, message: String) {
         self.diagnostics.borrow_mut().push((level, line, message));
     }
 
@@ -278,10 +314,7 @@ impl Directive {
             return;
         }
         for Parameter { key, line, .. } in self.parameters.iter().filter(|it| !it.is_used.get()) {
-            let reason = match key.as_str() {
-                "@include" => "replace it with the content of the files",
-                _ => "it is unknown here, or has no equivalent",
-            };
+            let reason = alternative(key);
             report.error(*line, format!("`{key}` is not converted: {reason}"));
         }
         for child in &self.children {
@@ -291,11 +324,26 @@ impl Directive {
                 report.error(
                     child.line,
                     format!(
-                        "`<{}>` is not converted: it is unknown here, or has no equivalent",
-                        child.name
+                        "`<{}>` is not converted: {}",
+                        child.name,
+                        alternative(&child.name)
                     ),
                 );
             }
         }
+    }
+}
+
+/// The advice for a parameter or section that nothing has read.
+fn alternative(name: &str) -> &'static str {
+    match name {
+        "security" | "shared_key" => {
+            "Corten has no shared keys; authenticate with TLS client certificates"
+        }
+        "secondary" => {
+            "data is retried until it is delivered; remove the section, or use `otelcol.connector.failover`"
+        }
+        "worker" => "Corten is one process; move the content out of the section",
+        _ => "it is unknown here, or has no equivalent; remove it if you do not need its effect",
     }
 }

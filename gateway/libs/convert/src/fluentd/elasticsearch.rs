@@ -3,8 +3,9 @@
 use super::{
     ComponentList, NextInputs,
     directive::Directive,
+    placeholders::ChunkKeys,
     statements::{StatementGroup, TAG, member},
-    strings::{expression, literal},
+    strings::expression,
     time::ISO_8601,
 };
 use crate::body::{BlockBody, list, quote};
@@ -46,9 +47,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     let mut mapping = BlockBody::default();
     mapping.set("mode", quote("bodymap"));
     body.block("mapping", mapping);
-    let label = components.label(output);
-    let exporter = components.add("otelcol.exporter.elasticsearch", &label, body);
-    components.add_statements(&label, &[group], exporter)
+    components.add_exporter("otelcol.exporter.elasticsearch", output, body, group)
 }
 
 fn index(output: &Directive, is_daily: bool, group: &mut StatementGroup) {
@@ -58,22 +57,7 @@ fn index(output: &Directive, is_daily: bool, group: &mut StatementGroup) {
         ("index_name", "fluentd", "logstash_prefix")
     };
     output.ignore(unused, "it has no effect with this `logstash_format`");
-    let parts: Vec<_> = output
-        .text(key)
-        .unwrap_or(default)
-        .split("${tag}")
-        .collect();
-    if parts.iter().any(|it| it.contains("${") || it.contains('%')) {
-        output.reject(
-            key,
-            "the only supported placeholder is `${tag}`; use `logstash_format` for dates",
-        );
-    }
-    let parts: Vec<_> = parts.into_iter().map(literal).collect();
-    let name = match parts.as_slice() {
-        [name] => name.clone(),
-        _ => format!("Concat([{}], \"\")", parts.join(&format!(", {TAG}, "))),
-    };
+    let name = ChunkKeys::of(output, "tag").expand(key, output.text(key).unwrap_or(default), group);
     group.set(
         r#"attributes["elasticsearch.index"]"#,
         &format!("ToLowerCase({name})"),
@@ -90,7 +74,7 @@ fn timestamp(output: &Directive, group: &mut StatementGroup) {
             &format!("{TIMESTAMP} != nil"),
         );
     }
-    let formatted = r#"Format("%s.%09d+00:00", [FormatTime(time, "%FT%T"), Nanosecond(time)])"#;
+    let formatted = r#"RubyTime(time, "%FT%T.%N%:z")"#;
     group.set_if(TIMESTAMP, formatted, &format!("{TIMESTAMP} == nil"));
 }
 

@@ -8,7 +8,7 @@ use super::{
     strings::literal,
     transformer,
 };
-use crate::{body::quote, report::DiagnosticLevel};
+use crate::body::quote;
 
 pub(super) fn convert(filter: &Directive) -> StatementGroup {
     let mut group = StatementGroup::default();
@@ -16,12 +16,11 @@ pub(super) fn convert(filter: &Directive) -> StatementGroup {
         "grep" => grep(filter, &mut group),
         "parser" => parser(filter, &mut group),
         "record_transformer" => transformer::convert(filter, &mut group),
-        "stdout" => filter.skip(
-            DiagnosticLevel::Inexact,
-            "the `stdout` filter prints nothing; use `corten tap`",
-        ),
-        "kubernetes_metadata" => filter
-            .unsupported("`otelcol.processor.k8sattributes` adds the metadata under other names"),
+        "concat" => {
+            filter.unsupported("join the lines in the `tail` input, with the `multiline` parser")
+        }
+        "prometheus" => filter.unsupported("count the events with `otelcol.connector.count`"),
+        "record_modifier" => filter.unsupported("replace it with `record_transformer`"),
         _ => filter.unsupported("rewrite it as an `otelcol.processor.transform`"),
     }
     group.condition = tag_condition(filter);

@@ -3,10 +3,10 @@
 use super::{
     ComponentList, NextInputs,
     directive::Directive,
-    parsers::{IS_PARSED, PARSED, ParserSettings},
+    parsers::{IS_PARSED, PARSED, ParserSettings, SYSLOG_MESSAGE},
     patterns::ruby_regex,
     statements::{StatementGroup, TAG, member},
-    strings::{expression, is_dynamic, literal},
+    strings::{expression, host_and_port, is_dynamic, literal},
 };
 use crate::{
     body::{BlockBody, list, quote},
@@ -26,6 +26,10 @@ pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut Com
             "otelcol.receiver.fluentforward",
             forward(source, &mut group),
         ),
+        "http" => (
+            "otelcol.receiver.fluenthttp",
+            super::http::convert(source, &mut group),
+        ),
         "syslog" => ("otelcol.receiver.syslog", syslog(source, &mut group)),
         "tail" => ("otelcol.receiver.filelog", tail(source, &mut group)),
         "tcp" => ("otelcol.receiver.tcplog", tcp(source, &mut group)),
@@ -42,22 +46,60 @@ pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut Com
         "systemd" => return source.unsupported("add a `loki.source.journal`"),
         _ => return source.unsupported("keep it in a Fluentd that forwards to Corten"),
     };
+    if matches!(source.plugin(), "tail" | "tcp") {
+        source.report(
+            DiagnosticLevel::Warning,
+            "a line longer than 1 MiB is split; raise `max_log_size` if you have such lines",
+        );
+    }
     let label = components.label(source);
     let next = components.add_statements(&label, &[group], next);
     components.add_before(component, &label, body, &next);
 }
 
-fn address(source: &Directive, default_port: &str) -> String {
-    let port = source.text("port").unwrap_or(default_port);
-    expression(&match source.text("bind").unwrap_or("0.0.0.0") {
-        host if host.contains(':') => format!("[{host}]:{port}"),
-        host => format!("{host}:{port}"),
-    })
+pub(super) fn address(source: &Directive, default_port: &str) -> String {
+    host_and_port(
+        source.text("bind").unwrap_or("0.0.0.0"),
+        source.text("port").unwrap_or(default_port),
+    )
+}
+
+/// Converts `<transport tls>`.
+pub(super) fn server_tls(source: &Directive, listener: &mut BlockBody) {
+    let Some(transport) = source
+        .section("transport")
+        .filter(|it| it.argument == "tls")
+    else {
+        return;
+    };
+    transport.require("version", "TLSv1_2");
+    let mut tls = BlockBody::default();
+    tls.set(
+        "cert_file",
+        expression(transport.required_text("cert_path")),
+    );
+    tls.set(
+        "key_file",
+        expression(transport.required_text("private_key_path")),
+    );
+    transport.ignore("ca_path", "");
+    if transport.flag("client_cert_auth", false) {
+        tls.set(
+            "client_ca_file",
+            expression(transport.required_text("ca_path")),
+        );
+    }
+    listener.block("tls", tls);
 }
 
 /// Replaces the line with its record.
-fn parse_line(parser: &ParserSettings<'_>, keeps_unmatched: bool, group: &mut StatementGroup) {
-    parser.convert("body", true, group);
+fn parse_line(
+    parser: &ParserSettings<'_>,
+    line: &str,
+    keeps_unmatched: bool,
+    group: &mut StatementGroup,
+) {
+    parser.convert(line, true, group);
     let unmatched = format!("not {IS_PARSED}");
     if keeps_unmatched {
         group.set_if("time_unix_nano", "observed_time_unix_nano", &unmatched);
@@ -90,21 +132,24 @@ fn forward(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     let mut body = BlockBody::default();
     body.set("endpoint", address(source, "24224"));
     body.set("record_as_body", "true");
+    server_tls(source, &mut body);
     body
 }
 
 fn tcp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     let parser = ParserSettings::of(source, "");
-    if parser.kind != "json" {
-        source.report(
-            DiagnosticLevel::Inexact,
-            "whitespace around each line is removed before it is parsed",
+    if source.text("delimiter").is_some_and(|it| it != "\n") {
+        source.reject(
+            "delimiter",
+            "set `line_end_pattern` in the receiver's `multiline` block",
         );
     }
     group.set(TAG, &literal(source.required_text("tag")));
-    parse_line(&parser, false, group);
+    parse_line(&parser, "body", false, group);
     let mut body = BlockBody::default();
     body.set("listen_address", address(source, "5170"));
+    preserve_whitespace(&mut body);
+    server_tls(source, &mut body);
     body
 }
 
@@ -116,12 +161,9 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         .map(|it| it.argument.as_str());
     let protocol = match source.constant("protocol_type").or(transport) {
         None | Some("udp") => "udp",
-        Some("tcp") => "tcp",
+        Some("tcp" | "tls") => "tcp",
         Some(_) => {
-            source.reject(
-                "transport",
-                "add a `tls` block to `otelcol.receiver.syslog`",
-            );
+            source.reject("transport", "expected `udp`, `tcp` or `tls`");
             "tcp"
         }
     };
@@ -131,7 +173,10 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     let priority = group.variable(&[r#"Int(ExtractPatterns(body, "^<(?P<n>[0-9]+)>")["n"])"#]);
     group.drop_if(&format!("{priority} == nil"));
     group.push(r#"replace_pattern(body, "^<[0-9]+>|\r?\n$", "")"#);
-    parse_line(&ParserSettings::of(source, "syslog"), false, group);
+    group.set(SYSLOG_MESSAGE, "body");
+    let parser = ParserSettings::of(source, "syslog");
+    parser.section.require("with_priority", "true");
+    parse_line(&parser, SYSLOG_MESSAGE, false, group);
     let mut name = |names: &str, number: String, key: &str| {
         let name = group.stringify(&format!(
             r#"Find(Split("{names}", " "), (index, name) => index == {number})"#
@@ -155,6 +200,7 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     let (mut body, mut listener) = (BlockBody::default(), BlockBody::default());
     listener.set("listen_address", address(source, "5140"));
     preserve_whitespace(&mut listener);
+    server_tls(source, &mut listener);
     body.set("protocol", quote("rfc3164"));
     body.set("on_error", quote("send_quiet"));
     body.block(protocol, listener);
@@ -163,7 +209,7 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
 
 fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     source.ignore(
-        "refresh_interval rotate_wait follow_inodes read_lines_limit enable_stat_watcher enable_watch_timer open_on_every_update pos_file_compaction_interval skip_refresh_on_startup ignore_repeated_permission_error",
+        "refresh_interval rotate_wait follow_inodes read_lines_limit read_bytes_limit_per_second enable_stat_watcher enable_watch_timer open_on_every_update pos_file_compaction_interval skip_refresh_on_startup ignore_repeated_permission_error",
         "Corten polls files and follows their rotation",
     );
     source.require("encoding", "utf-8");
@@ -198,7 +244,12 @@ fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         body.block("legacy_positions", positions);
     }
     file_tag(source, group);
-    parse_line(&parser, source.flag("emit_unmatched_lines", false), group);
+    parse_line(
+        &parser,
+        "body",
+        source.flag("emit_unmatched_lines", false),
+        group,
+    );
     if let Some(key) = source.text("path_key") {
         let field = member("body", key);
         group.set_if(&field, FILE_PATH, &format!("{field} == nil"));
@@ -225,22 +276,17 @@ fn file_selection(source: &Directive) -> BlockBody {
         list(
             &path
                 .split(delimiter)
+                .filter(|it| !it.trim().is_empty())
                 .map(|it| quote(it.trim()))
                 .collect::<Vec<_>>(),
         )
     };
     body.set("include", include);
-    // In Ruby, a wildcard does not match the dot that starts a name, such as an editor's swap file.
-    let mut names = path
-        .split(delimiter)
-        .filter_map(|it| it.trim().rsplit('/').next());
-    if path.contains("/*") && !names.any(|name| name.starts_with('.')) {
-        excluded.push("**/.*".to_owned());
-    }
+    excluded.extend(hidden_paths(source, path, delimiter));
     if !excluded.is_empty() {
         body.set(
             "exclude",
-            list(&excluded.iter().map(|it| quote(it)).collect::<Vec<_>>()),
+            list(&excluded.iter().map(|it| expression(it)).collect::<Vec<_>>()),
         );
     }
     if let Some(age) = source.duration("limit_recently_modified") {
@@ -250,6 +296,29 @@ fn file_selection(source: &Directive) -> BlockBody {
         body.set("start_at", quote("beginning"));
     }
     body
+}
+
+/// In Ruby, a wildcard does not match the dot that starts a name, such as an editor's swap file.
+fn hidden_paths(source: &Directive, path: &str, delimiter: &str) -> Vec<String> {
+    let (mut hidden, mut names_hidden) = (Vec::new(), false);
+    if path.contains("/*") || path.starts_with('*') {
+        names_hidden = path
+            .split(delimiter)
+            .filter_map(|it| it.trim().rsplit('/').next())
+            .any(|name| name.starts_with('.'));
+        hidden.push("**/.*".to_owned());
+    }
+    let has_directory_wildcard = path.contains("*/");
+    if names_hidden || (has_directory_wildcard && (is_dynamic(path) || path.contains("/."))) {
+        source.report(DiagnosticLevel::Warning, "the wildcards in `path` can also match hidden files or directories; list those in `exclude_path`");
+        hidden.retain(|_| !names_hidden);
+    } else if has_directory_wildcard {
+        let roots = path
+            .split(delimiter)
+            .filter_map(|it| it.trim().split_once("/*"));
+        hidden.extend(roots.map(|(root, _)| format!("{root}/**/.*/**")));
+    }
+    hidden
 }
 
 /// A `*` in the tag stands for the file's path, with dots for slashes.

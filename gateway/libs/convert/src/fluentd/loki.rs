@@ -12,7 +12,15 @@ use crate::{
 };
 
 pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> NextInputs {
-    output.ignore("include_thread_label", "there is no `fluentd_thread` label");
+    let threads = output
+        .section("buffer")
+        .and_then(|it| it.text("flush_thread_count"));
+    if output.flag("include_thread_label", true) && threads.is_some_and(|it| it != "1") {
+        output.report(
+            DiagnosticLevel::Warning,
+            "streams have no `fluentd_thread` label",
+        );
+    }
     output.require("extract_kubernetes_labels", "false");
     let mut group = StatementGroup::default();
     let names = labels(output, &mut group);
@@ -57,6 +65,11 @@ fn labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
                 &path,
                 &format!("IsString({path})"),
             );
+            // The plugin escapes quotes twice, so Loki stores the backslash.
+            group.push(format!(
+                r#"replace_pattern({}, "\"", "\\\"")"#,
+                member("attributes", &name)
+            ));
             group.push(field.deletion());
             names.push(name);
         }
@@ -91,16 +104,13 @@ fn line(output: &Directive, group: &mut StatementGroup) {
     }
     match output.constant("line_format").unwrap_or("key_value") {
         "json" => {
-            output.report(
-                DiagnosticLevel::Warning,
-                "JSON lines have the same values as Fluentd's, but their keys are sorted",
-            );
-            group.set("body", "String(body)");
+            group.set_if("body", "RubyJSON(body)", "IsMap(body)");
         }
         "key_value" => {
-            output.report(
-                DiagnosticLevel::Warning,
-                "nested values in `key_value` lines are JSON, whereas Fluentd writes Ruby syntax",
+            group.set_if(
+                "body",
+                "MapEach(body, (key, value) => RubyString(value))",
+                "IsMap(body)",
             );
             group.push(r#"replace_all_patterns(body, "value", "\\\\", "\\\\") where IsMap(body)"#);
             group.set_if("body", "ToKeyValueString(body)", "IsMap(body)");

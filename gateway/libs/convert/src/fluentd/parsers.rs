@@ -7,11 +7,14 @@ use super::{
     strings::literal,
     time::{self, DefaultTime},
 };
-use crate::{body::quote, report::DiagnosticLevel};
+use crate::{body::quote, events::escape, report::DiagnosticLevel};
 
 /// The parsed record, which is a map if the text matched.
 pub(super) const PARSED: &str = r#"cache["record"]"#;
 pub(super) const IS_PARSED: &str = r#"IsMap(cache["record"])"#;
+
+/// A message of the `syslog` input, without its priority.
+pub(super) const SYSLOG_MESSAGE: &str = r#"cache["syslog"]"#;
 
 const ACCESS_TIME: DefaultTime = DefaultTime::Format("%d/%b/%Y:%H:%M:%S %z");
 
@@ -36,9 +39,83 @@ impl<'a> ParserSettings<'a> {
 
     /// Parses `source` into [`PARSED`], and sets the event's time if `sets_time` is true.
     pub(super) fn convert(&self, source: &str, sets_time: bool, group: &mut StatementGroup) {
+        let time = self.parse(source, group);
+        if sets_time {
+            group.set_if("time_unix_nano", "observed_time_unix_nano", IS_PARSED);
+        }
+        if let Some(time) = time {
+            group.drop_if(&format!("{time} == false"));
+            if sets_time {
+                group.set_if("time_unix_nano", &time, &format!("IsInt({time})"));
+            }
+        }
+    }
+
+    /// Returns a variable with the time, which is nil if it is missing and false if it is invalid.
+    fn parse(&self, source: &str, group: &mut StatementGroup) -> Option<String> {
         let section = self.section;
-        let time_key = section.constant("time_key").unwrap_or("time");
-        let default_time = match self.kind {
+        let of_kind = |kind| Self { section, kind };
+        match self.kind {
+            "multi_format" => {
+                let patterns: Vec<_> = section
+                    .sections(&["pattern"])
+                    .into_iter()
+                    .map(|it| Self::of(it, ""))
+                    .collect();
+                return Some(first_match(&patterns, source, group));
+            }
+            "syslog" => {
+                return match section.constant("message_format") {
+                    Some("rfc5424") => of_kind("rfc5424").parse(source, group),
+                    // Fluentd detects the format by the priority, which only the `syslog` input has.
+                    Some("auto") if source == SYSLOG_MESSAGE => Some(first_match(
+                        &["rfc5424", "rfc3164"].map(of_kind),
+                        source,
+                        group,
+                    )),
+                    _ => {
+                        section.require("message_format", "rfc3164");
+                        of_kind("rfc3164").parse(source, group)
+                    }
+                };
+            }
+            _ => {}
+        }
+        let default_key = if self.kind == "tsv" { "" } else { "time" };
+        let time_key = section.constant("time_key").unwrap_or(default_key);
+        let default_time = self.fields(source, time_key, group);
+        let time = default_time.map(|default| self.take_time(time_key, default, group));
+        if time.is_none() {
+            section.ignore(
+                "time_format time_type keep_time_key utc localtime timezone",
+                "the parser produces no time field",
+            );
+        }
+        self.cast_fields(group);
+        time
+    }
+
+    /// Sets [`PARSED`], and returns how to read its time if it can have one.
+    fn fields(
+        &self,
+        source: &str,
+        time_key: &str,
+        group: &mut StatementGroup,
+    ) -> Option<DefaultTime> {
+        let section = self.section;
+        match self.kind {
+            "in_http" => {
+                group.set(PARSED, source);
+                Some(DefaultTime::Number)
+            }
+            "tsv" => {
+                tsv(section, source, group);
+                (!time_key.is_empty()).then_some(DefaultTime::Guessed)
+            }
+            "ltsv" => {
+                ltsv(section, source, group);
+                Some(DefaultTime::Guessed)
+            }
             "none" => {
                 let key = literal(section.text("message_key").unwrap_or("message"));
                 group.set_if(
@@ -50,10 +127,11 @@ impl<'a> ParserSettings<'a> {
             }
             "json" => {
                 section.ignore("json_parser stream_buffer_size", "there is one JSON parser");
+                section.report(DiagnosticLevel::Warning, "JSON with `NaN`, a comment or an unescaped control character does not parse, and an integer beyond 64 bits becomes a float");
                 group.set(PARSED, &format!("ParseJSON({source}, parse_ints=true)"));
                 Some(DefaultTime::Number)
             }
-            _ => self.regex().and_then(|(regex, default_time)| {
+            _ => self.regex(source).and_then(|(regex, default_time)| {
                 let arguments = format!("{source}, {}", quote(&regex));
                 group.set_if(
                     PARSED,
@@ -64,29 +142,34 @@ impl<'a> ParserSettings<'a> {
                     .contains(&format!("(?<{time_key}>"))
                     .then_some(default_time)
             }),
-        };
-        if sets_time {
-            group.set_if("time_unix_nano", "observed_time_unix_nano", IS_PARSED);
         }
-        if let Some(default) = default_time {
-            let field = member(PARSED, time_key);
-            let time = time::parse(section, default, &field, group);
-            group.drop_if(&format!("{field} != nil and {time} == nil"));
-            if sets_time {
-                group.set("time_unix_nano", &time);
-            }
-            if !section.flag("keep_time_key", false) {
-                group.push(format!("delete_key({PARSED}, {})", quote(time_key)));
-            }
-        } else {
-            section.ignore(
-                "time_format time_type keep_time_key utc localtime timezone",
-                "the parser produces no time field",
-            );
+    }
+
+    fn take_time(&self, key: &str, default: DefaultTime, group: &mut StatementGroup) -> String {
+        let field = member(PARSED, key);
+        let parsed = time::parse(self.section, default, &field, group);
+        let time = group.variable(&[&parsed]);
+        group.set_if(&time, "false", &format!("{field} != nil and {time} == nil"));
+        let (is_cri, deletion) = (
+            self.kind == "cri",
+            format!("delete_key({PARSED}, {})", quote(key)),
+        );
+        if !self.section.flag("keep_time_key", is_cri) {
+            group.push(deletion);
+        } else if is_cri {
+            // This parser adds the time as the last field.
+            let text = group.variable(&[&field]);
+            group.push(deletion);
+            group.set(&field, &text);
         }
+        time
+    }
+
+    fn cast_fields(&self, group: &mut StatementGroup) {
+        let section = self.section;
         match self.kind {
             "apache2" => apache_values(group),
-            "none" | "syslog" => {}
+            "none" | "cri" | "in_http" | "rfc3164" | "rfc5424" => {}
             _ => {
                 for (key, kind) in section.hash("types") {
                     if cast(&key, &kind, group).is_none() {
@@ -97,7 +180,7 @@ impl<'a> ParserSettings<'a> {
         }
     }
 
-    fn regex(&self) -> Option<(String, DefaultTime)> {
+    fn regex(&self, source: &str) -> Option<(String, DefaultTime)> {
         let section = self.section;
         let custom = |key: &str, text: &str| {
             let regex = ruby_regex(section, key, text)?;
@@ -108,6 +191,9 @@ impl<'a> ParserSettings<'a> {
             Some((regex, DefaultTime::Guessed))
         };
         match self.kind {
+            "nginx" if section.text("expression").is_some() => {
+                custom("expression", section.required("expression")).map(|it| (it.0, ACCESS_TIME))
+            }
             "regexp" => custom("expression", section.required("expression")),
             regex if regex.starts_with('/') => custom("format", regex),
             "multiline" => custom("format1", &self.multiline_regex()),
@@ -126,8 +212,31 @@ impl<'a> ParserSettings<'a> {
                     ACCESS_TIME,
                 ))
             }
-            "syslog" => {
-                section.require("message_format", "rfc3164");
+            "cri" => {
+                section.require("time_key", "time");
+                Some((
+                    r"(?s)^\s*(?<time>\S+)\s+(?<stream>\S+)\s+(?<logtag>\S+)\s+(?<message>.*)"
+                        .to_owned(),
+                    DefaultTime::Iso8601,
+                ))
+            }
+            "rfc5424" => {
+                let version = if source == SYSLOG_MESSAGE {
+                    r"\d{1,3} "
+                } else {
+                    ""
+                };
+                let header = ["time", "host", "ident", "pid", "msgid"]
+                    .map(|name| format!("(?<{name}>[!-~]+)"))
+                    .join(" ");
+                Some((
+                    format!(
+                        r"(?s)^{version}{header} (?<extradata>-|(?:\[(?:.*?[^\\])??\])+)(?: (?<message>.+))?$"
+                    ),
+                    DefaultTime::Iso8601,
+                ))
+            }
+            "rfc3164" => {
                 let process = r"(?<ident>[^ :\[]*)(?:\[(?<pid>\d+)\])?(?:[^:]*:)?";
                 let regex = format!(
                     "(?m)^(?<time>[^ ]*  ?[^ ]* [^ ]*) {} {process} *(?<message>.*)$",
@@ -136,7 +245,7 @@ impl<'a> ParserSettings<'a> {
                 Some((regex, DefaultTime::Format("%b %d %H:%M:%S")))
             }
             _ => {
-                section.skip(DiagnosticLevel::Error, "expected a `<parse>` section of the type `none`, `json`, `regexp`, `multiline`, `nginx`, `apache2` or `syslog`");
+                section.skip(DiagnosticLevel::Error, "expected a `<parse>` section of the type `none`, `json`, `regexp`, `multiline`, `nginx`, `apache2`, `syslog`, `cri`, `tsv`, `ltsv` or `multi_format`; rewrite any other as `regexp`");
                 None
             }
         }
@@ -157,6 +266,68 @@ impl<'a> ParserSettings<'a> {
         }
         format!("/{source}/m")
     }
+}
+
+/// Keeps the record of the first parser that succeeds, and returns a variable with its time.
+fn first_match(parsers: &[ParserSettings<'_>], source: &str, group: &mut StatementGroup) -> String {
+    let (record, time) = (group.variable(&[]), group.variable(&[]));
+    for parser in parsers {
+        let mut is_first = format!("{record} == nil and {IS_PARSED}");
+        if let Some(parsed) = parser.parse(source, group) {
+            is_first += &format!(" and {parsed} != false");
+            group.set_if(&time, &parsed, &is_first);
+        }
+        group.set_if(&record, PARSED, &is_first);
+        group.set(PARSED, "false");
+    }
+    group.set(PARSED, &record);
+    time
+}
+
+/// The last key gets the rest of the line, and a missing column is null.
+fn tsv(section: &Directive, source: &str, group: &mut StatementGroup) {
+    let delimiter = section.constant("delimiter").unwrap_or("\t");
+    if delimiter == " " {
+        section.reject(
+            "delimiter",
+            "use the `regexp` parser for columns between spaces",
+        );
+    }
+    section.required("keys");
+    let keys = section.array("keys");
+    let rest: String = (1..keys.len())
+        .map(|index| format!("(?:{}(?P<c{index}>.*?))?", escape(delimiter)))
+        .collect();
+    let (columns, regex) = (
+        group.variable(&["{}"]),
+        quote(&format!("(?s)^(?P<c0>.*?){rest}$")),
+    );
+    group.set_if(
+        &columns,
+        &format!("ExtractPatterns({source}, {regex}, omit_unmatched=true)"),
+        &format!(r#"{source} != """#),
+    );
+    let members: Vec<_> = keys
+        .iter()
+        .enumerate()
+        .map(|(index, key)| format!(r#"{}: {columns}["c{index}"]"#, quote(key)))
+        .collect();
+    group.set_if(
+        PARSED,
+        &format!("{{{}}}", members.join(", ")),
+        &format!("IsString({source})"),
+    );
+}
+
+fn ltsv(section: &Directive, source: &str, group: &mut StatementGroup) {
+    let delimiter = quote(section.constant("delimiter").unwrap_or("\t"));
+    let pair = quote(&format!(
+        "(?s)^(?P<key>.*?){}(?P<value>.*)",
+        escape(section.constant("label_delimiter").unwrap_or(":"))
+    ));
+    let pairs =
+        format!("Filter(Split({source}, {delimiter}), (index, text) => IsMatch(text, {pair}))");
+    group.set(PARSED, &format!(r#"SliceToMap(MapEach({pairs}, (index, text) => ExtractPatterns(text, {pair})), ["key"], ["value"])"#));
 }
 
 fn word(name: &str) -> String {
@@ -195,7 +366,7 @@ fn cast(key: &str, kind: &str, group: &mut StatementGroup) -> Option<()> {
         format!(r#"{function}(ExtractPatterns(String({field}), "^ *(?P<n>[-+]?{digits})")["n"])"#)
     };
     let value = match kind {
-        "string" => format!("String({field})"),
+        "string" => format!("RubyString({field})"),
         "bool" => format!(r#"IsMatch({field}, "(?i)^(true|yes|1)$")"#),
         "integer" => group.variable(&["0", &leading("Int", "[0-9]+")]),
         "float" => group.variable(&[

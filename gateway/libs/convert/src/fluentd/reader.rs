@@ -1,21 +1,38 @@
 //! Parses Fluentd's classic configuration syntax.
 
-use super::{directive::Directive, strings::embedded_ruby};
-use crate::yaml::SyntaxError;
+use super::{
+    directive::Directive,
+    includes::IncludedFiles,
+    strings::{embedded_ruby, is_dynamic},
+};
+use crate::{report::DiagnosticLevel, yaml::SyntaxError};
 
 const NESTING_MAX: usize = 16;
 
 struct DirectiveReader<'a> {
     rest: &'a str,
     line: usize,
+    /// The nesting depth at which the file is included.
+    file_depth: usize,
 }
 
 /// Returns a directive without a name that contains the file.
-pub(super) fn read(text: &str) -> Result<Directive, SyntaxError> {
+pub(super) fn read(text: &str, files: &mut IncludedFiles<'_>) -> Result<Directive, SyntaxError> {
+    read_into(Directive::new("", String::new(), 1), text, 1, 0, files)
+}
+
+fn read_into(
+    parent: Directive,
+    text: &str,
+    line: usize,
+    file_depth: usize,
+    files: &mut IncludedFiles<'_>,
+) -> Result<Directive, SyntaxError> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let mut reader = DirectiveReader {
         rest: &text,
-        line: 1,
+        line,
+        file_depth,
     };
     if let Some(index) = text.find('\0') {
         reader.advance(index);
@@ -24,7 +41,48 @@ pub(super) fn read(text: &str) -> Result<Directive, SyntaxError> {
     if text.lines().any(|line| line.trim_end() == "config:") {
         return Err(reader.error("Fluentd's YAML syntax is not supported; use the classic form that Fluentd logs at startup"));
     }
-    reader.content(Directive::new("", String::new(), 1), 0)
+    reader.content(parent, file_depth, files)
+}
+
+fn include(
+    mut parent: Directive,
+    glob: &str,
+    line: usize,
+    depth: usize,
+    files: &mut IncludedFiles<'_>,
+) -> Result<Directive, SyntaxError> {
+    if depth == NESTING_MAX {
+        return Err(SyntaxError::new(
+            line,
+            "`@include` is nested too deeply; check that no file includes itself",
+        ));
+    }
+    let glob = glob.trim_start_matches("file://");
+    let found = if is_dynamic(glob) || glob.contains("://") {
+        Err(std::io::Error::other(
+            "expected a local path without variables",
+        ))
+    } else {
+        files.open(line, glob)
+    };
+    match found {
+        Err(error) => parent.report_line(
+            DiagnosticLevel::Error,
+            line,
+            format!("`@include` is not converted: {error}; correct the path or remove the line"),
+        ),
+        Ok(found) if found.is_empty() => parent.report_line(
+            DiagnosticLevel::Warning,
+            line,
+            "`@include` matches no file on this host".to_owned(),
+        ),
+        Ok(found) => {
+            for (first_line, text) in found {
+                parent = read_into(parent, &text, first_line, depth + 1, files)?;
+            }
+        }
+    }
+    Ok(parent)
 }
 
 impl<'a> DirectiveReader<'a> {
@@ -73,12 +131,13 @@ impl<'a> DirectiveReader<'a> {
         &mut self,
         mut directive: Directive,
         depth: usize,
+        files: &mut IncludedFiles<'_>,
     ) -> Result<Directive, SyntaxError> {
         loop {
             self.until(|it| !it.is_whitespace());
             let line = self.line;
             if self.rest.is_empty() {
-                return match depth {
+                return match depth - self.file_depth {
                     0 => Ok(directive),
                     _ => Err(SyntaxError::new(
                         directive.line,
@@ -86,7 +145,7 @@ impl<'a> DirectiveReader<'a> {
                     )),
                 };
             } else if self.consume("</") {
-                if self.tag()?.name != directive.name || depth == 0 {
+                if self.tag()?.name != directive.name || depth == self.file_depth {
                     return Err(self.error("this end tag does not match the open directive"));
                 }
                 return Ok(directive);
@@ -95,10 +154,17 @@ impl<'a> DirectiveReader<'a> {
                     return Err(self.error("the directives are nested too deeply"));
                 }
                 let child = self.tag()?;
-                directive.children.push(self.content(child, depth + 1)?);
+                directive
+                    .children
+                    .push(self.content(child, depth + 1, files)?);
             } else if !self.rest.starts_with('#') {
                 let key = self.string(char::is_whitespace)?;
-                directive.push_parameter(key, self.value()?, line);
+                let value = self.value()?;
+                if key == "@include" || (key == "include" && directive.name.is_empty()) {
+                    directive = include(directive, &value, line, depth, files)?;
+                } else {
+                    directive.push_parameter(key, value, line);
+                }
             }
             self.end_line()?;
         }

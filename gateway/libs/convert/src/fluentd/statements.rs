@@ -46,7 +46,7 @@ impl StatementGroup {
 
     /// Returns a variable with a value as a string, which is empty for nil, as in Ruby.
     pub(super) fn stringify(&mut self, value: &str) -> String {
-        self.variable(&["\"\"", &format!("String({value})")])
+        self.variable(&["\"\"", &format!("RubyString({value})")])
     }
 
     pub(super) fn drop_if(&mut self, condition: &str) {
@@ -96,6 +96,27 @@ pub(super) fn drop_marked() -> BlockBody {
 /// The path of a map's member.
 pub(super) fn member(map: &str, key: &str) -> String {
     format!("{map}[{}]", literal(key))
+}
+
+/// Joins expressions for strings.
+pub(super) fn concat(mut parts: Vec<String>) -> String {
+    parts.retain(|part| part != "\"\"");
+    match parts.as_slice() {
+        [] => quote(""),
+        [only] => only.clone(),
+        _ => format!("Concat({}, \"\")", list(&parts)),
+    }
+}
+
+/// A part of a tag. A negative index counts from the end.
+pub(super) fn tag_part(tag: &str, index: &str) -> Option<String> {
+    Some(match index.parse::<i8>().ok()? {
+        index @ 0.. => format!("Split({tag}, \".\")[{index}]"),
+        index => format!(
+            r#"ExtractPatterns({tag}, "(?P<part>[^.]*)(?:[.][^.]*){{{}}}$")["part"]"#,
+            -1 - index
+        ),
+    })
 }
 
 /// A field of the record.

@@ -37,7 +37,9 @@ fn environment_variable(code: &str) -> Option<String> {
         number if number.parse::<u64>().is_ok() => number,
         other => ruby_string(other)?,
     };
-    Some(format!("coalesce({variable}, {})", quote(default)))
+    // Templates are split at these characters, which must not happen inside the expression.
+    let default = quote(default).replace('$', r"\x24").replace('%', r"\x25");
+    Some(format!("coalesce({variable}, {default})"))
 }
 
 /// The content of a quoted string without escapes or interpolation.
@@ -83,4 +85,13 @@ pub(super) fn literal(text: &str) -> String {
     } else {
         quote(text)
     }
+}
+
+/// The Alloy expression for `host:port`.
+pub(super) fn host_and_port(host: &str, port: &str) -> String {
+    expression(&if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    })
 }

@@ -1,6 +1,6 @@
-//! Converts the time settings of a parser.
+//! Converts the time settings of parsers and outputs.
 
-use super::{directive::Directive, statements::StatementGroup};
+use super::{directive::Directive, statements::StatementGroup, strings::literal};
 use crate::{body::quote, report::DiagnosticLevel};
 
 /// In OTTL, `%S` also reads a fraction, and `%z` reads `Z` and offsets with a colon.
@@ -13,6 +13,7 @@ const SAME_DIRECTIVES: &str = "YymdebBhaAHIpMSFTRz";
 #[derive(Clone, Copy)]
 pub(super) enum DefaultTime {
     Format(&'static str),
+    Iso8601,
     /// Seconds since the epoch.
     Number,
     /// Ruby's `Time.parse`, which guesses the format.
@@ -41,9 +42,21 @@ pub(super) fn parse(
             parser.reject("time_type", "expected `string`, `unixtime` or `float`");
             None
         }
-        (_, Some("%iso8601"), _) => Some(ISO_8601.map(str::to_owned).to_vec()),
+        (_, Some("%iso8601"), _) | (_, None, DefaultTime::Iso8601) => {
+            Some(ISO_8601.map(str::to_owned).to_vec())
+        }
         (_, Some(format), _) | (_, None, DefaultTime::Format(format)) => {
-            layout(format).map(|it| vec![it])
+            match format.strip_suffix("%Z") {
+                Some(start) => {
+                    parser.report(DiagnosticLevel::Warning, "`%Z` reads an offset, `Z`, `UTC` or `GMT`; an event with another zone name is dropped");
+                    layout(start).map(|it| {
+                        ["UTC", "GMT", "%z"]
+                            .map(|zone| format!("{it}{zone}"))
+                            .to_vec()
+                    })
+                }
+                None => layout(format).map(|it| vec![it]),
+            }
         }
         _ => None,
     };
@@ -51,16 +64,17 @@ pub(super) fn parse(
         parser.reject("time_format", &format!("set it to `%iso8601`, or to a date and time with a fraction only after `%S` and the directives `{SAME_DIRECTIVES}`"));
         return "observed_time_unix_nano".to_owned();
     };
-    let is_utc = parser.flag("utc", false) | !parser.flag("localtime", true);
-    let zone = parser
-        .constant("timezone")
-        .unwrap_or(if is_utc { "UTC" } else { "" });
+    let has_zone_name = parser
+        .constant("time_format")
+        .is_some_and(|it| it.ends_with("%Z"));
+    let zone = match zone(parser) {
+        _ if has_zone_name => "UTC",
+        "" => "Local",
+        name => name,
+    };
     let variable = group.variable(&[]);
     for format in formats {
-        if zone.is_empty() && format.ends_with('Z') {
-            parser.report(DiagnosticLevel::Warning, "a literal `Z` in `time_format` means UTC, whereas Fluentd uses the host's time zone");
-        }
-        let arguments = if zone.is_empty() || format.contains("%z") {
+        let arguments = if format.contains("%z") {
             format!("{field}, {}", quote(&format))
         } else if zone.starts_with(['+', '-']) {
             format!(
@@ -74,6 +88,46 @@ pub(super) fn parse(
         group.set(&variable, &format!("UnixNano(Time({arguments}))"));
     }
     variable
+}
+
+/// The time zone of a section, which is empty for that of the host.
+pub(super) fn zone(section: &Directive) -> &str {
+    let is_utc = section.flag("utc", false) | !section.flag("localtime", true);
+    section
+        .constant("timezone")
+        .unwrap_or(if is_utc { "UTC" } else { "" })
+}
+
+/// The expression for the event's time in an output.
+pub(super) fn format(section: &Directive, layout: Option<&str>, default_type: &str) -> String {
+    let zone = zone(section);
+    match section.constant("time_type").unwrap_or(default_type) {
+        "float" => r#"Double(RubyTime(time, "%s.%6N"))"#.to_owned(),
+        "unixtime" => "UnixSeconds(time)".to_owned(),
+        "unixtime_millis" => "UnixMilli(time)".to_owned(),
+        "unixtime_micros" => "UnixMicro(time)".to_owned(),
+        "unixtime_nanos" => "UnixNano(time)".to_owned(),
+        _ => {
+            section.require("time_type", "string");
+            let layout = layout.unwrap_or(if zone == "UTC" { "%FT%TZ" } else { "%FT%T%:z" });
+            format!(
+                "RubyTime(time, {}, {})",
+                output_format(section, "time_format", layout),
+                quote(zone)
+            )
+        }
+    }
+}
+
+/// The format argument of `RubyTime`, from the parameter `key`.
+pub(super) fn output_format(section: &Directive, key: &str, layout: &str) -> String {
+    if ottl::ruby_time_format(layout).is_none() {
+        section.reject(
+            key,
+            "a time directive is not supported; use plain ones such as `%Y%m%d`",
+        );
+    }
+    literal(layout)
 }
 
 /// Reads the digits as text, because a double cannot hold nanoseconds.

@@ -2,7 +2,7 @@
 
 use super::{
     directive::Directive,
-    statements::{RecordField, StatementGroup, TAG, member},
+    statements::{RecordField, StatementGroup, TAG, member, tag_part},
     strings::{HOSTNAME, literal, ruby_string},
 };
 use crate::body::{list, quote};
@@ -18,7 +18,7 @@ pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
         for (key, template) in record.pairs() {
             match syntax.value(template, group).filter(|_| !key.contains("${")) {
                 Some(value) => members.push(format!("{}: {value}", literal(key))),
-                None => record.reject(key, "a string value can use `tag`, `tag_parts[N]`, `hostname`, `record[\"KEY\"]` and, with `enable_ruby`, `record.dig`; rewrite anything else in OTTL"),
+                None => record.reject(key, "a string value can use `tag`, `tag_parts[N]`, `tag_prefix[N]`, `tag_suffix[N]`, `time`, `hostname`, `record[\"KEY\"]` and, with `enable_ruby`, `record.dig` and `||`; rewrite anything else in OTTL"),
             }
         }
     }
@@ -58,7 +58,7 @@ impl PlaceholderSyntax {
         let (mut parts, mut rest) = (Vec::new(), template);
         while let Some((before, after)) = rest.split_once("${") {
             let (code, after) = after.split_once('}')?;
-            let value = self.placeholder(code)?;
+            let value = self.alternatives(code, group)?;
             if self.keeps_types && template.len() == code.len() + "${}".len() {
                 return Some(group.variable(&[&value]));
             }
@@ -72,14 +72,38 @@ impl PlaceholderSyntax {
         Some(format!("Concat({}, \"\")", list(&parts)))
     }
 
+    /// `a || b` is the first value that is neither nil nor false.
+    fn alternatives(&self, code: &str, group: &mut StatementGroup) -> Option<String> {
+        if !self.is_ruby || !code.contains("||") {
+            return self.placeholder(code);
+        }
+        let mut values = code.rsplit("||").map(|it| {
+            ruby_string(it)
+                .map(literal)
+                .or_else(|| self.placeholder(it))
+        });
+        let result = group.variable(&[&values.next()??]);
+        for value in values {
+            let value = value?;
+            group.set_if(&result, &value, &format!("{value} != false"));
+        }
+        Some(result)
+    }
+
     fn placeholder(&self, code: &str) -> Option<String> {
         let code = if self.is_ruby { code.trim() } else { code };
         let inside = |open: &str, close: char| code.strip_prefix(open)?.strip_suffix(close);
         if let Some(index) = inside("tag_parts[", ']') {
-            return Some(format!(
-                "Split({TAG}, \".\")[{}]",
-                index.parse::<u8>().ok()?
-            ));
+            return tag_part(TAG, index);
+        }
+        for (name, regex) in [
+            ("tag_prefix[", "^(?P<part>(?:[^.]*[.]){N}[^.]*)"),
+            ("tag_suffix[", "^(?:[^.]*[.]){N}(?P<part>.*)"),
+        ] {
+            if let Some(index) = inside(name, ']') {
+                let regex = regex.replace('N', &index.parse::<u8>().ok()?.to_string());
+                return Some(format!(r#"ExtractPatterns({TAG}, "{regex}")["part"]"#));
+            }
         }
         if let Some(key) = inside("record[", ']').filter(|key| self.is_ruby || key.starts_with('"'))
         {
@@ -92,6 +116,7 @@ impl PlaceholderSyntax {
         }
         match code {
             "tag" => Some(TAG.to_owned()),
+            "time" if !self.is_ruby => Some(r#"RubyTime(time, "%F %T %z")"#.to_owned()),
             "hostname" => Some(literal(HOSTNAME)),
             _ => None,
         }

@@ -1,0 +1,120 @@
+//! Converts the `kafka2` output.
+
+use super::{
+    ComponentList, NextInputs,
+    directive::Directive,
+    formatters,
+    placeholders::ChunkKeys,
+    statements::{RecordField, StatementGroup, TAG, member},
+    strings::{expression, literal},
+};
+use crate::{
+    body::{BlockBody, list, quote},
+    report::DiagnosticLevel,
+};
+
+const TOPIC: &str = "fluent.topic";
+
+pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> NextInputs {
+    output.ignore("get_kafka_client_log max_send_retries ack_timeout connect_timeout socket_timeout share_producer", "it only tunes Fluentd's client");
+    output.report(DiagnosticLevel::Warning, "messages have no key, whereas Fluentd takes the key and partition from the fields `message_key`, `partition_key` and `partition` if a record has them");
+    if output.flag("use_event_time", false) {
+        output.report(DiagnosticLevel::Inexact, "a message's timestamp is the time of sending; replace `use_event_time` with `time_key` in `<inject>`");
+    }
+    let mut group = StatementGroup::default();
+    let topic_key = output.constant("topic_key").unwrap_or("topic");
+    topic(output, topic_key, &mut group);
+    formatters::inject(output, &mut group);
+    let mut excluded = output.array("exclude_fields");
+    excluded.extend(
+        output
+            .flag("exclude_topic_key", false)
+            .then(|| topic_key.to_owned()),
+    );
+    for accessor in excluded {
+        group.push(RecordField::new(output, "exclude_fields", &accessor).deletion());
+    }
+    let mut line = formatters::line(output);
+    // The plugin has its own JSON formatter, which adds no line break.
+    if line.has_newline
+        && output
+            .section("format")
+            .is_none_or(|it| it.plugin() != "json")
+    {
+        line.expression = format!(r#"Concat([{}, "\n"], "")"#, line.expression);
+    }
+    group.set("body", &format!("ToBytes({})", line.expression));
+
+    let label = components.label(output);
+    let exporter = components.add("otelcol.exporter.kafka", &label, producer(output));
+    let next = components.add_grouping(&label, &[TOPIC], &exporter);
+    components.add_statements(&label, &[group], next)
+}
+
+fn topic(output: &Directive, topic_key: &str, group: &mut StatementGroup) {
+    let (chunk, target) = (ChunkKeys::of(output, "topic"), member("attributes", TOPIC));
+    let default = output.text("default_topic");
+    if let Some(template) = output.text("topic") {
+        let topic = chunk.expand("topic", template, group);
+        return group.set(&target, &topic);
+    }
+    group.set(&target, &default.map_or_else(|| TAG.to_owned(), literal));
+    if chunk.has(topic_key) {
+        group.set(&target, &format!("String({})", member("body", topic_key)));
+    }
+}
+
+fn producer(output: &Directive) -> BlockBody {
+    let (mut body, mut logs) = (BlockBody::default(), BlockBody::default());
+    let brokers = match output.text("brokers").unwrap_or("localhost:9092") {
+        array if array.starts_with('[') => list(
+            &output
+                .array("brokers")
+                .iter()
+                .map(|it| quote(it))
+                .collect::<Vec<_>>(),
+        ),
+        text => format!(
+            r#"string.split(string.replace({}, " ", ""), ",")"#,
+            expression(text)
+        ),
+    };
+    body.set("brokers", brokers);
+    body.set(
+        "client_id",
+        expression(output.text("client_id").unwrap_or("fluentd")),
+    );
+    body.set("topic_from_attribute", quote(TOPIC));
+    logs.set("encoding", quote("raw"));
+    body.block("logs", logs);
+    let mut producer = output.arguments(&[("compression_codec", "compression")]);
+    match output.constant("required_acks").unwrap_or("-1") {
+        acks @ ("-1" | "0" | "1") => producer.set("required_acks", acks),
+        _ => output.reject("required_acks", "expected -1, 0 or 1"),
+    }
+    body.block("producer", producer);
+    let mut tls = output.arguments(&[
+        ("ssl_ca_cert", "ca_file"),
+        ("ssl_client_cert", "cert_file"),
+        ("ssl_client_cert_key", "key_file"),
+    ]);
+    if output.flag("ssl_ca_certs_from_system", false) {
+        tls.set("include_system_ca_certs_pool", "true");
+    }
+    let mut sasl = output.arguments(&[("username", "username"), ("password", "password")]);
+    if output.flag("sasl_over_ssl", true) && !sasl.is_empty() && tls.is_empty() {
+        output.reject(
+            "username",
+            "set `ssl_ca_cert`, `ssl_ca_certs_from_system` or `sasl_over_ssl false`",
+        );
+    }
+    body.block("tls", tls);
+    if !sasl.is_empty() {
+        let mechanism = output.constant("scram_mechanism").unwrap_or("PLAIN");
+        sasl.set("mechanism", quote(&mechanism.replace("sha", "SCRAM-SHA-")));
+        let mut authentication = BlockBody::default();
+        authentication.block("sasl", sasl);
+        body.block("authentication", authentication);
+    }
+    body.without_empty_blocks()
+}
