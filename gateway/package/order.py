@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes order.txt: the functions that a gateway runs to start, to scrape and to forward OTLP.
+"""Writes order.txt: the functions that a gateway runs to start, to scrape, and to forward and process OTLP.
 
 Usage: order.py CORTEN LOADTEST: the optimised programs. It needs valgrind and strace, and takes some minutes.
 
@@ -10,6 +10,7 @@ Of a generic function with many instances, those that ran come first, by their h
 then all instances are taken, by the name.
 """
 
+import os
 import re
 import subprocess
 import sys
@@ -90,8 +91,16 @@ def main(program: str, loadtest: str) -> None:
         load = ["--no-tonic", "--items=10", "--repeats=1", "--duration=1s", "--rate=2000"]
         subprocess.run([loadtest, "bench", f"--gateway={gateway}", *load], check=True)
         functions = called(folder)
+        load = ["--items=4000", "--repeats=1", "--rate=2000"]
+        # This benchmark kills the gateway, so callgrind cannot write its file at exit.
+        periodic = {**os.environ, "VALGRIND_OPTS": "--dump-every-bb=1000000"}
+        subprocess.run([loadtest, "pipelines", f"--gateway={gateway}", *load], check=True, env=periodic)
+        with_processing = called(folder)
     symbols = subprocess.run(["nm", "--defined-only", "--just-symbols", program], capture_output=True, text=True, check=True)
-    groups = ordered(functions, set(map(whole, symbols.stdout.split())))
+    defined = set(map(whole, symbols.stdout.split()))
+    forwarding, _ = ordered(functions, defined)
+    processing, generic = ordered(with_processing, defined)
+    groups = [forwarding, sorted(set(processing) - set(forwarding)), generic]
     Path(__file__).with_name("order.txt").write_text("\n\n".join(map("\n".join, groups)) + "\n")
 
 
