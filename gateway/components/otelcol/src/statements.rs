@@ -80,6 +80,7 @@ impl From<StatementContext> for ContextLevel {
 pub(super) const LOGS: usize = Signal::Logs as usize;
 pub(super) const METRICS: usize = Signal::Metrics as usize;
 pub(super) const TRACES: usize = Signal::Traces as usize;
+pub(super) const PROFILES: usize = Signal::ALL.len();
 
 /// Compiles the regular expressions of functions such as `IsMatch`.
 pub fn pattern(source: &str) -> Result<Regex, RegexError> {

@@ -65,7 +65,9 @@ pub static TABLE: &[Definition] = &[
     )
     .runs_in_tests(),
     component::<processor::discovery::Component>("otelcol.processor.discovery").runs_in_tests(),
-    component::<processor::filter::Component>("otelcol.processor.filter").runs_in_tests(),
+    component::<processor::filter::Component>("otelcol.processor.filter")
+        .with_profiles()
+        .runs_in_tests(),
     component::<processor::groupbyattrs::Component>("otelcol.processor.groupbyattrs")
         .runs_in_tests(),
     Definition::component::<processor::interval::Component>(
@@ -99,7 +101,9 @@ pub static TABLE: &[Definition] = &[
     component::<processor::tenant::Component>("otelcol.processor.tenant")
         .with_profiles()
         .runs_in_tests(),
-    component::<processor::transform::Component>("otelcol.processor.transform").runs_in_tests(),
+    component::<processor::transform::Component>("otelcol.processor.transform")
+        .with_profiles()
+        .runs_in_tests(),
     component::<receiver::beats::Component>("otelcol.receiver.beats").patient(),
     Definition::component::<receiver::datadog::Component>(
         "otelcol.receiver.datadog",

@@ -1,6 +1,7 @@
 //! Groups of statements and conditions that are applied to whole requests.
 
 mod partition;
+mod profiles;
 
 use protos::{BufferCharge, MemoryMeter, Signal, Unmetered};
 

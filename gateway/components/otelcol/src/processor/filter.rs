@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use common::ArgumentError;
 use engine::{
-    batch::{Batch, CommitEffects, Consumer, Refusal, offload},
+    batch::{Batch, CommitEffects, Consumer, Refusal, Signal as BatchSignal, offload},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use ottl::{
@@ -41,10 +41,10 @@ use syntax::decode::Invalid;
 
 use super::{
     super::{
-        ConsumerHandle, DebugMetrics, OutputBlock,
+        ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
         rate_limited_log::RateLimitedLog,
         statements::{
-            ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, pattern,
+            ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client, explain, pattern,
             report_failures, sentence,
         },
     },
@@ -70,6 +70,9 @@ pub struct Arguments {
     /// Conditions for logs.
     #[block(name = "log_conditions")]
     log_conditions: Vec<ConditionBlock<LOGS>>,
+    /// Conditions for the resources and scopes of OTLP profiles. Specific to Corten.
+    #[block(name = "profile_conditions")]
+    profile_conditions: Vec<ConditionBlock<PROFILES>>,
     /// Deprecated form of `trace_conditions`.
     #[block]
     traces: Option<TraceConditions>,
@@ -81,7 +84,7 @@ pub struct Arguments {
     logs: Option<LogConditions>,
     /// Where to send the remaining data.
     #[block]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -140,7 +143,10 @@ impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
     }
 
     fn compile(&self) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
-        let signal = Signal::ALL[SIGNAL];
+        let Some(&signal) = Signal::ALL.get(SIGNAL) else {
+            let level = self.context.map(ContextLevel::from);
+            return ConditionSequence::for_profiles(level, &self.conditions, pattern);
+        };
         match self.context {
             None => ConditionSequence::infer(signal, &self.conditions, pattern),
             Some(context) => {
@@ -258,7 +264,7 @@ impl Arguments {
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }
@@ -301,11 +307,11 @@ impl Processor for FilterProcessor {
         ctx: &ComponentContext,
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
-        let signal = batch.payload.otlp()?.signal();
+        let signal = batch.signal();
         if !self.rules.has(signal) {
             return Ok(());
         }
-        let (_, body) = request(batch)?;
+        let (layout, body) = request(batch)?;
         let (rules, client) = (self.rules.clone(), client(&batch.context));
         let mut memory = ctx.working_memory(batch);
         memory.reserve(body.len())?;
@@ -317,7 +323,7 @@ impl Processor for FilterProcessor {
         let left =
             worked.map_err(|failure| Refusal::invalid("condition_failed", failure.to_string()))?;
         if let Some(body) = left {
-            let items = count_items(signal, &body);
+            let items = count_items(layout, &body);
             replace(batch, memory, EditedRequest { body, items })?;
         }
         Ok(())
@@ -328,7 +334,7 @@ impl Processor for FilterProcessor {
 #[derive(Debug)]
 struct FilterRules {
     component: String,
-    filters: Vec<(Signal, ConditionFilter)>,
+    filters: Vec<(BatchSignal, ConditionFilter)>,
     failures: RateLimitedLog,
 }
 
@@ -339,8 +345,17 @@ impl FilterRules {
             let conditions = arguments.conditions(signal)?;
             if !conditions.is_empty() {
                 let filter = ConditionFilter::new(signal, arguments.error_mode.into(), conditions);
-                filters.push((signal, filter));
+                filters.push((signal.into(), filter));
             }
+        }
+        let mut conditions = Vec::new();
+        for block in &arguments.profile_conditions {
+            conditions.extend(block.compile()?);
+        }
+        if !conditions.is_empty() {
+            let filter =
+                ConditionFilter::new(Signal::Logs, arguments.error_mode.into(), conditions);
+            filters.push((BatchSignal::Profiles, filter));
         }
         Ok(Self {
             component: component.to_owned(),
@@ -349,17 +364,18 @@ impl FilterRules {
         })
     }
 
-    fn has(&self, signal: Signal) -> bool {
+    fn has(&self, signal: BatchSignal) -> bool {
         self.filters.iter().any(|(of, _)| *of == signal)
     }
 
     /// Returns the filtered request, or `None` if nothing is dropped.
     fn apply(
         &self,
-        signal: Signal,
+        signal: impl Into<BatchSignal>,
         body: &[u8],
         client: &ClientInfo,
     ) -> Result<Option<Vec<u8>>, EvalError> {
+        let signal: BatchSignal = signal.into();
         let Some((_, filter)) = self.filters.iter().find(|(of, _)| *of == signal) else {
             return Ok(None);
         };

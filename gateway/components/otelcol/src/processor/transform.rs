@@ -27,7 +27,7 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, CommitEffects, Consumer, Refusal, copy_cost, offload},
+    batch::{Batch, CommitEffects, Consumer, Refusal, Signal as BatchSignal, copy_cost, offload},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use ottl::{ClientInfo, ContextLevel, EvalError, StatementError, StatementSequence};
@@ -36,10 +36,10 @@ use syntax::decode::Invalid;
 
 use super::{
     super::{
-        ConsumerHandle, DebugMetrics, OutputBlock,
+        ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
         rate_limited_log::RateLimitedLog,
         statements::{
-            ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, pattern,
+            ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client, explain, pattern,
             report_failures, sentence,
         },
     },
@@ -63,12 +63,15 @@ pub struct Arguments {
     /// Statements for logs.
     #[block(name = "log_statements")]
     log_statements: Vec<StatementBlock<LOGS>>,
+    /// Statements for the resources and scopes of OTLP profiles. Specific to Corten.
+    #[block(name = "profile_statements")]
+    profile_statements: Vec<StatementBlock<PROFILES>>,
     /// Statements whose context is inferred from their paths.
     #[block]
     statements: Option<PlainStatements>,
     /// Where to send the processed data.
     #[block]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -120,14 +123,15 @@ impl<const SIGNAL: usize> StatementBlock<SIGNAL> {
     }
 
     fn compile(&self, mode: ErrorMode) -> Result<StatementSequence, Vec<StatementError>> {
-        StatementSequence::new(
-            Signal::ALL[SIGNAL],
-            self.context.map(ContextLevel::from),
-            &self.statements,
-            &self.conditions,
-            self.error_mode.unwrap_or(mode).into(),
-            pattern,
-        )
+        let level = self.context.map(ContextLevel::from);
+        let mode = self.error_mode.unwrap_or(mode).into();
+        let (statements, conditions) = (&self.statements, &self.conditions);
+        match Signal::ALL.get(SIGNAL) {
+            Some(&signal) => {
+                StatementSequence::new(signal, level, statements, conditions, mode, pattern)
+            }
+            None => StatementSequence::for_profiles(level, statements, conditions, mode, pattern),
+        }
     }
 }
 
@@ -164,7 +168,7 @@ fn compile_plain(
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }
@@ -208,11 +212,11 @@ impl Processor for TransformProcessor {
         ctx: &ComponentContext,
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
-        let signal = batch.payload.otlp()?.signal();
+        let signal = batch.signal();
         if self.program.of(signal).next().is_none() {
             return Ok(());
         }
-        let (signal, body) = request(batch)?;
+        let (layout, body) = request(batch)?;
         let (program, client) = (self.program.clone(), client(&batch.context));
         let mut memory = ctx.working_memory(batch);
         let edits_only_resources = self.program.edits_only_resources(signal);
@@ -235,7 +239,7 @@ impl Processor for TransformProcessor {
             let items = if edits_only_resources {
                 batch.items()
             } else {
-                count_items(signal, &body)
+                count_items(layout, &body)
             };
             replace(batch, memory, EditedRequest { body, items })?;
         }
@@ -254,7 +258,7 @@ fn resource_cost(body: &[u8]) -> usize {
 #[derive(Debug)]
 struct TransformProgram {
     component: String,
-    groups: Vec<(Signal, StatementSequence)>,
+    groups: Vec<(BatchSignal, StatementSequence)>,
     failures: RateLimitedLog,
 }
 
@@ -263,18 +267,21 @@ impl TransformProgram {
         let mode = arguments.error_mode;
         let mut groups = Vec::new();
         for block in &arguments.trace_statements {
-            groups.push((Signal::Traces, block.compile(mode)?));
+            groups.push((BatchSignal::Traces, block.compile(mode)?));
         }
         for block in &arguments.metric_statements {
-            groups.push((Signal::Metrics, block.compile(mode)?));
+            groups.push((BatchSignal::Metrics, block.compile(mode)?));
         }
         for block in &arguments.log_statements {
-            groups.push((Signal::Logs, block.compile(mode)?));
+            groups.push((BatchSignal::Logs, block.compile(mode)?));
+        }
+        for block in &arguments.profile_statements {
+            groups.push((BatchSignal::Profiles, block.compile(mode)?));
         }
         let lists = arguments.statements.iter().flat_map(PlainStatements::lists);
         for (signal, _, list) in lists {
             let compiled = compile_plain(signal, list, mode)?;
-            groups.extend(compiled.map(|statements| (signal, statements)));
+            groups.extend(compiled.map(|statements| (signal.into(), statements)));
         }
         Ok(Self {
             component: component.to_owned(),
@@ -283,12 +290,12 @@ impl TransformProgram {
         })
     }
 
-    fn of(&self, signal: Signal) -> impl Iterator<Item = &StatementSequence> {
+    fn of(&self, signal: BatchSignal) -> impl Iterator<Item = &StatementSequence> {
         let groups = self.groups.iter().filter(move |(of, _)| *of == signal);
         groups.map(|(_, statements)| statements)
     }
 
-    fn edits_only_resources(&self, signal: Signal) -> bool {
+    fn edits_only_resources(&self, signal: BatchSignal) -> bool {
         self.of(signal)
             .all(|statements| statements.level() == ContextLevel::Resource)
     }
@@ -296,13 +303,13 @@ impl TransformProgram {
     /// Returns the transformed request, or `None` if nothing changes.
     fn apply(
         &self,
-        signal: Signal,
+        signal: impl Into<BatchSignal>,
         body: &[u8],
         client: &ClientInfo,
         meter: &mut dyn MemoryMeter,
     ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut changed: Option<Vec<u8>> = None;
-        for statements in self.of(signal) {
+        for statements in self.of(signal.into()) {
             let body = changed.as_deref().unwrap_or(body);
             let mut note = |text: &str, failure: &EvalError| {
                 report_failures(&self.failures, &self.component, text, failure);

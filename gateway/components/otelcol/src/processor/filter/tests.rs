@@ -125,3 +125,39 @@ fn invalid_conditions_are_rejected() {
         assert!(error.contains(words), "{words}: {error}");
     }
 }
+
+#[test]
+fn profiles_are_filtered_by_resource_and_keep_their_dictionary() {
+    let block = |condition: &str| {
+        arguments(&format!(
+            "profile_conditions {{ conditions = [`{condition}`] }}"
+        ))
+    };
+    let resource = |name: &str| {
+        json!({
+            "resource": {"attributes": [{"key": "name", "value": {"stringValue": name}}]},
+            "scopeProfiles": [{"profiles": [{"sampleType": {"typeStrindex": 1}}]}],
+        })
+    };
+    let request = |resources: Value| {
+        let request =
+            json!({"resourceProfiles": resources, "dictionary": {"stringTable": ["", "cpu"]}});
+        json::profiles_to_protobuf(request.to_string().as_bytes(), &Budget::default()).unwrap()
+    };
+    let rules = FilterRules::new(
+        &block(r#"resource.attributes["name"] == "shim""#).unwrap(),
+        "example",
+    )
+    .unwrap();
+    let body = request(json!([resource("shim"), resource("shop")]));
+    let left = rules.apply(BatchSignal::Profiles, &body, &ClientInfo::default());
+    assert_eq!(left.unwrap(), Some(request(json!([resource("shop")]))));
+    assert!(!rules.has(BatchSignal::Logs));
+    for condition in ["profile.period > 1", "log.body == nil"] {
+        assert!(
+            block(condition)
+                .unwrap_err()
+                .contains("only the resource and scope contexts")
+        );
+    }
+}
