@@ -19,7 +19,8 @@ use std::{
 };
 
 use clap::{
-    ArgAction, Args, CommandFactory, Parser, Subcommand, ValueEnum, builder::BoolishValueParser,
+    ArgAction, Args, CommandFactory, Parser, Subcommand, ValueEnum,
+    builder::{ArgPredicate, BoolishValueParser},
 };
 
 pub use self::compare::{CompareOptions, ComparedSignal};
@@ -272,14 +273,25 @@ pub struct ConfigOptions {
         long = "stability.level",
         default_value = "generally-available",
         default_value_if("format", "otelcol", "experimental"),
+        default_value_if("collector_files", ArgPredicate::IsPresent, "experimental"),
         value_name = "LEVEL"
     )]
     pub stability: StabilityLevel,
 
     /// Format of the configuration. Other formats than alloy are converted on load, as by
     /// `corten convert`
-    #[arg(long = "config.format", default_value = "alloy", value_name = "FORMAT")]
+    #[arg(
+        long = "config.format",
+        default_value = "alloy",
+        default_value_if("collector_files", ArgPredicate::IsPresent, "otelcol"),
+        value_name = "FORMAT"
+    )]
     pub format: ConfigFormat,
+
+    /// OpenTelemetry Collector configuration file. Repeat the flag to merge several files in order,
+    /// as the Collector does. Implies `--config.format=otelcol`
+    #[arg(long = "config", value_name = "FILE", conflicts_with = "extra_args")]
+    pub collector_files: Vec<PathBuf>,
 
     /// Skip the parts that cannot be converted and run the rest
     #[arg(
@@ -441,7 +453,8 @@ Lines and columns start at 1, and columns count characters. Offsets count bytes 
 #[command(after_long_help = VALIDATE_HELP)]
 pub struct ValidateOptions {
     /// Configuration file, directory of *.alloy files, or - for standard input
-    pub path: PathBuf,
+    #[arg(required_unless_present = "collector_files")]
+    pub path: Option<PathBuf>,
 
     #[command(flatten)]
     pub config: ConfigOptions,

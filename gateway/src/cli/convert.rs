@@ -21,6 +21,10 @@ pub struct ConvertOptions {
     #[arg(default_value = "-")]
     pub file: PathBuf,
 
+    /// Collector file to convert instead of FILE. Repeat the flag to merge several files in order
+    #[arg(long = "config", value_name = "FILE", conflicts_with_all = ["file", "extra_args"])]
+    pub collector_files: Vec<PathBuf>,
+
     /// Write the configuration to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,

@@ -27,15 +27,22 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
         let folder = options.file.display();
         return Err(format!("{folder} is a directory; specify a file").into());
     }
-    let files = ConfigSources::new(Some(options.file.clone())).read()?;
-    let flags: Vec<_> = options.extra_args.split_whitespace().collect();
-    let mut conversion = ::convert::convert_with_files(
-        options.source_format.into(),
-        files[0].text(),
-        &flags,
-        exists,
-        &|pattern| read_matching(&options.file, pattern),
-    );
+    let mut conversion = if options.collector_files.is_empty() {
+        let files = ConfigSources::new(Some(options.file.clone())).read()?;
+        let flags: Vec<_> = options.extra_args.split_whitespace().collect();
+        ::convert::convert_with_files(
+            options.source_format.into(),
+            files[0].text(),
+            &flags,
+            exists,
+            &|pattern| read_matching(&options.file, pattern),
+        )
+    } else {
+        super::sources::merge_collector_files(
+            Some(options.source_format.into()),
+            &options.collector_files,
+        )?
+    };
     let flag = conversion.text.as_deref().and_then(needed_flag);
     conversion.diagnostics.extend(flag);
     let invalid = conversion.text.as_deref().and_then(validation_warning);

@@ -68,6 +68,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
     let config = options
         .path
         .as_ref()
+        .or(options.config.collector_files.first())
         .map_or_else(|| "built-in default".into(), |path| path.to_string_lossy());
     tracing::info!(version = env!("CARGO_PKG_VERSION"), %config, "starting Corten");
     for warning in warnings {

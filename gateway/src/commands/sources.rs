@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use ::convert::{Diagnostic, DiagnosticLevel};
+use ::convert::{ConversionResult, Diagnostic, DiagnosticLevel, Format};
 use syntax::SourceFile;
 
 use super::CommandError;
@@ -67,7 +67,15 @@ impl ConfigSources {
     /// Reads the files ahead of the first load, ignoring errors. A pipe other than standard input
     /// is skipped, because it can be read only once.
     pub(super) fn peek(&self) -> Vec<SourceFile> {
-        match &self.path {
+        let merged = self
+            .options
+            .as_ref()
+            .map(|it| it.collector_files.as_slice())
+            .unwrap_or_default();
+        if !merged.iter().all(|path| path.is_file()) {
+            return Vec::new();
+        }
+        match self.path.as_ref().or(merged.first()) {
             Some(path) if path == Path::new("-") || path.is_file() || path.is_dir() => {
                 self.read().unwrap_or_default()
             }
@@ -113,6 +121,15 @@ impl ConfigSources {
         report: fn(&str, &Diagnostic),
     ) -> Result<Vec<SourceFile>, CommandError> {
         let format = self.options.as_ref().and_then(|it| it.format.converted());
+        if let Some(options) = self
+            .options
+            .as_ref()
+            .filter(|it| !it.collector_files.is_empty())
+        {
+            let conversion =
+                merge_collector_files(format, self.path.iter().chain(&options.collector_files))?;
+            return Ok(vec![runnable(&conversion, "--config", options, report)?]);
+        }
         let (Some(options), Some(format), Some(path)) = (&self.options, format, &self.path) else {
             return self.read_unconverted();
         };
@@ -132,27 +149,7 @@ impl ConfigSources {
                 super::convert::exists,
                 &|pattern| super::convert::read_matching(path, pattern),
             );
-            match conversion.runnable(options.bypass_conversion_errors) {
-                Some(text) => {
-                    for diagnostic in &conversion.diagnostics {
-                        report(file.name(), diagnostic);
-                    }
-                    Ok(SourceFile::new(
-                        format!("{} as converted", file.name()),
-                        text,
-                    ))
-                }
-                None => {
-                    let said = conversion.diagnostics.iter().map(ToString::to_string);
-                    let said = said.collect::<Vec<_>>().join("\n");
-                    Err(format!(
-                        "cannot convert {}; set --config.bypass-conversion-errors to skip the \
-                         following:\n{said}",
-                        file.name()
-                    )
-                    .into())
-                }
-            }
+            runnable(&conversion, file.name(), options, report)
         };
         files.iter().map(convert).collect()
     }
@@ -209,6 +206,38 @@ impl ConfigSources {
     }
 }
 
+/// Merges and converts the files of `--config`, which may have the Collector's `file:` prefix.
+pub(super) fn merge_collector_files<'a>(
+    format: Option<Format>,
+    paths: impl IntoIterator<Item = &'a PathBuf>,
+) -> Result<ConversionResult, CommandError> {
+    if format != Some(Format::Otelcol) {
+        return Err("--config requires the otelcol format; pass other files without a flag".into());
+    }
+    let mut files = Vec::new();
+    for path in paths {
+        let plain = path.to_str().and_then(|path| path.strip_prefix("file:"));
+        files.push(read_file(plain.map_or(path.as_path(), Path::new))?);
+    }
+    Ok(::convert::convert_merged(&files, super::convert::exists))
+}
+
+/// Returns the converted file and reports its diagnostics, or fails with them.
+fn runnable(
+    conversion: &ConversionResult,
+    name: &str,
+    options: &ConfigOptions,
+    report: fn(&str, &Diagnostic),
+) -> Result<SourceFile, CommandError> {
+    let diagnostics = conversion.diagnostics.iter();
+    let Some(text) = conversion.runnable(options.bypass_conversion_errors) else {
+        let lines: Vec<_> = diagnostics.map(ToString::to_string).collect();
+        return Err(format!("cannot convert {name}; set --config.bypass-conversion-errors to skip the following:\n{}", lines.join("\n")).into());
+    };
+    diagnostics.for_each(|diagnostic| report(name, diagnostic));
+    Ok(SourceFile::new(format!("{name} as converted"), text))
+}
+
 pub(super) fn read_file(path: &Path) -> Result<SourceFile, CommandError> {
     let name = path.display().to_string();
     let file = fs::File::open(path).map_err(|error| format!("cannot read {name}: {error}"))?;
@@ -244,6 +273,7 @@ mod tests {
         let options = ConfigOptions {
             stability: crate::cli::StabilityLevel::GenerallyAvailable,
             format: crate::cli::ConfigFormat::Promtail,
+            collector_files: Vec::new(),
             bypass_conversion_errors: false,
             extra_args: String::new(),
         };

@@ -25,7 +25,7 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         // Use standard error, so that standard output contains only diagnostics.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
-    let sources = ConfigSources::new(Some(options.path.clone())).with_format(&options.config);
+    let sources = ConfigSources::new(options.path.clone()).with_format(&options.config);
     let files = sources.read_reporting(|file, diagnostic| {
         let _ = writeln!(std::io::stderr(), "{file}: {diagnostic}");
     });
@@ -62,7 +62,7 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     }
     let is_missing = |found: &Diagnostic| found.message.ends_with(OUT_OF_SCOPE);
     if diagnostics.iter().any(is_missing)
-        && let Some(folder) = shared_folder(&options.path)
+        && let Some(folder) = options.path.as_deref().and_then(shared_folder)
     {
         let _ = writeln!(
             std::io::stderr(),

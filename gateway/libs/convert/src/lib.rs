@@ -35,7 +35,12 @@ mod toml;
 mod vector;
 mod wiring;
 mod yaml;
+mod yaml_edit;
 
+pub use otelcol::{
+    annotation::{AnnotatedReceiver, AnnotationError},
+    overlays::convert_merged,
+};
 pub use report::{Diagnostic, DiagnosticLevel};
 
 use std::{borrow::Cow, io, path::PathBuf};

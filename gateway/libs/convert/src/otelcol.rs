@@ -6,6 +6,7 @@
 //! which has a port, only once.
 
 mod agent;
+pub(crate) mod annotation;
 mod clickhouse;
 mod connectors;
 mod exporters;
@@ -13,7 +14,10 @@ mod extensions;
 mod failover;
 mod internal_metrics;
 mod kafka;
+mod legacy;
 mod loki;
+mod manifest;
+pub(crate) mod overlays;
 mod periodic_reader;
 mod processors;
 mod profiles;
@@ -131,6 +135,9 @@ struct PipelineBuilder<'a> {
 /// Converts a configuration.
 pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Collector, exists);
+    let mut root = manifest::configuration(&mut converter, root);
+    legacy::upgrade(&mut converter, &mut root);
+    let root = &root;
     converter.convert(FILE, root);
     unknown_schemes(&mut converter, root);
     let mut body = BlockBody::default();
@@ -166,7 +173,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
 /// Returns the pipelines sorted by group, then in [`SIGNALS`] order.
 fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<CollectorPipeline> {
     let mut pipelines = Vec::new();
-    let has_profiles = profiles::are_convertible(converter, service);
+    let has_profiles = profiles::are_convertible(converter, root, service);
     for entry in service
         .get("pipelines")
         .map(YamlNode::entries)
@@ -254,11 +261,18 @@ fn parts(id: &str) -> (&str, &str) {
 
 /// Returns a component's label in the result.
 fn label_of(group: &str, id: &str) -> String {
-    // These map to the same components as `transform` and `debug`.
+    // These types share their component with another type.
+    const SHARED: [&str; 5] = [
+        "gen_ai_normalizer",
+        "groupbytrace",
+        "logging",
+        "nop",
+        "resource",
+    ];
     let name = match parts(id) {
-        (kind @ ("gen_ai_normalizer" | "resource" | "logging"), "") => kind.to_owned(),
-        (kind @ ("gen_ai_normalizer" | "resource" | "logging"), name) => format!("{kind}_{name}"),
-        (_, name) => name.to_owned(),
+        (kind, name) if !SHARED.contains(&kind) => name.to_owned(),
+        (kind, "") => kind.to_owned(),
+        (kind, name) => format!("{kind}_{name}"),
     };
     let or_default = |name: &str| match name {
         "" => "default".to_owned(),
@@ -288,10 +302,6 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "use `loki.source.journal` followed by `otelcol.receiver.loki`",
     ),
     (
-        "k8s_events",
-        "use `loki.source.kubernetes_events` followed by `otelcol.receiver.loki`",
-    ),
-    (
         "mongodb",
         "use `prometheus.exporter.mongodb`, which has different metric names",
     ),
@@ -299,7 +309,6 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "mysql",
         "use `prometheus.exporter.mysql`, which has different metric names",
     ),
-    ("nop", "remove it"),
     (
         "routing",
         "use the `routing` connector instead of the processor",
@@ -343,7 +352,7 @@ impl PipelineBuilder<'_> {
                 .filter(move |pipeline| pipeline.group == group)
         };
         for id in unique(here().flat_map(|pipeline| &pipeline.receivers)) {
-            if !self.is_connector(id) && !used.contains(id) {
+            if parts(id).0 != "nop" && !self.is_connector(id) && !used.contains(id) {
                 used.push(id.clone());
                 let next = |signal: &str| self.after_source(id, signal);
                 self.component(
@@ -437,7 +446,13 @@ impl PipelineBuilder<'_> {
         if !converter.has(component.component, entry, alternative(id)) {
             return;
         }
-        let mut made = converter.convert(component.fields, &entry.value);
+        // A profiles pipeline has its own instance of each processor.
+        let fields = if parts(id).0 == "resource" && !next(profiles::SIGNAL).is_empty() {
+            processors::resource::PROFILE_FIELDS
+        } else {
+            component.fields
+        };
+        let mut made = converter.convert(fields, &entry.value);
         let label = self.label(group, id);
         let mut blocks = BlockBody::default();
         if let Some(companions) = component.companions {
@@ -467,7 +482,11 @@ impl PipelineBuilder<'_> {
                 }
             }
             let mut output = BlockBody::default();
-            for signal in component.signals.iter().chain(&[profiles::SIGNAL]) {
+            let stable = component
+                .signals
+                .iter()
+                .filter(|signal| **signal != profiles::SIGNAL);
+            for signal in stable.chain(&[profiles::SIGNAL]) {
                 let consumers = next(signal);
                 if !consumers.is_empty() {
                     output.set(signal, list(&consumers));

@@ -80,6 +80,11 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     }
 }
 
+/// Like [`read`], with line numbers as if `lines` other lines preceded the text.
+pub(crate) fn read_below(lines: usize, text: &str) -> Result<YamlNode, SyntaxError> {
+    read(&("\n".repeat(lines) + text.trim_start_matches('\u{feff}')))
+}
+
 /// The characters of `${NAME:-default}` that YAML would interpret, and private-use stand-ins.
 const MASKS: [(char, char); 4] = [
     ('{', '\u{e000}'),

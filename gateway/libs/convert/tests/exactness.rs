@@ -468,7 +468,7 @@ fn collector_scraper_options() {
 #[test]
 fn profiles_pipelines_need_components_that_support_profiles() {
     let source = "receivers: {otlp: {protocols: {grpc: {}}}}\n\
-        processors: {batch: {}, filter: {}}\n\
+        processors: {batch: {}, filter: {profiles: {profile: ['period > 1']}}}\n\
         exporters: {otlphttp: {endpoint: 'http://a', profiles_endpoint: 'http://b'}}\n\
         service: {pipelines: {logs: {receivers: [otlp], exporters: [otlphttp]}, \
         profiles: {receivers: [otlp], processors: [batch], exporters: [otlphttp]}}}\n";
@@ -639,4 +639,57 @@ fn cloud_integration_error_names_its_component() {
         source,
         "configure `prometheus.exporter.gcp`",
     );
+}
+
+#[test]
+fn collector_overlays_merge_maps_and_replace_lists() {
+    let base = "receivers: {zipkin: {}}\nexporters: {debug: , otlp: {endpoint: 'a:1'}}\n\
+        service: {pipelines: {traces: {receivers: [zipkin], exporters: [debug]}}}";
+    let overlay = "\u{feff}service: {pipelines: {traces: {exporters: [otlp]}}}\r\nexporters: {otlp: {timeout: 9s, typo: 1}}";
+    let files = [("base", base), ("empty", "# none"), ("overlay", overlay)]
+        .map(|(name, text)| syntax::SourceFile::new(name, text));
+    let merged = convert::convert_merged(&files, |_| true);
+    assert!(
+        merged
+            .report(false)
+            .contains("overlay:2: unknown key `typo`")
+    );
+    let text = merged.text.unwrap();
+    assert!(
+        text.contains("a:1") && text.contains("9s") && !text.contains("debug"),
+        "{text}"
+    );
+}
+
+#[test]
+fn annotations_cannot_name_other_hosts_or_files() {
+    for (kind, config, expected) in [
+        (
+            "nginx",
+            "endpoint: http://`endpoint`/s",
+            "\"http://192.0.2.1:80/s\"",
+        ),
+        ("redis", "password: ${env:KEY}", "\"${env:KEY}\""),
+        ("redis", "endpoint: other:80", "must be the pod's address"),
+        ("redis", "endpoint:", "must be the pod's address"),
+        (
+            "httpcheck",
+            "targets: [{endpoints: ['http://`endpoint`@other']}]",
+            "must be the pod's address",
+        ),
+        ("redis", "tls: {key_file: key}", "`key_file` cannot be set"),
+        ("filelog", "include: [other]", "`include` cannot be set"),
+        ("redis", "username: a`1 + 1`", "unsupported expression"),
+        ("redis", "typo: 1", "unknown key `typo`"),
+    ] {
+        let target = "192.0.2.1:80".to_owned();
+        let receiver = convert::AnnotatedReceiver {
+            kind: kind.to_owned(),
+            config: config.to_owned(),
+            variables: [("endpoint".to_owned(), target.clone())].into(),
+            target,
+        };
+        let result = receiver.convert().unwrap_or_else(|error| error.to_string());
+        assert!(result.contains(expected), "{config}: {result}");
+    }
 }

@@ -35,6 +35,11 @@ pub(super) const ALL: &[CollectorComponent] = &[
         companions: Some(loki::write),
         ..exporter(&["loki"], "otelcol.exporter.loki", loki::EXPORTER)
     },
+    // A connector without outputs drops its input, and counts it in the ledger.
+    CollectorComponent {
+        signals: super::SIGNALS,
+        ..exporter(&["nop"], "otelcol.connector.forward", &[])
+    },
     exporter(&["otlp", "otlp_grpc"], "otelcol.exporter.otlp", OTLP),
     exporter(
         &["otlphttp", "otlp_http"],

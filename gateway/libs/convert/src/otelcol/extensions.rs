@@ -279,8 +279,15 @@ pub(super) fn convert(
         if kind == prometheus::SIGV4 && !signs_otlp(root, name) {
             continue;
         }
-        // It becomes a block of each receiver that refers to it.
-        if kind == "k8s_leader_elector" {
+        // It becomes part of each receiver that refers to it.
+        if matches!(kind, "k8s_leader_elector" | "k8s_observer") {
+            continue;
+        }
+        // It only reports the agent's status, so the pipelines work without it.
+        if kind == "opamp" {
+            let message =
+                format!("`{name}` is not converted: Corten does not report to OpAMP servers");
+            converter.report.inexact(entry.line, message);
             continue;
         }
         let Some(extension) = known(ALL, name) else {

@@ -125,6 +125,24 @@ const CLIENT: &[FieldMapping] = &[
     boolean("resolve_canonical_bootstrap_servers_only"),
     text("client_id").default("otel-collector"),
     duration("conn_idle_timeout").default("9m"),
+    also(SECURITY),
+    block(
+        "metadata",
+        &[
+            boolean("full").default("true"),
+            duration("refresh_interval").default("10m"),
+            block(
+                "retry",
+                &[
+                    number("max").named("max_retries").default("3"),
+                    duration("backoff").default("250ms"),
+                ],
+            ),
+        ],
+    ),
+];
+
+pub(super) const SECURITY: &[FieldMapping] = &[
     block("tls", CLIENT_TLS),
     block(
         "auth",
@@ -157,18 +175,4 @@ const CLIENT: &[FieldMapping] = &[
         ],
     )
     .named("authentication"),
-    block(
-        "metadata",
-        &[
-            boolean("full").default("true"),
-            duration("refresh_interval").default("10m"),
-            block(
-                "retry",
-                &[
-                    number("max").named("max_retries").default("3"),
-                    duration("backoff").default("250ms"),
-                ],
-            ),
-        ],
-    ),
 ];

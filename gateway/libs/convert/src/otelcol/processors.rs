@@ -2,9 +2,9 @@
 
 mod gen_ai;
 mod k8sattributes;
-mod metric_names;
+mod match_lists;
 mod metricstransform;
-mod resource;
+pub(super) mod resource;
 mod tail_sampling;
 
 use super::{CollectorComponent, SIGNALS, agent};
@@ -12,7 +12,7 @@ use crate::{
     body::{BlockBody, quote},
     table::{
         Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
-        mebibytes, number, ottl, same, text, texts, unsupported,
+        ignored, mebibytes, number, ottl, same, text, texts, unsupported,
     },
     yaml::{NodeContent, YamlNode},
 };
@@ -124,6 +124,14 @@ pub(super) const ALL: &[CollectorComponent] = &[
         signals: &["traces"],
         companions: None,
     },
+    CollectorComponent {
+        signals: &["traces"],
+        ..processor(
+            &["groupbytrace"],
+            "otelcol.processor.tail_sampling",
+            GROUPBYTRACE,
+        )
+    },
     processor(&["transform"], "otelcol.processor.transform", TRANSFORM),
 ];
 
@@ -148,6 +156,24 @@ const BATCH: &[FieldMapping] = &[
     texts("metadata_keys"),
     number("metadata_cardinality_limit").default("1000"),
 ];
+
+const GROUPBYTRACE: &[FieldMapping] = &[
+    number("num_traces").absent("1000000"),
+    duration("wait_duration")
+        .named("decision_wait")
+        .absent("1s"),
+    custom("wait_duration", keep_all_traces).absent("1s"),
+    ignored("num_workers", "the number of workers is not configurable"),
+];
+
+fn keep_all_traces(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
+    let mut policy = BlockBody::default();
+    policy.set("name", quote("all"));
+    policy.set("type", quote("always_sample"));
+    body.block("policy", policy);
+    let message = "`groupbytrace` becomes tail sampling that keeps every trace: a request can hold several traces, and late spans are not delayed";
+    converter.report.inexact(processor.line, message);
+}
 
 const CUMULATIVETODELTA: &[FieldMapping] = &[
     duration("max_staleness"),
@@ -219,6 +245,7 @@ const MEMORY_LIMITER: &[FieldMapping] = &[
     mebibytes("limit_mib").named("limit"),
     mebibytes("spike_limit_mib").named("spike_limit"),
     number("limit_percentage"),
+    ignored("ballast_size_mib", "Corten has no garbage collector"),
     custom("spike_limit_percentage", spike).absent("a fifth"),
     duration("min_gc_interval_when_soft_limited").default("10s"),
     duration("min_gc_interval_when_hard_limited"),
@@ -351,7 +378,7 @@ const FILTER: &[FieldMapping] = &[
         &[
             texts("metric"),
             texts("datapoint"),
-            custom("include", metric_names::conditions).absent("{}"),
+            custom("include", match_lists::metrics).absent("{}"),
             elsewhere("exclude"),
         ],
     ),
@@ -359,14 +386,22 @@ const FILTER: &[FieldMapping] = &[
         "logs",
         &[
             texts("log_record"),
-            unsupported("include", OLD_FILTER),
-            unsupported("exclude", OLD_FILTER),
+            custom("include", match_lists::logs).absent("{}"),
+            elsewhere("exclude"),
         ],
     ),
-    unsupported("spans", OLD_FILTER),
+    block(
+        "spans",
+        &[
+            custom("include", match_lists::spans).absent("{}"),
+            elsewhere("exclude"),
+        ],
+    )
+    .named("traces"),
     blocks("trace_conditions", CONDITIONS),
     blocks("metric_conditions", CONDITIONS),
     blocks("log_conditions", CONDITIONS),
+    blocks("profile_conditions", CONDITIONS),
 ];
 
 const TRANSFORM: &[FieldMapping] = &[
@@ -379,6 +414,9 @@ const TRANSFORM: &[FieldMapping] = &[
     }),
     custom("log_statements", |converter, map, body| {
         statements(converter, map, "log_statements", body)
+    }),
+    custom("profile_statements", |converter, map, body| {
+        statements(converter, map, "profile_statements", body)
     }),
 ];
 

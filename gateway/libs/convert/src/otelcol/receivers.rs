@@ -8,7 +8,7 @@ mod pubsub;
 mod scraping;
 
 use super::{
-    CollectorComponent, SIGNALS, kafka, prometheus,
+    CollectorComponent, SIGNALS, kafka, profiles, prometheus,
     transport::{GRPC_SERVER, HTTP_SERVER, HTTP_SETTINGS},
 };
 use crate::table::{
@@ -152,6 +152,36 @@ pub(super) const ALL: &[CollectorComponent] = &[
         scraping::REDIS,
         METRICS,
     ),
+    CollectorComponent {
+        companions: Some(kubernetes::leader_election),
+        ..receiver(
+            &["k8s_events"],
+            "otelcol.receiver.k8s_events",
+            kubernetes::EVENTS,
+            LOGS,
+        )
+    },
+    receiver(
+        &["kafkametrics", "kafka_metrics"],
+        "otelcol.receiver.kafkametrics",
+        scraping::KAFKA,
+        METRICS,
+    ),
+    receiver(
+        &["profiling"],
+        "otelcol.receiver.profiling",
+        profiles::RECEIVER,
+        &[profiles::SIGNAL],
+    ),
+    CollectorComponent {
+        companions: Some(kubernetes::observer),
+        ..receiver(
+            &["receiver_creator"],
+            "otelcol.receiver.receiver_creator",
+            kubernetes::CREATOR,
+            &["metrics", "logs"],
+        )
+    },
 ];
 
 const LOGS: &[&str] = &["logs"];

@@ -6,7 +6,15 @@ use crate::{
     yaml::YamlNode,
 };
 
-pub(super) const FIELDS: &[FieldMapping] = &[custom("attributes", statements)];
+pub(super) const FIELDS: &[FieldMapping] = &[custom("attributes", |converter, processor, body| {
+    let blocks = ["trace_statements", "metric_statements", "log_statements"];
+    statements(converter, processor, &blocks, body);
+})];
+
+pub(crate) const PROFILE_FIELDS: &[FieldMapping] =
+    &[custom("attributes", |converter, processor, body| {
+        statements(converter, processor, &["profile_statements"], body);
+    })];
 
 const ACTION: &[FieldMapping] = &[
     text("key"),
@@ -19,7 +27,12 @@ const ACTION: &[FieldMapping] = &[
 ];
 
 /// Emits the same statements for each signal.
-fn statements(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
+fn statements(
+    converter: &mut Converter,
+    processor: &YamlNode,
+    blocks: &[&str],
+    body: &mut BlockBody,
+) {
     let mut statements = Vec::new();
     for action in processor
         .get("attributes")
@@ -36,7 +49,7 @@ fn statements(converter: &mut Converter, processor: &YamlNode, body: &mut BlockB
             }
         }
     }
-    for signal in ["trace_statements", "metric_statements", "log_statements"] {
+    for signal in blocks {
         let mut group = BlockBody::default();
         group.set("context", quote("resource"));
         group.set("statements", list(&statements));
@@ -57,7 +70,11 @@ fn statement(action: &YamlNode) -> Option<String> {
     if !from.is_empty() {
         conditions.push(format!("{value} != nil"));
     }
-    match action.text_of("action") {
+    match action.text_of("action").to_lowercase().as_str() {
+        "delete" if action.get("key").is_none() => {
+            let pattern = quote(action.get("pattern")?.text()?);
+            return Some(format!("delete_matching_keys(attributes, {pattern})"));
+        }
         "delete" if action.get("pattern").is_none() => {
             return Some(format!("delete_key(attributes, {key})"));
         }
@@ -74,7 +91,7 @@ fn statement(action: &YamlNode) -> Option<String> {
 }
 
 /// Formats a value as an OTTL literal, keeping the type of numbers and booleans.
-fn literal(value: &YamlNode) -> Option<String> {
+pub(super) fn literal(value: &YamlNode) -> Option<String> {
     let text = value.text()?;
     let typed =
         value.is_plain() && (text.parse::<f64>().is_ok() || matches!(text, "true" | "false"));

@@ -3,10 +3,10 @@
 use super::scraping::{SCRAPER, TLS_FILES};
 use crate::{
     body::{BlockBody, GeneratedBlock},
-    otelcol::ComponentSource,
+    otelcol::{ComponentSource, parts},
     table::{
         Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
-        ignored, inexact, moved, text, texts, unsupported,
+        group, ignored, inexact, map, moved, text, texts, unsupported,
     },
     yaml::YamlNode,
 };
@@ -147,4 +147,65 @@ fn kubelet_tls(converter: &mut Converter, receiver: &YamlNode, body: &mut BlockB
     if !tls.is_empty() {
         body.block("tls_config", tls);
     }
+}
+
+pub(super) const EVENTS: &[FieldMapping] = &[
+    texts("namespaces"),
+    also(API_ACCESS),
+    ignored("storage", "resource versions are stored in the WAL"),
+];
+
+pub(super) const CREATOR: &[FieldMapping] = &[
+    elsewhere("watch_observers"),
+    group(
+        "discovery",
+        &[
+            elsewhere("enabled"),
+            texts("ignore_receivers"),
+            map("default_annotations"),
+        ],
+    ),
+    unsupported(
+        "receivers",
+        "use annotations, or `foreach` with `discovery.kubernetes`",
+    ),
+    unsupported("resource_attributes", "add a `k8sattributes` processor"),
+];
+
+const ONLY_PODS: &str = "only the annotations of pods create receivers";
+
+const OBSERVER: &[FieldMapping] = &[
+    text("node"),
+    custom("auth_type", api_client),
+    custom("observe_pods", |converter, observer, _| {
+        converter.require(observer, "observe_pods", "true", ONLY_PODS);
+    }),
+    ignored("observe_nodes", ONLY_PODS),
+    ignored("observe_services", ONLY_PODS),
+    ignored("observe_ingresses", ONLY_PODS),
+    unsupported("namespaces", "add a `filter` processor"),
+];
+
+/// Inlines the `k8s_observer` extension that a `receiver_creator` watches.
+pub(super) fn observer(
+    converter: &mut Converter,
+    source: &ComponentSource<'_>,
+    body: &mut BlockBody,
+) -> Vec<GeneratedBlock> {
+    let settings = source.settings;
+    let is_enabled = settings
+        .get("discovery")
+        .is_some_and(|it| it.text_of("enabled") == "true");
+    let name = match settings.get("watch_observers").map(YamlNode::elements) {
+        Some([name]) if is_enabled => name.text().filter(|name| parts(name).0 == "k8s_observer"),
+        _ => None,
+    };
+    match name.and_then(|name| source.root.get("extensions")?.entry(name)) {
+        Some(observer) => body.append(converter.convert(OBSERVER, &observer.value)),
+        None => converter.report.error(
+            settings.line,
+            "`receiver_creator` is converted only with `discovery` enabled and one `k8s_observer`",
+        ),
+    }
+    Vec::new()
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     body::{BlockBody, list},
-    otelcol::transport::CLIENT_TLS,
+    otelcol::{kafka, transport::CLIENT_TLS},
     table::{
         Converter, FieldKind, FieldMapping, also, block, blocks, boolean, custom, duration,
         elsewhere, ignored, map, sorted_object, text, texts, texts_map, unsupported,
@@ -119,6 +119,25 @@ fn endpoints(converter: &mut Converter, target: &YamlNode, body: &mut BlockBody)
         .collect();
     body.set("endpoints", list(&urls));
 }
+
+pub(super) const KAFKA: &[FieldMapping] = &[
+    custom("brokers", |converter, receiver, body| {
+        let default = YamlNode::of(receiver.line, "localhost:9092");
+        let brokers = receiver.get("brokers").unwrap_or(&default);
+        body.set("brokers", converter.collection(FieldKind::Texts, brokers));
+    })
+    .absent("localhost:9092"),
+    texts("scrapers"),
+    text("topic_match"),
+    text("group_match"),
+    text("client_id"),
+    text("cluster_alias"),
+    also(SCRAPER),
+    also(kafka::SECURITY),
+    ignored("protocol_version", "the version is negotiated"),
+    ignored("metadata", "metadata is read in every scrape"),
+    ignored("refresh_frequency", "metadata is read in every scrape"),
+];
 
 pub(super) const NGINX: &[FieldMapping] = &[text("endpoint"), also(SCRAPER), also(HTTP_CLIENT)];
 

@@ -1,0 +1,203 @@
+//! Rewrites the syntax of older Collector releases, so that the field tables need only one form.
+
+use serde_json::json;
+
+use super::parts;
+use crate::{
+    report::DiagnosticLevel,
+    table::Converter,
+    yaml::{MapEntry, YamlNode},
+};
+
+/// Before Collector 0.36, these keys were not nested in `tls`.
+const TLS_KEYS: [&str; 6] = [
+    "insecure",
+    "insecure_skip_verify",
+    "ca_file",
+    "cert_file",
+    "key_file",
+    "server_name_override",
+];
+
+pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
+    for receiver in children(root, "receivers") {
+        upgrade_server(&mut receiver.value);
+        for protocol in children(&mut receiver.value, "protocols") {
+            upgrade_server(&mut protocol.value);
+        }
+    }
+    for MapEntry { key, value, .. } in children(root, "exporters") {
+        let kind = parts(key).0;
+        if kind == "zipkin" {
+            value.relocate("url", &["endpoint"]);
+        }
+        if matches!(
+            kind,
+            "jaeger" | "loki" | "otlp" | "otlphttp" | "prometheusremotewrite" | "zipkin"
+        ) && value.get("tls").is_none()
+        {
+            for key in TLS_KEYS {
+                value.relocate(key, &["tls", key]);
+            }
+        }
+    }
+    for processor in children(root, "processors") {
+        if parts(&processor.key).0 == "filter" {
+            upgrade_filter(&mut processor.value);
+        }
+    }
+    let pipelines = root
+        .get("service")
+        .and_then(|service| service.get("pipelines"));
+    let pipelines = pipelines.cloned().unwrap_or_default();
+    for pipeline in pipelines.entries() {
+        upgrade_pipeline(converter, root, pipeline);
+    }
+}
+
+fn children<'a>(parent: &'a mut YamlNode, key: &str) -> &'a mut [MapEntry] {
+    parent
+        .get_mut(key)
+        .map(YamlNode::entries_mut)
+        .unwrap_or_default()
+}
+
+fn upgrade_server(server: &mut YamlNode) {
+    server.relocate("cors_allowed_origins", &["cors", "allowed_origins"]);
+    server.relocate("cors_allowed_headers", &["cors", "allowed_headers"]);
+    server.relocate("tls_settings", &["tls"]);
+}
+
+/// Turns `profiles` and plain lists of conditions into groups of conditions.
+fn upgrade_filter(filter: &mut YamlNode) {
+    let group = |context: Option<&str>, conditions: &YamlNode| {
+        let context = context.map(|name| YamlNode::of(conditions.line, name));
+        YamlNode::map(
+            conditions.line,
+            [
+                ("context".to_owned(), context),
+                ("conditions".to_owned(), Some(conditions.clone())),
+            ],
+        )
+    };
+    if let Some(profiles) = filter
+        .get_mut("profiles")
+        .filter(|it| !it.entries().is_empty())
+    {
+        let groups: Vec<_> = profiles
+            .entries()
+            .iter()
+            .map(|list| group(Some(&list.key), &list.value))
+            .collect();
+        *profiles = YamlNode::sequence(profiles.line, groups);
+    }
+    filter.relocate("profiles", &["profile_conditions"]);
+    for list in filter
+        .entries_mut()
+        .iter_mut()
+        .filter(|entry| entry.key.ends_with("_conditions"))
+    {
+        let mut groups = list.value.elements().to_vec();
+        for element in &mut groups {
+            if element.text().is_some() {
+                *element = group(None, element);
+            } else if element.text_of("context") == "profile" {
+                // A condition on the resource has the same result for each of its profiles.
+                element.remove("context");
+            }
+        }
+        list.value = YamlNode::sequence(list.line, groups);
+    }
+}
+
+/// Replaces the processors that the Collector has removed.
+fn upgrade_pipeline(converter: &mut Converter, root: &mut YamlNode, pipeline: &MapEntry) {
+    let ids = |key: &str| -> Vec<&str> {
+        pipeline
+            .value
+            .get(key)
+            .into_iter()
+            .flat_map(YamlNode::elements)
+            .filter_map(YamlNode::text)
+            .collect()
+    };
+    let (retries, processors): (Vec<&str>, Vec<&str>) = ids("processors")
+        .into_iter()
+        .partition(|id| parts(id).0 == "queued_retry");
+    let name = pipeline.key.as_str();
+    let mut changes = json!({});
+    if !retries.is_empty() {
+        converter.report.add(
+            DiagnosticLevel::Info,
+            pipeline.line,
+            "`queued_retry` is ignored: every exporter queues and retries",
+        );
+        changes = json!({name: {"processors": processors}});
+    }
+    if let Some(at) = processors
+        .iter()
+        .position(|id| parts(id).0 == "spanmetrics")
+        && let Some(connector) = add_spanmetrics(converter, root, processors[at])
+    {
+        // The connector must see the spans as they are at the processor's place in the pipeline.
+        let group = format!("{}_after_spanmetrics", name.replace('/', "_"));
+        let (forward, rest) = (format!("forward/{group}"), format!("traces/{group}"));
+        root.overlay_at(
+            &["connectors", forward.as_str()],
+            YamlNode::empty(pipeline.line),
+        );
+        changes = json!({
+            name: {"processors": processors[..at], "exporters": [connector, forward]},
+            rest: {"receivers": [forward], "processors": processors[at + 1..], "exporters": ids("exporters")},
+        });
+    }
+    root.overlay_at(
+        &["service", "pipelines"],
+        YamlNode::from_json(pipeline.line, &changes),
+    );
+}
+
+/// Adds a connector and a pipeline that produce the series of a `spanmetrics` processor. Returns
+/// the connector's ID.
+fn add_spanmetrics(converter: &mut Converter, root: &mut YamlNode, id: &str) -> Option<String> {
+    let MapEntry {
+        line,
+        value: mut settings,
+        ..
+    } = root.get("processors")?.entry(id)?.clone();
+    let exporter = settings.take("metrics_exporter")?.text()?.to_owned();
+    settings.relocate(
+        "latency_histogram_buckets",
+        &["histogram", "explicit", "buckets"],
+    );
+    let group = format!("{}_processor", id.replace('/', "_"));
+    let [connector, transform, pipeline] =
+        ["spanmetrics", "transform", "metrics"].map(|kind| format!("{kind}/{group}"));
+    let added = json!({
+        "connectors": {connector.as_str(): {
+            "namespace": "",
+            "metrics_flush_interval": "15s",
+            "resource_metrics_key_attributes": ["service.name"],
+            "exemplars": {"enabled": true},
+        }},
+        "processors": {transform.as_str(): {"metric_statements": [
+            {"context": "resource", "statements": [r#"delete_matching_keys(attributes, ".*")"#]},
+            {"context": "metric", "statements": [
+                r#"replace_pattern(name, "calls\\z", "calls_total")"#,
+                r#"replace_pattern(name, "duration\\z", "latency")"#,
+                r#"set(unit, "")"#,
+            ]},
+            {"context": "datapoint", "statements": [
+                r#"set(attributes["operation"], attributes["span.name"])"#,
+                r#"delete_key(attributes, "span.name")"#,
+            ]},
+        ]}},
+        "service": {"pipelines": {pipeline: {
+            "receivers": [connector], "processors": [transform], "exporters": [exporter],
+        }}},
+    });
+    root.overlay(YamlNode::from_json(line, &added));
+    root.overlay_at(&["connectors", connector.as_str()], settings);
+    converter.report.inexact(line, format!("`{id}` becomes a connector: `calls_total` and `latency` have its scope name and no unit"));
+    Some(connector)
+}

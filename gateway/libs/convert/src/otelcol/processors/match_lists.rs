@@ -1,0 +1,182 @@
+//! Converts the `filter` processor's `include` and `exclude` to OTTL conditions.
+
+use super::{ATTRIBUTE, OLD_FILTER, resource::literal};
+use crate::{
+    body::{BlockBody, quote},
+    table::{
+        Converter, FieldMapping, also, block, blocks, boolean, elsewhere, ignored, text, texts,
+        unsupported,
+    },
+    yaml::{MapEntry, YamlNode},
+};
+
+const SHARED: &[FieldMapping] = &[
+    elsewhere("match_type"),
+    ignored("regexp", "it only configures a cache"),
+];
+
+const METRICS: &[FieldMapping] = &[
+    also(SHARED),
+    texts("metric_names"),
+    unsupported("expressions", OLD_FILTER),
+    unsupported("resource_attributes", OLD_FILTER),
+];
+
+const LOGS: &[FieldMapping] = &[
+    also(SHARED),
+    texts("bodies"),
+    texts("severity_texts"),
+    block(
+        "severity_number",
+        &[text("min"), boolean("match_undefined")],
+    ),
+    blocks("record_attributes", ATTRIBUTE),
+    blocks("resource_attributes", ATTRIBUTE),
+];
+
+const SPANS: &[FieldMapping] = &[
+    also(SHARED),
+    texts("services"),
+    texts("span_names"),
+    texts("span_kinds"),
+    blocks("attributes", ATTRIBUTE),
+    blocks("resources", ATTRIBUTE),
+    unsupported("libraries", OLD_FILTER),
+];
+
+pub(super) fn metrics(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
+    set_conditions(converter, METRICS, lists, "metric", body);
+}
+
+pub(super) fn logs(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
+    set_conditions(converter, LOGS, lists, "log_record", body);
+}
+
+pub(super) fn spans(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
+    set_conditions(converter, SPANS, lists, "span", body);
+}
+
+/// Sets `argument` to the conditions under which `include` and `exclude` drop an item.
+fn set_conditions(
+    converter: &mut Converter,
+    fields: &[FieldMapping],
+    lists: &YamlNode,
+    argument: &str,
+    body: &mut BlockBody,
+) {
+    let mut conditions = Vec::new();
+    for key in ["include", "exclude"] {
+        let Some(list) = lists.get(key) else {
+            continue;
+        };
+        converter.convert(fields, list);
+        let is_regexp = list.text_of("match_type") == "regexp";
+        if !is_regexp {
+            converter.require(list, "match_type", "strict", "use `strict` or `regexp`");
+        }
+        // An item must match every property, and one alternative of each.
+        let mut properties: Vec<_> = list
+            .entries()
+            .iter()
+            .map(|property| alternatives(converter, property, is_regexp))
+            .filter(|tests| !tests.is_empty())
+            .collect();
+        let tests = if properties.len() > 1 {
+            let all: Vec<_> = properties
+                .iter()
+                .map(|tests| format!("({})", tests.join(" or ")))
+                .collect();
+            vec![all.join(" and ")]
+        } else {
+            properties.pop().unwrap_or_default()
+        };
+        if key == "exclude" {
+            conditions.extend(tests);
+        } else if !tests.is_empty() {
+            conditions.push(format!("not ({})", tests.join(" or ")));
+        }
+    }
+    if !conditions.is_empty() {
+        let nodes: Vec<_> = conditions
+            .iter()
+            .map(|text| YamlNode::of(lists.line, text))
+            .collect();
+        body.set(argument, converter.ottl(&nodes));
+    }
+}
+
+fn alternatives(converter: &mut Converter, property: &MapEntry, is_regexp: bool) -> Vec<String> {
+    let values = property.value.elements();
+    let path = match property.key.as_str() {
+        _ if values.is_empty() => return Vec::new(),
+        "metric_names" | "span_names" => "name",
+        "services" => r#"resource.attributes["service.name"]"#,
+        "span_kinds" => "kind.deprecated_string",
+        "bodies" => "body.string",
+        "severity_texts" => "severity_text",
+        "severity_number" => return severity(converter, &property.value),
+        "attributes" | "record_attributes" => {
+            return vec![all_attributes(converter, "attributes", values, is_regexp)];
+        }
+        "resources" | "resource_attributes" => {
+            return vec![all_attributes(
+                converter,
+                "resource.attributes",
+                values,
+                is_regexp,
+            )];
+        }
+        _ => return Vec::new(),
+    };
+    values
+        .iter()
+        .filter_map(YamlNode::text)
+        .map(|value| comparison(path, &quote(value), is_regexp))
+        .collect()
+}
+
+fn comparison(path: &str, value: &str, is_regexp: bool) -> String {
+    if is_regexp {
+        format!("IsMatch({path}, {value})")
+    } else {
+        format!("{path} == {value}")
+    }
+}
+
+fn all_attributes(
+    converter: &mut Converter,
+    map: &str,
+    attributes: &[YamlNode],
+    is_regexp: bool,
+) -> String {
+    let mut tests = Vec::new();
+    for attribute in attributes {
+        let path = format!("{map}[{}]", quote(attribute.text_of("key")));
+        match attribute.get("value").map(literal) {
+            None => tests.push(format!("{path} != nil")),
+            Some(Some(value)) => tests.push(comparison(&path, &value, is_regexp)),
+            Some(None) => converter.report.error(
+                attribute.line,
+                "`value` must be a string, number or boolean",
+            ),
+        }
+    }
+    tests.join(" and ")
+}
+
+fn severity(converter: &mut Converter, settings: &YamlNode) -> Vec<String> {
+    let minimum = converter.constant(settings, "min").to_uppercase();
+    let prefix = if minimum.parse::<u8>().is_ok() {
+        ""
+    } else {
+        "SEVERITY_NUMBER_"
+    };
+    let mut tests = vec![format!("severity_number >= {prefix}{minimum}")];
+    if converter
+        .constant(settings, "match_undefined")
+        .eq_ignore_ascii_case("true")
+    {
+        tests.push("severity_number == 0".to_owned());
+    }
+    tests
+}
