@@ -23,7 +23,11 @@ const PULLING: &[&str] = &[
     "otelcol.receiver.hostmetrics",
     "otelcol.receiver.httpcheck",
     "otelcol.receiver.k8s_cluster",
+    "otelcol.receiver.k8s_events",
     "otelcol.receiver.k8sobjects",
+    "otelcol.receiver.kafkametrics",
+    "otelcol.receiver.profiling",
+    "otelcol.receiver.receiver_creator",
     "otelcol.receiver.postgresql",
     "otelcol.receiver.redis",
 ];

@@ -397,5 +397,6 @@ OMITTED = (
     *(f"otelcol.receiver.{name}" for name in ("awss3", "docker_stats", "hostmetrics", "httpcheck", "nginx", "postgresql", "redis")),
     *("otelcol.receiver.awscloudwatch", "otelcol.receiver.awsecscontainermetrics"),
     "otelcol.receiver.k8s",
+    *(f"otelcol.receiver.{name}" for name in ("kafkametrics", "profiling", "receiver_creator")),
     *("pyroscope.ebpf", "pyroscope.java"),
 )

@@ -23,7 +23,6 @@ pub mod self_profile;
 mod targets;
 
 use std::{
-    io::{Error, ErrorKind},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -42,7 +41,7 @@ use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
 };
-use profiler::{DemangleMode, ProfileSnapshot, Profiler};
+use profiler::{DemangleMode, ProfileSnapshot, Profiler, explain_start_error};
 use profiles::{EncodedProfile, RenderOptions};
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -413,7 +412,7 @@ impl Component {
             Some(left) => left,
             None => SamplingSession {
                 profiler: Profiler::start(arguments.sample_rate, with_threads)
-                    .map_err(|error| explain(&error))?,
+                    .map_err(|error| explain_start_error(&error))?,
                 rate: arguments.sample_rate,
                 with_threads,
                 since: Instant::now(),
@@ -511,27 +510,11 @@ impl ReloadState {
     }
 }
 
-/// Explains why sampling failed to start and how to fix it.
-fn explain(error: &Error) -> String {
-    let what = "failed to start CPU sampling";
-    match error.kind() {
-        ErrorKind::PermissionDenied => format!(
-            "{what}: {error}. Run as root, or with the capabilities PERFMON and SYS_PTRACE, and with a seccomp \
-             profile that allows perf_event_open; or set the sysctl kernel.perf_event_paranoid to 0"
-        ),
-        _ => format!("{what}: {error}. The kernel must support perf events"),
-    }
-}
-
 /// Derives component health from a snapshot.
 fn health(taken: &ProfileSnapshot) -> Health {
-    if taken.outside > 0 && taken.profiles.is_empty() {
-        Health::unhealthy(
-            "the sampled processes are in another PID namespace: run in the host PID namespace \
-             (hostPID: true in Kubernetes, --pid=host in Docker)",
-        )
-    } else {
-        Health::healthy("collecting CPU samples")
+    match taken.namespace_problem() {
+        Some(problem) => Health::unhealthy(problem),
+        None => Health::healthy("collecting CPU samples"),
     }
 }
 
@@ -646,7 +629,7 @@ mod tests {
 
     #[test]
     fn permission_errors_explain_the_fix() {
-        let why = explain(&ErrorKind::PermissionDenied.into());
+        let why = explain_start_error(&std::io::ErrorKind::PermissionDenied.into());
         for word in ["PERFMON", "seccomp", "perf_event_paranoid"] {
             assert!(why.contains(word), "{why}");
         }

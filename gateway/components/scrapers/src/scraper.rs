@@ -135,6 +135,8 @@ pub(crate) struct ScrapingReceiver<S> {
     catalog: Arc<MetricCatalog>,
     ownership: Ownership,
     outputs: Fanout,
+    /// The resource attributes of a discovered pod.
+    pod_attributes: BTreeMap<String, String>,
     ctx: ComponentContext,
 }
 
@@ -153,6 +155,7 @@ impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
             catalog,
             ownership,
             outputs,
+            pod_attributes: BTreeMap::new(),
             ctx,
         })
     }
@@ -169,6 +172,20 @@ impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
 }
 
 impl<S: MetricsScraper> ScrapingReceiver<S> {
+    /// Adapts the receiver to a pod that another component has discovered.
+    pub(crate) fn for_pod(
+        self,
+        output: &OutputBlock,
+        pod_attributes: BTreeMap<String, String>,
+    ) -> Self {
+        let outputs = output.outputs(&self.ctx).of(Signal::Metrics).clone();
+        Self {
+            outputs,
+            pod_attributes,
+            ..self
+        }
+    }
+
     async fn scrape_periodically(self: Arc<Self>) -> Result<(), ComponentError> {
         self.ctx
             .report(Health::healthy("waiting for the first scrape"));
@@ -188,6 +205,11 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
             let mut scrape = Scrape::new(self.catalog.clone(), limit);
             let result = timeout(limit, self.scraper.scrape(&mut state, &mut scrape).boxed()).await;
             let result = result.unwrap_or_else(|_| Err(ScrapeError::Timeout(limit).into()));
+            for (key, value) in &self.pod_attributes {
+                for resource in &mut scrape.resources {
+                    resource.set(key, value);
+                }
+            }
             let mut errors = scrape.errors;
             errors.extend(result.err());
             for payload in encode(scrape.resources, S::SCOPE, start) {

@@ -17,11 +17,17 @@ pub static TABLE: &[Definition] = &[
     scraper::<receiver::hostmetrics::HostScraper>("otelcol.receiver.hostmetrics"),
     scraper::<receiver::httpcheck::HttpChecker>("otelcol.receiver.httpcheck"),
     scraper::<receiver::k8s_cluster::ClusterScraper>("otelcol.receiver.k8s_cluster"),
+    component::<receiver::k8s_events::Component>("otelcol.receiver.k8s_events"),
     component::<receiver::k8sobjects::Component>("otelcol.receiver.k8sobjects"),
+    #[cfg(feature = "kafka")]
+    scraper::<receiver::kafkametrics::KafkaScraper>("otelcol.receiver.kafkametrics"),
     scraper::<receiver::kubeletstats::KubeletScraper>("otelcol.receiver.kubeletstats"),
     scraper::<receiver::nginx::NginxScraper>("otelcol.receiver.nginx"),
     #[cfg(feature = "postgres")]
     scraper::<receiver::postgresql::PostgresScraper>("otelcol.receiver.postgresql"),
+    #[cfg(feature = "ebpf")]
+    component::<receiver::profiling::Component>("otelcol.receiver.profiling"),
+    component::<receiver::receiver_creator::Component>("otelcol.receiver.receiver_creator"),
     scraper::<receiver::redis::RedisScraper>("otelcol.receiver.redis"),
 ];
 

@@ -141,6 +141,19 @@ impl ComponentContext {
         }
     }
 
+    /// Creates the context of a component that this one runs itself. It shares this component's
+    /// ID, metrics and reload state, but its health goes to the returned report.
+    pub fn child(&self) -> (Self, HealthReport) {
+        let health = HealthReport::new();
+        (
+            Self {
+                health: health.clone(),
+                ..self.clone()
+            },
+            health,
+        )
+    }
+
     /// The component ID, such as `otelcol.exporter.otlp.default`.
     pub fn id(&self) -> &Arc<str> {
         &self.id

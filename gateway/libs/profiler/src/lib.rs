@@ -88,6 +88,28 @@ pub enum FrameOrigin {
     Unknown,
 }
 
+impl ProfileSnapshot {
+    /// Returns the cause and fix if all samples were from other PID namespaces.
+    pub fn namespace_problem(&self) -> Option<&'static str> {
+        (self.outside > 0 && self.profiles.is_empty()).then_some(
+            "the sampled processes are in another PID namespace: run in the host PID namespace \
+             (hostPID: true in Kubernetes, --pid=host in Docker)",
+        )
+    }
+}
+
+/// Explains why sampling failed to start and how to fix it.
+pub fn explain_start_error(error: &io::Error) -> String {
+    let what = "failed to start CPU sampling";
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => format!(
+            "{what}: {error}. Run as root, or with the capabilities PERFMON and SYS_PTRACE, and with a seccomp \
+             profile that allows perf_event_open; or set the sysctl kernel.perf_event_paranoid to 0"
+        ),
+        _ => format!("{what}: {error}. The kernel must support perf events"),
+    }
+}
+
 impl Profiler {
     /// Starts sampling each busy CPU `rate` times per second. `with_threads` records thread names.
     ///

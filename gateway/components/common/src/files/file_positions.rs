@@ -142,6 +142,13 @@ impl FilePositions {
             .retain_latest(GONE_MAX, |key| there.contains(&key));
     }
 
+    /// Removes all positions and sets the time of the first run, for reuse by another reader.
+    pub fn reset(self, first_run: u64) -> Result<(), wal::Error> {
+        self.positions.retain(|_, _| false);
+        self.positions.of(FIRST_RUN)?.set([first_run, 0, 0, 0, 0]);
+        Ok(())
+    }
+
     /// Returns when the component first ran, recording `now` on the first run.
     pub fn first_run(&self, now: u64) -> Result<u64, wal::Error> {
         if let Some([time, ..]) = self.before.get(&FIRST_RUN) {

@@ -348,7 +348,24 @@ pub struct Exports {}
 /// The `otelcol.receiver.filelog` component.
 pub struct Component {
     arguments: Arguments,
+    /// The name under which the read positions are stored.
+    positions: String,
     ctx: ComponentContext,
+}
+
+impl Component {
+    /// Adapts the receiver to one of several containers that share a component ID.
+    #[must_use]
+    pub fn for_container(
+        mut self,
+        output: &OutputBlock,
+        resource: &BTreeMap<String, String>,
+        positions: String,
+    ) -> Self {
+        self.arguments.output = output.clone();
+        self.arguments.resource.extend(resource.clone());
+        Self { positions, ..self }
+    }
 }
 
 impl graph::Component for Component {
@@ -361,7 +378,11 @@ impl graph::Component for Component {
             storage.context("storage cannot be used")?;
         }
         FilelogSource::found(&arguments)?;
-        Ok(Self { arguments, ctx })
+        Ok(Self {
+            arguments,
+            positions: ctx.id().to_string(),
+            ctx,
+        })
     }
 
     fn exports(&self) -> Exports {
@@ -372,7 +393,7 @@ impl graph::Component for Component {
         let (mut search, exclude) = FilelogSource::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
-        let files = FilelogSource::new(&self.arguments, &self.ctx).await?;
+        let files = FilelogSource::new(&self.arguments, &self.positions, &self.ctx).await?;
         let mut selector = None;
         if let Some(block) = &self.arguments.filebeat {
             let (operators, inputs) = (&self.arguments.operators, files.inputs.clone());
@@ -454,8 +475,12 @@ impl FilelogSource {
         Ok((search?, exclude.collect::<Result<_, _>>()?))
     }
 
-    async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let places = FilePositions::open(ctx.services().wal(), ctx.id()).await?;
+    async fn new(
+        arguments: &Arguments,
+        positions: &str,
+        ctx: &ComponentContext,
+    ) -> Result<Self, ComponentError> {
+        let places = FilePositions::open(ctx.services().wal(), positions).await?;
         let first_run = places.first_run(clock::nanoseconds())?;
         let (block, id) = (arguments.legacy_positions.clone(), ctx.id().clone());
         let legacy = match block {

@@ -24,6 +24,7 @@
 //! }
 //! ```
 
+mod event;
 mod reader;
 mod records;
 
@@ -41,7 +42,10 @@ use protos::Signal;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::reader::{ObjectReader, ReaderContext};
+use self::{
+    reader::{ObjectReader, ReaderContext},
+    records::RecordFormat,
+};
 use crate::{
     kubernetes::{self, ClusterAccess, collection::ChangeType},
     scraper::Exports,
@@ -136,6 +140,7 @@ impl ObjectBlock {
 pub(crate) struct Component {
     arguments: Arguments,
     outputs: Fanout,
+    format: RecordFormat,
     ctx: ComponentContext,
 }
 
@@ -149,6 +154,7 @@ impl graph::Component for Component {
         Ok(Self {
             arguments,
             outputs,
+            format: RecordFormat::Object,
             ctx,
         })
     }
@@ -166,6 +172,36 @@ impl graph::Component for Component {
 }
 
 impl Component {
+    /// Builds the watch of `otelcol.receiver.k8s_events`.
+    pub(super) fn for_events(
+        namespaces: Vec<String>,
+        access: ClusterAccess,
+        output: OutputBlock,
+        ctx: ComponentContext,
+    ) -> Result<Self, ComponentError> {
+        let objects = vec![ObjectBlock {
+            name: "events".to_owned(),
+            group: String::new(),
+            mode: ReadMode::Watch,
+            interval: Duration::MAX,
+            namespaces,
+            label_selector: None,
+            field_selector: None,
+            exclude_watch_type: vec![ChangeType::Deleted],
+        }];
+        let arguments = Arguments {
+            include_initial_state: false,
+            objects,
+            access,
+            output,
+        };
+        let built: Self = graph::Component::build(arguments, ctx)?;
+        Ok(Self {
+            format: RecordFormat::Event,
+            ..built
+        })
+    }
+
     /// Returns each block and namespace by position key. Blocks that select the same objects are
     /// merged, so that each object is reported once.
     fn selections(&self) -> BTreeMap<u64, (ObjectBlock, String)> {
@@ -192,6 +228,7 @@ impl Component {
             client: kubernetes::connect(&self.arguments.access.client).await?,
             output: SourceOutput::to(&self.ctx, self.outputs.clone()),
             includes_initial_state: self.arguments.include_initial_state,
+            format: self.format,
             errors: Mutex::default(),
             ctx: self.ctx.clone(),
         });

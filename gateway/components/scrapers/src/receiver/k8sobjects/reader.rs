@@ -16,7 +16,10 @@ use http::StatusCode;
 use kube::{Client, runtime::watcher::DefaultBackoff};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::{ObjectBlock, ReadMode, records::ObjectRecords};
+use super::{
+    ObjectBlock, ReadMode,
+    records::{ObjectRecords, RecordFormat},
+};
 use crate::kubernetes::{
     ApiError,
     collection::{ChangeType, ObjectCollection, PAGE_SIZE, REOPEN_DELAY, discover_api},
@@ -26,6 +29,7 @@ use crate::kubernetes::{
 pub(super) struct ReaderContext {
     pub(super) client: Client,
     pub(super) output: SourceOutput,
+    pub(super) format: RecordFormat,
     pub(super) includes_initial_state: bool,
     /// The current error of each failing reader.
     pub(super) errors: Mutex<BTreeMap<u64, String>>,
@@ -171,7 +175,12 @@ impl ObjectReader {
                         ChangeType::Bookmark => return Ok(()),
                     };
                     if !self.block.exclude_watch_type.contains(&change.kind) {
-                        records.push(&self.block.name, Some(name), change.object);
+                        match self.shared.format {
+                            RecordFormat::Object => {
+                                records.push(&self.block.name, Some(name), change.object)
+                            }
+                            RecordFormat::Event => records.push_event(&change.object),
+                        }
                     }
                     Ok(())
                 });

@@ -22,6 +22,14 @@ use crate::{
 /// 100, which the schema of a custom resource can exceed.
 const DEPTH_MAX: usize = 24;
 
+#[derive(Clone, Copy)]
+pub(super) enum RecordFormat {
+    /// The body is the whole object.
+    Object,
+    /// The body is the message of an event.
+    Event,
+}
+
 /// An encoded request with one record per object.
 #[derive(Default)]
 pub(super) struct ObjectRecords {
@@ -56,10 +64,19 @@ impl ObjectRecords {
             }),
             ..LogRecord::default()
         };
+        self.append("k8sobjectsreceiver", resource, record);
+    }
+
+    pub(super) fn push_event(&mut self, event: &Value) {
+        let (resource, record) = super::event::to_record(event);
+        self.append("k8seventsreceiver", resource, record);
+    }
+
+    fn append(&mut self, receiver: &str, resource: Resource, record: LogRecord) {
         let resource_logs = vec![ResourceLogs {
             resource: Some(resource),
             scope_logs: vec![ScopeLogs {
-                scope: Some(scope("k8sobjectsreceiver")),
+                scope: Some(scope(receiver)),
                 log_records: vec![record],
                 ..ScopeLogs::default()
             }],

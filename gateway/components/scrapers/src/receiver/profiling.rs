@@ -1,0 +1,182 @@
+//! Samples the CPU usage of all processes on this host, and forwards an OTLP profile for each.
+//!
+//! It uses the same profiler as `pyroscope.ebpf`. Corten must run in the host PID namespace, as root
+//! or with the `PERFMON` and `SYS_PTRACE` capabilities. Native functions are symbolized on the host.
+//! Interpreted and JIT-compiled functions are named only if the process writes a perf map. Samples
+//! have counts, but no timestamps.
+//!
+//! ```alloy
+//! otelcol.receiver.profiling "default" {
+//!     output {
+//!         profiles = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
+
+mod request;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use common::{ArgumentError, clock, scrape::output::ScrapeOutput};
+use engine::{
+    batch::{Batch, BatchContext, OtlpProfilesPayload, Signal},
+    graph::{self, ComponentContext, ComponentError, Fanout, Health},
+};
+use otelcol::ProfilesOutputBlock;
+use profiler::{Profiler, explain_start_error};
+use protos::pprof::Times;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::scraper::Exports;
+
+/// Maximum sleep of the sampling thread, which limits how long it outlives the component.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Arguments of `otelcol.receiver.profiling`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub(crate) struct Arguments {
+    /// Samples per second on each busy CPU.
+    #[attr(default = 20)]
+    samples_per_second: u32,
+    /// How often to forward profiles.
+    #[attr(default = "5s")]
+    reporter_interval: Duration,
+    /// Environment variables of each process to add as `process.environment_variable.NAME`.
+    #[attr(default)]
+    include_env_vars: Vec<String>,
+    /// Where to send the profiles.
+    #[block]
+    output: ProfilesOutputBlock,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.samples_per_second == 0 {
+            return Err(ArgumentError::new(
+                "samples_per_second",
+                "must be greater than 0",
+            ));
+        }
+        if self.reporter_interval < Duration::from_secs(1) {
+            return Err(ArgumentError::new(
+                "reporter_interval",
+                "must be at least 1s",
+            ));
+        }
+        Ok(())
+    }
+}
+
+type IntervalResult = Result<(OtlpProfilesPayload, Health), ComponentError>;
+
+pub(crate) struct Component {
+    arguments: Arguments,
+    outputs: Fanout,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs = arguments.output.outputs(&ctx).of(Signal::Profiles).clone();
+        Ok(Self {
+            arguments,
+            outputs,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let (sender, mut intervals) = mpsc::channel(1);
+        let (rate, interval) = (
+            self.arguments.samples_per_second,
+            self.arguments.reporter_interval,
+        );
+        let variables = self.arguments.include_env_vars.clone();
+        // The thread is detached, because reading a large binary must not delay a shutdown.
+        std::thread::Builder::new()
+            .name("profiling".to_owned())
+            .spawn(move || sample(rate, interval, &variables, &sender))?;
+        let output = ScrapeOutput::new(&self.ctx, self.outputs.clone());
+        while let Some(next) = stop.run_until_cancelled(intervals.recv()).await {
+            let (payload, health) = next.ok_or("the sampling thread has stopped")??;
+            self.ctx.report(health);
+            let (count, bytes) = (payload.items, payload.body.len() as u64);
+            let batch = Batch {
+                context: BatchContext::default(),
+                payload: payload.into(),
+            };
+            if count > 0
+                && let Err(refusal) = output.forward(&batch, bytes, interval, &stop).await
+            {
+                let component = &**self.ctx.id();
+                tracing::error!(
+                    component,
+                    count,
+                    "dropping profiles that the pipeline refused: {refusal}"
+                );
+                self.ctx.report(Health::unhealthy(refusal));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Samples until the channel is closed. An interval is extended while the channel is full.
+fn sample(
+    rate: u32,
+    interval: Duration,
+    variables: &[String],
+    sender: &mpsc::Sender<IntervalResult>,
+) {
+    let mut profiler = match Profiler::start(rate, true) {
+        Ok(profiler) => profiler,
+        Err(error) => {
+            // This fails only if the component has stopped.
+            let _ = sender.try_send(Err(explain_start_error(&error).into()));
+            return;
+        }
+    };
+    let mut since = Instant::now();
+    while !sender.is_closed() {
+        profiler.read(|_, _| true);
+        let duration = since.elapsed();
+        if duration >= interval
+            && let Ok(permit) = sender.try_reserve()
+        {
+            since += duration;
+            let times = Times {
+                taken: clock::nanoseconds().saturating_sub(duration.as_nanos() as u64),
+                duration: duration.as_nanos() as u64,
+                period: (Duration::from_secs(1) / rate).as_nanos() as u64,
+            };
+            let snapshot = profiler.take();
+            let health = match snapshot.namespace_problem() {
+                Some(problem) => Health::unhealthy(problem),
+                None => Health::healthy(format!(
+                    "collecting CPU samples; {} were dropped in the last interval",
+                    snapshot.lost
+                )),
+            };
+            permit.send(Ok((request::encode(&snapshot, times, variables), health)));
+        }
+        std::thread::sleep(profiler.pause().min(PAUSE_MAX));
+    }
+}

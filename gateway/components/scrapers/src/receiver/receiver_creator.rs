@@ -1,0 +1,163 @@
+//! Starts the receivers that Kubernetes pods request with `io.opentelemetry.discovery.*` annotations.
+//!
+//! It scrapes container ports if `output` has `metrics`, and reads container logs from
+//! `/var/log/pods` if it has `logs`. It needs `list` and `watch` on pods. An invalid annotation or
+//! a failed scrape makes the component unhealthy, and does not affect the other receivers.
+//!
+//! ```alloy
+//! otelcol.receiver.receiver_creator "default" {
+//!     node                = "node-1"
+//!     default_annotations = {"io.opentelemetry.discovery.logs/enabled" = "true"}
+//!
+//!     output {
+//!         logs = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
+
+mod annotations;
+mod children;
+mod log_slots;
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use common::kubernetes::ServerArguments;
+use engine::graph::{self, ComponentContext, ComponentError, Health};
+use futures::{FutureExt, StreamExt};
+use kube::{
+    Api, ResourceExt,
+    core::{ApiResource, DynamicObject, GroupVersionKind},
+    runtime::{
+        WatchStreamExt,
+        watcher::{Config, Event, watcher},
+    },
+};
+use otelcol::OutputBlock;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use self::children::PodReceivers;
+use crate::{kubernetes, scraper::Exports};
+
+/// How often the health of the started receivers is summarised.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A watch that recovers yields no event, so its error expires after the longest backoff.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(65);
+
+/// Arguments of `otelcol.receiver.receiver_creator`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(crate) struct Arguments {
+    /// The node whose pods are watched. If empty, all pods are watched.
+    #[attr(default)]
+    node: String,
+    /// Annotations that apply to every pod that does not set them itself.
+    #[attr(default)]
+    default_annotations: BTreeMap<String, String>,
+    /// Types of receivers that annotations cannot start, such as `"redis"`.
+    #[attr(default)]
+    ignore_receivers: Vec<String>,
+    /// Configures the connection to the API server.
+    #[block(default)]
+    client: ServerArguments,
+    /// Where to send the metrics and logs.
+    #[block]
+    output: OutputBlock,
+}
+
+pub(crate) struct Component {
+    arguments: Arguments,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        arguments.client.access()?;
+        // This marks the component as a source before it has any receiver.
+        arguments.output.outputs(&ctx);
+        Ok(Self { arguments, ctx })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let mut receivers = PodReceivers::open(&self.ctx, &self.arguments.output).await?;
+        let result = stop
+            .run_until_cancelled(self.watch_pods(&mut receivers).boxed())
+            .await;
+        receivers.stop().await;
+        result.unwrap_or(Ok(()))
+    }
+}
+
+impl Component {
+    async fn watch_pods(&self, receivers: &mut PodReceivers) -> Result<(), ComponentError> {
+        let client = kubernetes::connect(&self.arguments.client).await?;
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Pod"));
+        let config = match self.arguments.node.as_str() {
+            "" => Config::default(),
+            node => Config::default().fields(&format!("spec.nodeName={node}")),
+        };
+        let api = Api::<DynamicObject>::all_with(client, &resource);
+        let mut events = watcher(api, config).default_backoff().boxed();
+        let mut ticks = tokio::time::interval(HEALTH_INTERVAL);
+        let mut listed = HashSet::new();
+        let mut failure: Option<(Instant, Health)> = None;
+        loop {
+            let event = tokio::select! {
+                Some(event) = events.next() => event,
+                _ = ticks.tick() => {
+                    self.ctx.report(match &failure {
+                        Some((at, health)) if at.elapsed() < FAILURE_LIFETIME => health.clone(),
+                        _ => receivers.health(),
+                    });
+                    continue;
+                }
+            };
+            if !matches!(event, Ok(Event::Init)) {
+                failure = None;
+            }
+            match event {
+                Ok(Event::Init) => listed.clear(),
+                Ok(Event::InitApply(pod) | Event::Apply(pod)) => {
+                    let uid = pod.uid().unwrap_or_default();
+                    let output = &self.arguments.output;
+                    let mut requests = annotations::requests(&pod, &self.arguments);
+                    requests.retain(|request| match request.log_key {
+                        Some(_) => !output.logs.is_empty(),
+                        None => !output.metrics.is_empty(),
+                    });
+                    receivers.update(&uid, requests).await;
+                    listed.insert(uid);
+                }
+                Ok(Event::InitDone) => receivers.retain(&listed).await,
+                Ok(Event::Delete(pod)) => {
+                    let uid = pod.uid().unwrap_or_default();
+                    listed.remove(&uid);
+                    receivers.remove(&uid).await;
+                }
+                Err(error) => {
+                    let (component, message) =
+                        (&**self.ctx.id(), format!("failed to watch pods: {error}"));
+                    tracing::warn!(component, "{message}");
+                    failure = Some((Instant::now(), Health::unhealthy(message)));
+                }
+            }
+        }
+    }
+}

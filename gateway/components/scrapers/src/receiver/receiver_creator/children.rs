@@ -1,0 +1,248 @@
+//! Starts and stops the receivers of each pod.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use engine::graph::{
+    Component, ComponentContext, ComponentError, Health, HealthReport, HealthState,
+    standard_library,
+};
+use futures::{FutureExt, future::BoxFuture};
+use otelcol::{OutputBlock, receiver::filelog};
+use syntax::{Decoder, Evaluator, SourceFile, eval::EmptyScope};
+use tokio::{task::JoinSet, time::sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    annotations::ReceiverRequest,
+    log_slots::{LogSlots, key_of},
+};
+use crate::{
+    receiver::{httpcheck::HttpChecker, nginx::NginxScraper, redis::RedisScraper},
+    scraper::{MetricsScraper, ScrapingReceiver},
+};
+
+/// Delay before a failed receiver runs again.
+const RESTART_DELAY: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+enum CreateError {
+    #[error("unsupported scraper {0:?}: expected httpcheck, nginx, postgresql or redis")]
+    UnknownScraper(String),
+    #[error("invalid config annotation: {0}")]
+    Arguments(String),
+}
+
+/// Runs a built receiver until the token is cancelled.
+type RunReceiver =
+    Box<dyn Fn(CancellationToken) -> BoxFuture<'static, Result<(), ComponentError>> + Send + Sync>;
+
+struct ChildReceiver {
+    request: ReceiverRequest,
+    health: HealthReport,
+    stop: CancellationToken,
+    /// Empty if the receiver could not be built.
+    task: JoinSet<()>,
+}
+
+impl ChildReceiver {
+    async fn stop(&mut self) {
+        self.stop.cancel();
+        self.task.join_next().await;
+    }
+}
+
+pub(super) struct PodReceivers {
+    by_pod: BTreeMap<String, Vec<ChildReceiver>>,
+    slots: LogSlots,
+    output: OutputBlock,
+    stop: CancellationToken,
+    ctx: ComponentContext,
+}
+
+impl PodReceivers {
+    pub(super) async fn open(
+        ctx: &ComponentContext,
+        output: &OutputBlock,
+    ) -> Result<Self, ComponentError> {
+        let slots = LogSlots::open(ctx).await?;
+        Ok(Self {
+            by_pod: BTreeMap::new(),
+            slots,
+            output: output.clone(),
+            stop: CancellationToken::new(),
+            ctx: ctx.clone(),
+        })
+    }
+
+    /// Replaces the receivers of a pod whose request has changed.
+    pub(super) async fn update(&mut self, uid: &str, requests: Vec<ReceiverRequest>) {
+        let children = self.by_pod.entry(uid.to_owned()).or_default();
+        for child in children.iter_mut() {
+            if !requests.contains(&child.request) {
+                child.stop().await;
+            }
+        }
+        children.retain(|child| !child.stop.is_cancelled());
+        for request in requests {
+            let is_running = self.by_pod[uid]
+                .iter()
+                .any(|child| child.request == request);
+            if !is_running {
+                let child = self.start(uid, request).await;
+                self.by_pod.entry(uid.to_owned()).or_default().push(child);
+            }
+        }
+    }
+
+    pub(super) async fn remove(&mut self, uid: &str) {
+        self.update(uid, Vec::new()).await;
+        self.by_pod.remove(uid);
+        let removed = key_of(uid);
+        self.slots.retain(|pod| pod != removed);
+    }
+
+    /// Removes the pods that were deleted while they were not watched.
+    pub(super) async fn retain(&mut self, uids: &HashSet<String>) {
+        let deleted: Vec<_> = self
+            .by_pod
+            .keys()
+            .filter(|uid| !uids.contains(*uid))
+            .cloned()
+            .collect();
+        for uid in deleted {
+            self.remove(&uid).await;
+        }
+        let keys: HashSet<u64> = uids.iter().map(|uid| key_of(uid)).collect();
+        self.slots.retain(|pod| keys.contains(&pod));
+    }
+
+    pub(super) async fn stop(self) {
+        self.stop.cancel();
+        for children in self.by_pod.into_values() {
+            for mut child in children {
+                child.stop().await;
+            }
+        }
+    }
+
+    pub(super) fn health(&self) -> Health {
+        let children = self.by_pod.values().flatten();
+        let count = children.clone().count();
+        let mut failing = children
+            .map(|child| (&child.request.name, child.health.get()))
+            .filter(|(_, health)| health.state == HealthState::Unhealthy);
+        match failing.next() {
+            Some((name, health)) => Health::unhealthy(format!(
+                "{} of {count} receivers are failing; {name}: {}",
+                failing.count() + 1,
+                health.message
+            )),
+            None => Health::healthy(format!("running {count} receivers")),
+        }
+    }
+
+    async fn start(&self, uid: &str, request: ReceiverRequest) -> ChildReceiver {
+        let (ctx, health) = self.ctx.child();
+        let (stop, mut task) = (self.stop.child_token(), JoinSet::new());
+        match self.build(uid, &request, ctx.clone()).await {
+            Ok(run) => {
+                task.spawn(supervise(run, request.name.clone(), ctx, stop.clone()));
+            }
+            Err(error) => report_failure(&ctx, &request.name, &error),
+        }
+        ChildReceiver {
+            request,
+            health,
+            stop,
+            task,
+        }
+    }
+
+    async fn build(
+        &self,
+        uid: &str,
+        request: &ReceiverRequest,
+        ctx: ComponentContext,
+    ) -> Result<RunReceiver, ComponentError> {
+        if let Some(container) = &request.log_key {
+            let positions = self.slots.assign(uid, container).await?;
+            let receiver = filelog::Component::build(decode(request)?, ctx)?;
+            return Ok(erase(receiver.for_container(
+                &self.output,
+                &request.attributes,
+                positions,
+            )));
+        }
+        match request.receiver.kind.as_str() {
+            "httpcheck" | "http_check" => self.scraper::<HttpChecker>(request, ctx),
+            "nginx" => self.scraper::<NginxScraper>(request, ctx),
+            #[cfg(feature = "postgres")]
+            "postgresql" => {
+                self.scraper::<crate::receiver::postgresql::PostgresScraper>(request, ctx)
+            }
+            "redis" => self.scraper::<RedisScraper>(request, ctx),
+            other => Err(CreateError::UnknownScraper(other.to_owned()).into()),
+        }
+    }
+
+    fn scraper<S: MetricsScraper>(
+        &self,
+        request: &ReceiverRequest,
+        ctx: ComponentContext,
+    ) -> Result<RunReceiver, ComponentError> {
+        let receiver = ScrapingReceiver::<S>::build(decode(request)?, ctx)?;
+        Ok(erase(
+            receiver.for_pod(&self.output, request.attributes.clone()),
+        ))
+    }
+}
+
+fn erase<C: Component>(receiver: C) -> RunReceiver {
+    let receiver = Arc::new(receiver);
+    Box::new(move |stop| receiver.clone().run(stop).boxed())
+}
+
+fn decode<A: syntax::Arguments>(request: &ReceiverRequest) -> Result<A, ComponentError> {
+    let source = SourceFile::new("annotation", request.receiver.convert()?);
+    let (file, _) = syntax::parse(&source);
+    let block = file
+        .body
+        .blocks()
+        .next()
+        .ok_or("the converted annotation has no block")?;
+    let library = standard_library();
+    let evaluator = Evaluator::new(&source, &EmptyScope, &library);
+    let mut decoder = Decoder::new(block, &evaluator).ignoring_label();
+    let arguments = A::decode(&block.body, &mut decoder);
+    let diagnostics = decoder.finish();
+    arguments
+        .filter(|_| !diagnostics.has_errors())
+        .ok_or_else(|| {
+            let messages: Vec<_> = diagnostics.iter().map(|it| it.message.as_str()).collect();
+            CreateError::Arguments(messages.join("; ")).into()
+        })
+}
+
+async fn supervise(run: RunReceiver, name: String, ctx: ComponentContext, stop: CancellationToken) {
+    while let Err(error) = run(stop.clone()).await {
+        report_failure(&ctx, &name, &error);
+        if stop
+            .run_until_cancelled(sleep(RESTART_DELAY))
+            .await
+            .is_none()
+        {
+            break;
+        }
+        ctx.report(Health::healthy("restarted"));
+    }
+}
+
+fn report_failure(ctx: &ComponentContext, receiver: &str, error: &ComponentError) {
+    let component = &**ctx.id();
+    tracing::warn!(component, receiver, "discovered receiver failed: {error}");
+    ctx.report(Health::unhealthy(error));
+}
