@@ -81,7 +81,7 @@ pub use outline::SplitGranularity;
 pub use resource::{Resource, Scope, count_items, resource_attribute, resources};
 pub use signal::{ParseSignalError, Signal};
 pub use span::{Span, SpanHead};
-pub use split::{SplitPart, split, split_bytes, split_except, split_items};
+pub use split::{SplitPart, split, split_bytes, split_except, split_items, split_mapped};
 pub use state_charge::{StateCharge, StateMeter};
 pub use temporality::{
     AppliedDeltas, Converted, DeltaState, ExpiringState, FirstPointPolicy, RunningTotals,

@@ -38,9 +38,24 @@ pub fn split<'a>(
     signal: Signal,
     body: &'a Bytes,
     grain: SplitGranularity,
+    key: impl FnMut(&'a [u8]) -> u64,
+) -> Vec<SplitPart> {
+    split_mapped(signal, body, grain, key, |key| key)
+}
+
+/// Like [`split`], by the `bucket` of each key. All keys are read first, so that the cache misses
+/// of lookups in a large table overlap.
+pub fn split_mapped<'a>(
+    signal: Signal,
+    body: &'a Bytes,
+    grain: SplitGranularity,
     mut key: impl FnMut(&'a [u8]) -> u64,
+    bucket: impl Fn(u64) -> u64,
 ) -> Vec<SplitPart> {
     let mut outline = RequestOutline::new(signal, body, grain, &mut key);
+    for leaf in &mut outline.leaves {
+        leaf.bucket = bucket(leaf.bucket);
+    }
     // A stable sort preserves item order within each part.
     outline.leaves.sort_by_key(|leaf| leaf.bucket);
     parts(signal, body, &outline)

@@ -108,14 +108,19 @@ impl ShardFormat for ShardingKeys {
         };
         let key = self.of(signal);
         let mut costs = Vec::new();
-        let parts = protos::split(signal, &body, key.grain(), |piece| {
+        let place = |piece: &[u8]| {
             let position = key.of(piece);
             // No single trace is heavy enough to pin.
             if key != ShardingKey::TraceId {
                 costs.push((position, piece.len() as u64));
             }
-            ring.owner_index(position).unwrap_or_default() as u64
-        });
+            position.place()
+        };
+        let owner = |place| {
+            ring.owner_index(RingKey::from_hash(place))
+                .unwrap_or_default() as u64
+        };
+        let parts = protos::split_mapped(signal, &body, key.grain(), place, owner);
         workload.weigh(costs);
         let shards = parts.into_iter().map(|part| {
             let otlp = OtlpPayload::shard(signal, part.items, part.body);
