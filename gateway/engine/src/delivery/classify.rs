@@ -116,7 +116,9 @@ pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) ->
         Code::Cancelled | Code::DeadlineExceeded | Code::Aborted | Code::DataLoss => {
             DeliveryVerdict::Unanswered { after, message }
         }
-        Code::Unknown if signal == Signal::Profiles => pyroscope::server_error(after, message),
+        Code::Unknown | Code::Internal if signal == Signal::Profiles => {
+            pyroscope::server_error(after, message)
+        }
         Code::Unknown | Code::Internal => DeliveryVerdict::Failed { after, message },
         Code::Unauthenticated | Code::PermissionDenied | Code::NotFound | Code::Unimplemented => {
             DeliveryVerdict::Pause { message }

@@ -4,10 +4,9 @@ use std::time::SystemTime;
 
 use common::blocks::push_endpoint::{PushClient, PushEndpoint};
 use engine::{
-    batch::{RequestMetadata, Tenant},
+    batch::{RequestMetadata, Signal, Tenant},
     delivery::{
-        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
-        classify::{self, pyroscope::reason_in, rejections::ValidItemsOutcome},
+        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink, classify,
     },
     graph::ComponentError,
     net::{body::media_type, tenant::TENANT_HEADER},
@@ -188,12 +187,10 @@ fn classify_response(
     };
     let known = fault.and_then(|fault| Some((code(&fault.code)?, fault.message)));
     let verdict = match (status.as_u16(), known) {
-        (408 | 413 | 422, _) | (_, None) => {
-            classify::http(protos::Signal::Traces, status, headers, body)
-        }
+        (408 | 413 | 422, _) | (_, None) => classify::http(Signal::Profiles, status, headers, body),
         (_, Some((code, message))) => {
             let status = tonic::Status::new(code, message);
-            classify::grpc(protos::Signal::Traces, Err(&status))
+            classify::grpc(Signal::Profiles, Err(&status))
         }
     };
     match verdict {
@@ -206,33 +203,13 @@ fn classify_response(
                 message,
             }
         }
-        DeliveryVerdict::Refused(Rejection {
-            message, reason, ..
-        }) => match reason_in(&message) {
-            Some(reason) => invalid_profile(reason, message),
-            None if status == StatusCode::UNPROCESSABLE_ENTITY => DeliveryVerdict::Failed {
-                after: None,
-                message,
-            },
-            None => DeliveryVerdict::refused(reason, message),
-        },
-        DeliveryVerdict::Failed { after, message } => match reason_in(&message) {
-            Some(reason) => invalid_profile(reason, message),
-            None => DeliveryVerdict::Failed { after, message },
-        },
+        DeliveryVerdict::Refused(Rejection { message, .. })
+            if status == StatusCode::UNPROCESSABLE_ENTITY =>
+        {
+            classify::pyroscope::server_error(None, message)
+        }
         verdict => verdict,
     }
-}
-
-/// A rejection with a known reason. Unlike a run of unknown ones, a run of these does not pause the
-/// queue, which an expired backlog would block indefinitely.
-fn invalid_profile(reason: &'static str, message: String) -> DeliveryVerdict {
-    DeliveryVerdict::Refused(Rejection {
-        reason,
-        message,
-        rest: ValidItemsOutcome::Refused,
-        ..Rejection::default()
-    })
 }
 
 /// Converts a Connect error code to a gRPC code.
@@ -346,6 +323,18 @@ mod tests {
                 JSON,
                 fault("unknown", window),
                 "not_in_ingestion_window",
+            ),
+            (
+                500,
+                JSON,
+                fault("internal", window),
+                "not_in_ingestion_window",
+            ),
+            (
+                422,
+                JSON,
+                fault("unknown", "resource_exhausted: push rate limit"),
+                "retry",
             ),
             (502, "text/html", "<html>".to_owned(), "unanswered"),
         ] {

@@ -20,25 +20,20 @@ const REASONS: [(&str, &str); 10] = [
     ("invalid labels", "invalid_labels"),
 ];
 
-/// The `reason` label of a permanent error.
-pub fn reason_in(message: &str) -> Option<&'static str> {
-    let known = REASONS.iter().find(|(words, _)| message.contains(words));
-    known.map(|(_, reason)| *reason)
-}
-
-/// Looks up an error of the OTLP endpoint. It stops at the first invalid profile without naming it,
-/// so all others must be resent, as after a rollback.
+/// Looks up an error. Pyroscope stops at the first invalid profile without naming it, so all others
+/// must be resent, as after a rollback. Unlike a run of unknown rejections, a run of known ones does
+/// not pause the queue, which an expired backlog would block indefinitely.
 pub(super) fn recognise(message: &str) -> KnownRejection {
-    reason_in(message).map_or_else(KnownRejection::default, |reason| KnownRejection {
+    let known = REASONS.iter().find(|(words, _)| message.contains(words));
+    known.map_or_else(KnownRejection::default, |&(_, reason)| KnownRejection {
         reason: Some(reason),
         rest: ValidItemsOutcome::Refused,
         fault: RejectionCause::Item,
     })
 }
 
-/// Classifies HTTP 500 or gRPC `UNKNOWN`, which Pyroscope's OTLP endpoint also returns for invalid
-/// profiles and rate limits.
-pub(super) fn server_error(after: Option<Duration>, message: String) -> DeliveryVerdict {
+/// Classifies a status that Pyroscope returns alike for outages, invalid profiles and rate limits.
+pub fn server_error(after: Option<Duration>, message: String) -> DeliveryVerdict {
     let known = recognise(&message);
     match known.reason {
         Some(reason) => super::refused(reason, message, "", known),
