@@ -5,6 +5,7 @@
 mod collector;
 mod convert;
 mod convert_behaviour;
+mod failover;
 mod filebeat;
 mod fluentd;
 mod metricstransform;

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::record::{self, RecordError};
 use crate::{
-    batch::{QueueKey, QueueLocation, Signal, Tenant, component_of},
+    batch::{QueueKey, QueueLocation, RequestMetadata, Signal, StagedWrites, Tenant, component_of},
     boxed,
     services::Services,
 };
@@ -183,6 +183,17 @@ impl QueueAdmin {
             is_pair
         });
         list
+    }
+
+    /// Adds the client headers that the destination `to` forwards to records that may move there.
+    pub fn prepare_move(&self, staged: &mut StagedWrites, client: &RequestMetadata, to: &str) {
+        let names = self.services.queues().forwarded_headers(to);
+        let headers = client.only(names.as_deref().unwrap_or_default());
+        if !headers.is_empty() {
+            for (_, record) in &mut staged.appends {
+                record::set_headers(record, &headers);
+            }
+        }
     }
 
     /// Validates an operation and returns the data that it would affect now.

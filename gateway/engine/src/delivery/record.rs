@@ -169,6 +169,20 @@ pub(super) fn retag(
     })
 }
 
+/// Stores `headers` in a record of this version, in place of those with the same names.
+pub(super) fn set_headers(record: &mut wal::Record, headers: &RequestMetadata) {
+    let Ok(mut attributes) = attributes(record) else {
+        return;
+    };
+    let stored = &mut attributes.metadata;
+    stored.retain(|header| headers.values(&header.name).next().is_none());
+    stored.extend(headers.iter().map(|(name, value)| StoredHeader {
+        name: name.into(),
+        value: value.into(),
+    }));
+    record.attributes = attributes.encode_to_vec().into();
+}
+
 /// The barrier of a record, or 0 if it was never handed off.
 pub(super) fn barrier(record: &wal::Record) -> u64 {
     attributes(record).map_or(0, |attributes| attributes.barrier)

@@ -112,7 +112,9 @@ impl QueueSender {
     #[boxed]
     pub async fn run(&self, stop: CancellationToken) -> Result<(), wal::Error> {
         self.name.register_shared_name(self.ctx.services());
-        let rescan = self.ctx.services().queues().register(self.name());
+        let registry = self.ctx.services().queues();
+        let rescan = registry.register(self.name());
+        let _headers = registry.register_headers(self.name(), &self.settings.context_keys);
         let reserve = |_| {
             self.ctx
                 .services()

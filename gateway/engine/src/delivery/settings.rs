@@ -145,6 +145,12 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
+    /// The ledger reason for data that failed while retries were disabled.
+    pub const DISABLED: &str = "retry_disabled";
+
+    /// The ledger reason for data that was retried for `max_elapsed`.
+    pub const EXPIRED: &str = "max_elapsed_time";
+
     /// The backoff after this many consecutive failures.
     pub(super) fn pause(&self, failures: u32, random: f64) -> Duration {
         let exponent = i32::try_from(failures.saturating_sub(1)).unwrap_or(i32::MAX);
@@ -158,8 +164,8 @@ impl RetryPolicy {
     pub(super) fn gives_up(&self, since: Option<Instant>) -> Option<&'static str> {
         let since = since?;
         match self.max_elapsed {
-            _ if !self.enabled => Some("retry_disabled"),
-            Some(bound) if since.elapsed() > bound => Some("max_elapsed_time"),
+            _ if !self.enabled => Some(Self::DISABLED),
+            Some(bound) if since.elapsed() > bound => Some(Self::EXPIRED),
             _ => None,
         }
     }

@@ -23,6 +23,8 @@ pub struct QueueLockRegistry {
     destinations: Mutex<BTreeMap<Arc<str>, Vec<Weak<Notify>>>>,
     /// The same signals for the running stateful components, by ID.
     backlogs: Mutex<HashMap<Arc<str>, Weak<Notify>>>,
+    /// The names of the client headers that each running destination forwards.
+    headers: Mutex<HashMap<Arc<str>, Weak<[String]>>>,
 }
 
 /// The right to read one queue.
@@ -103,6 +105,19 @@ impl QueueLockRegistry {
         backlogs.retain(|_, backlog| backlog.strong_count() > 0);
         backlogs.insert(component, Arc::downgrade(&rescan));
         rescan
+    }
+
+    /// Records the client headers that a destination forwards, until the result is dropped.
+    pub fn register_headers(&self, destination: Arc<str>, names: &[String]) -> Arc<[String]> {
+        let (names, mut headers) = (Arc::<[String]>::from(names), lock(&self.headers));
+        headers.retain(|_, names| names.strong_count() > 0);
+        headers.insert(destination, Arc::downgrade(&names));
+        names
+    }
+
+    /// The client headers that a running destination forwards.
+    pub fn forwarded_headers(&self, destination: &str) -> Option<Arc<[String]>> {
+        lock(&self.headers).get(destination)?.upgrade()
     }
 
     /// Whether a stateful component with this ID is running.

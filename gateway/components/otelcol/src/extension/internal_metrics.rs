@@ -100,7 +100,10 @@ const EXPORTER_COUNTERS: &[ItemCounter] = &[
         "send_failed",
         "Items dead-lettered, or dropped after they were queued.",
         |account| {
-            account.dead_lettered.values().sum::<u64>() + account.lost() - not_enqueued(account)
+            // Moved items are in the queue of another exporter.
+            let moved = account.dropped.get("moved").copied().unwrap_or_default();
+            let dropped = account.lost() - not_enqueued(account) - moved;
+            account.dead_lettered.values().sum::<u64>() + dropped
         },
     ),
     (

@@ -1,7 +1,7 @@
 //! Sends data to the first priority level whose exporters are delivering.
 //!
-//! An exporter has failed when it has queued data and delivers none for `failure_timeout`. This is
-//! decided for each signal and tenant. See
+//! An exporter has failed when it has queued data and delivers none for `failure_timeout`, or drops
+//! data at its retry limit. This is decided for each signal and tenant. See
 //! [Routing and failover](../process/routing-and-failover.md).
 //!
 //! ```alloy
@@ -41,12 +41,17 @@ use std::{
 use common::{ArgumentError, component_metrics};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, QueueKey, Refusal, StagedWrites},
-    delivery::{QueueAdmin, QueueContents, QueueOperation, QueueSelector, exporter_type},
+    delivery::{
+        QueueAdmin, QueueContents, QueueOperation, QueueSelector, RetryPolicy, exporter_type,
+    },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
 };
 use otelcol::{OutputBlock, output::SignalRouter};
 use protos::Signal;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 use self::progress::QueueProgress;
@@ -139,10 +144,47 @@ impl Arguments {
 struct FailoverState {
     /// The destinations that the levels lead to. Those behind processors are learned from the data.
     destinations: HashSet<String>,
-    /// The queues that have data or have failed, by destination.
+    /// The queues of those destinations.
     queues: HashMap<(String, QueueKey), QueueProgress>,
     /// When an exporter without a queue last failed, by level.
     refusals: HashMap<(usize, QueueKey), Instant>,
+    /// Since when all clients have disconnected before a level responded.
+    unanswered: HashMap<(usize, QueueKey), Instant>,
+}
+
+/// A request that is waiting for a level. If an exporter has no queue and its clients have a shorter
+/// timeout than it has, a hung backend causes only cancelled requests and never an error.
+struct PendingRequest<'a> {
+    connector: &'a Component,
+    slot: &'a (usize, QueueKey),
+    /// `None` once the level has responded.
+    started: Option<Instant>,
+}
+
+impl PendingRequest<'_> {
+    fn complete(&mut self) {
+        self.started = None;
+    }
+}
+
+impl Drop for PendingRequest<'_> {
+    fn drop(&mut self) {
+        let mut state = self.connector.state();
+        let Some(started) = self.started else {
+            state.unanswered.remove(self.slot);
+            return;
+        };
+        let since = *state.unanswered.entry(self.slot.clone()).or_insert(started);
+        if since.elapsed() >= self.connector.arguments.failure_timeout
+            && state
+                .refusals
+                .insert(self.slot.clone(), Instant::now())
+                .is_none()
+        {
+            let (component, (level, key)) = (self.connector.ctx.id(), self.slot);
+            tracing::warn!(%component, level, signal = %key.signal, "failing over: clients time out before the backend responds");
+        }
+    }
 }
 
 /// The `otelcol.connector.failover` component.
@@ -150,6 +192,7 @@ pub(crate) struct Component {
     arguments: Arguments,
     levels: Vec<SignalRouter>,
     state: Mutex<FailoverState>,
+    admin: QueueAdmin,
     ctx: ComponentContext,
 }
 
@@ -174,6 +217,7 @@ impl graph::Component for Component {
                 .map(|level| level.outputs(&ctx))
                 .collect(),
             state: Mutex::new(state),
+            admin: QueueAdmin::new(ctx.services()),
             arguments,
             ctx,
         })
@@ -190,14 +234,30 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        stop.run_until_cancelled(self.monitor()).await;
+        // A move can take minutes, and must not delay the failover of other tenants and signals.
+        let (sender, stalled) = watch::channel(Vec::new());
+        let both = futures::future::join(self.monitor(sender), self.move_backlogs(stalled));
+        stop.run_until_cancelled(both).await;
         Ok(())
     }
 }
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.route(batch))
+        Box::pin(async move {
+            let (signal, headers) = (batch.signal(), batch.context.metadata.clone());
+            let mut staged = self.route(batch).await?;
+            if self.arguments.backlog == BacklogPolicy::Move
+                && !headers.is_empty()
+                && let Some(signal) = signal.otlp()
+            {
+                for exporter in self.arguments.outputs(signal).flatten() {
+                    self.admin
+                        .prepare_move(&mut staged, &headers, exporter.0.id());
+                }
+            }
+            Ok(staged)
+        })
     }
 }
 
@@ -224,7 +284,7 @@ impl Component {
                 skipped.push(slot);
                 continue;
             }
-            match level.consume(batch.clone()).await {
+            match self.attempt(&slot, batch.clone()).await {
                 Ok(staged) if self.admits(&staged) => return Ok(staged),
                 Ok(_) => first_queued = first_queued.or(Some(level)),
                 Err(error) if error.reason == "backend_unavailable" => {
@@ -240,7 +300,7 @@ impl Component {
             return level.consume(batch).await;
         }
         for slot in skipped {
-            match self.levels[slot.0].consume(batch.clone()).await {
+            match self.attempt(&slot, batch.clone()).await {
                 Ok(staged) => {
                     self.state().refusals.remove(&slot);
                     return Ok(staged);
@@ -253,6 +313,21 @@ impl Component {
             // No level lists the signal, so this counts the items as `no_output`.
             None => self.levels[0].consume(batch).await,
         }
+    }
+
+    async fn attempt(
+        &self,
+        slot: &(usize, QueueKey),
+        batch: Batch,
+    ) -> Result<StagedWrites, Refusal> {
+        let mut request = PendingRequest {
+            connector: self,
+            slot,
+            started: Some(Instant::now()),
+        };
+        let result = self.levels[slot.0].consume(batch).await;
+        request.complete();
+        result
     }
 
     /// Whether every queue of these writes works or is due for a test.
@@ -279,15 +354,21 @@ impl Component {
         true
     }
 
-    async fn monitor(&self) {
+    async fn monitor(&self, stalled: watch::Sender<Vec<QueueContents>>) {
         let help = "Number of failed combinations of exporter, signal and tenant";
         let failed = component_metrics::gauge(&self.ctx, "corten_failover_failed_outputs", help);
-        let admin = QueueAdmin::new(self.ctx.services());
         loop {
-            let stalled = self.observe(admin.list(&QueueSelector::default()));
+            stalled.send_replace(self.observe(self.admin.list(&QueueSelector::default())));
             failed.set(self.failed_outputs() as i64);
+            sleep(CHECK_INTERVAL_MAX.min(self.arguments.failure_timeout / 4)).await;
+        }
+    }
+
+    async fn move_backlogs(&self, mut stalled: watch::Receiver<Vec<QueueContents>>) {
+        while stalled.changed().await.is_ok() {
+            let queues = stalled.borrow().clone();
             let mut health = Health::healthy("monitoring exporters");
-            for queue in stalled {
+            for queue in queues {
                 let Some(to) = self.move_target(&queue) else {
                     continue;
                 };
@@ -296,7 +377,11 @@ impl Component {
                     signal: Some(queue.key.signal),
                     tenant: Some(queue.key.tenant.to_string()),
                 };
-                if let Err(error) = admin.apply(&selector, &QueueOperation::Move { to }).await {
+                if let Err(error) = self
+                    .admin
+                    .apply(&selector, &QueueOperation::Move { to })
+                    .await
+                {
                     health = Health::unhealthy(format!(
                         "failed to move the backlog of {}: {error}",
                         queue.destination
@@ -304,7 +389,8 @@ impl Component {
                 }
             }
             self.ctx.report(health);
-            sleep(CHECK_INTERVAL_MAX.min(self.arguments.failure_timeout / 4)).await;
+            // A list from before the end of the moves is outdated.
+            stalled.mark_unchanged();
         }
     }
 
@@ -324,22 +410,28 @@ impl Component {
         state
             .refusals
             .retain(|_, since| now - *since < self.arguments.retry_interval);
+        let expiry = self
+            .arguments
+            .failure_timeout
+            .saturating_mul(2)
+            .saturating_add(self.arguments.retry_interval);
+        state.unanswered.retain(|_, since| now - *since < expiry);
         let mut previous = std::mem::take(&mut state.queues);
         queues.retain(|queue| state.destinations.contains(&queue.destination));
         queues.retain(|QueueContents { destination, key, stats, .. }| {
             let id = (destination.clone(), key.clone());
             let mut progress = previous.remove(&id).unwrap_or_default();
             let had_failed = progress.has_failed();
-            let is_stalled = progress.observe(stats.items, stats.delivered, now, self.arguments.failure_timeout);
+            let reasons = [RetryPolicy::DISABLED, RetryPolicy::EXPIRED].into_iter();
+            let abandoned = reasons.filter_map(|reason| stats.dropped.get(reason)).sum();
+            let is_stalled = progress.observe(stats.items, stats.delivered, abandoned, now, self.arguments.failure_timeout);
             let (component, QueueKey { signal, tenant }) = (self.ctx.id(), key);
             match (had_failed, progress.has_failed()) {
                 (false, true) => tracing::warn!(%component, %destination, %signal, %tenant, "exporter is not delivering; failing over"),
                 (true, false) => tracing::info!(%component, %destination, %signal, %tenant, "exporter recovered; failing back"),
                 _ => {}
             }
-            if stats.items > 0 || progress.has_failed() {
-                state.queues.insert(id, progress);
-            }
+            state.queues.insert(id, progress);
             is_stalled
         });
         queues
@@ -354,13 +446,19 @@ impl Component {
             return None;
         }
         let (state, now) = (self.state(), Instant::now());
+        // The exporter may have recovered while other backlogs were moving.
+        let source = (queue.destination.clone(), queue.key.clone());
+        if !state.queues.get(&source)?.has_failed() {
+            return None;
+        }
         // If all others have failed too, the backlog itself tests them, because no request may arrive.
         [Duration::MAX, self.arguments.retry_interval]
             .into_iter()
             .find_map(|interval| {
                 let admits = |exporter: &&String| {
                     let progress = state.queues.get(&((*exporter).clone(), queue.key.clone()));
-                    progress.is_none_or(|progress| progress.admits(now, interval))
+                    **exporter != queue.destination
+                        && progress.is_none_or(|progress| progress.admits(now, interval))
                 };
                 exporters.iter().find(admits).cloned()
             })

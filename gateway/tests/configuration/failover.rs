@@ -1,0 +1,125 @@
+//! Fails over from a backend that never responds.
+
+use std::{net::TcpListener, time::Duration};
+
+use test_support::eventually;
+
+use crate::collector::{TestCollector, bare_resource, gauge, samples};
+
+/// The secondary is a receiver of the same gateway, whose data is exposed with its tenant.
+const CONFIG: &str = r#"
+otelcol.receiver.otlp "clients" {
+    http {
+        endpoint         = "$OTLP"
+        include_metadata = true
+    }
+    output { metrics = [otelcol.connector.failover.default.input] }
+}
+otelcol.connector.failover "default" {
+    backlog         = "move"
+    failure_timeout = "$TIMEOUT"
+    priority_level { metrics = [otelcol.exporter.otlphttp.primary.input] }
+    priority_level { metrics = [otelcol.exporter.otlphttp.secondary.input] }
+}
+otelcol.exporter.otlphttp "primary" {
+    client {
+        endpoint = "http://$HUNG"
+        timeout  = "$CLIENT_TIMEOUT"
+    }
+    $PRIMARY
+}
+otelcol.auth.headers "tenant" {
+    header {
+        key          = "X-Scope-OrgID"
+        from_context = "X-Scope-OrgID"
+    }
+}
+otelcol.exporter.otlphttp "secondary" {
+    client {
+        endpoint = "http://$B"
+        auth     = otelcol.auth.headers.tenant.handler
+    }
+}
+otelcol.receiver.otlp "secondary" {
+    http { endpoint = "$B" }
+    tenant { }
+    output { metrics = [otelcol.exporter.prometheus_pull.default.input] }
+}
+otelcol.exporter.prometheus_pull "default" {
+    endpoint     = "$A"
+    tenant_label = "tenant"
+}
+otelcol.extension.internal_metrics "default" {
+    endpoint      = ""
+    push_interval = "100ms"
+    output { metrics = [otelcol.exporter.prometheus_pull.default.input] }
+}"#;
+
+async fn start(
+    failure_timeout: &str,
+    client_timeout: &str,
+    primary: &str,
+) -> (TestCollector, TcpListener) {
+    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = CONFIG
+        .replace("$TIMEOUT", failure_timeout)
+        .replace("$CLIENT_TIMEOUT", client_timeout)
+        .replace("$HUNG", &hung.local_addr().unwrap().to_string())
+        .replace("$PRIMARY", primary);
+    (TestCollector::start("alloy", &config).await, hung)
+}
+
+async fn exposes(collector: &TestCollector, prefix: &str, suffix: &str) -> bool {
+    let lines = samples(&collector.a).await;
+    lines
+        .iter()
+        .any(|line| line.starts_with(prefix) && line.ends_with(suffix))
+}
+
+/// Sends new data with a short timeout until the secondary receives some.
+async fn send_until_failover(collector: &TestCollector) {
+    let mut value = 0;
+    eventually(async || {
+        value += 1;
+        let request = collector.post("a", bare_resource(&[gauge("m", value)]));
+        let _ = tokio::time::timeout(Duration::from_millis(50 + 10 * value), request).await;
+        exposes(collector, "m{", "").await
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn moved_backlog_has_the_headers_that_only_the_secondary_forwards() {
+    let (collector, _hung) = start("200ms", "1h", "").await;
+    for (tenant, value) in [("a", 1), ("b", 2)] {
+        let resource = bare_resource(&[gauge("m", value)]);
+        assert_eq!(collector.post(tenant, resource).await, 200);
+    }
+    let primary = r#"exporter="otelcol.exporter.otlphttp.primary""#;
+    for (series, value) in [
+        (r#"m{tenant="a"}"#.to_owned(), " 1"),
+        (r#"m{tenant="b"}"#.to_owned(), " 2"),
+        (
+            format!("otelcol_exporter_queue_size{{data_type=\"metrics\",{primary}"),
+            " 0",
+        ),
+        (
+            format!("otelcol_exporter_send_failed_metric_points_total{{{primary}"),
+            " 0",
+        ),
+    ] {
+        eventually(async || exposes(&collector, &series, value).await).await;
+    }
+}
+
+#[tokio::test]
+async fn exporter_that_drops_instead_of_retrying_has_failed() {
+    let (collector, _hung) = start("2s", "1ms", "retry_on_failure { enabled = false }").await;
+    send_until_failover(&collector).await;
+}
+
+#[tokio::test]
+async fn exporter_without_a_queue_fails_if_its_clients_time_out() {
+    let (collector, _hung) = start("200ms", "1h", "sending_queue { enabled = false }").await;
+    send_until_failover(&collector).await;
+}
