@@ -213,6 +213,28 @@ service:
 }
 
 #[tokio::test]
+async fn copy_of_some_items_does_not_replace_a_full_queue() {
+    let yaml = r#"
+exporters:
+  otlphttp/all: {endpoint: 'http://$B', sending_queue: {queue_size: 1}}
+  otlphttp/some: {endpoint: 'http://$B'}
+connectors:
+  routing:
+    default_pipelines: [metrics/all]
+    table: [{context: metric, condition: name == "a", action: copy, pipelines: [metrics/some]}]
+service:
+  pipelines:
+    metrics: {receivers: [otlp], exporters: [routing]}
+    metrics/all: {receivers: [routing], exporters: [otlphttp/all]}
+    metrics/some: {receivers: [routing], exporters: [otlphttp/some]}"#;
+    let collector = TestCollector::with_pipelines(yaml).await;
+    for (value, status) in [(1, 200), (2, 503)] {
+        let resource = bare_resource(&[gauge("a", value), gauge("b", value)]);
+        assert_eq!(collector.post("a", resource).await, status);
+    }
+}
+
+#[tokio::test]
 async fn filter_keeps_the_included_names_that_are_not_excluded() {
     let yaml = r"
 receivers: {otlp: {protocols: {http: {endpoint: '$OTLP'}}}}

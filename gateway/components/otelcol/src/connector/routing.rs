@@ -122,10 +122,11 @@ impl Consumer for Component {
             let parts =
                 parts.map_err(|error| Refusal::unavailable("not_routed", error.to_string()))??;
             let (mut staged, mut rejected) = (StagedWrites::nothing(), 0);
+            // A copy of some items must not allow a full queue to miss all of them.
+            let is_split = parts.len() > 1;
             for (output, part) in parts {
-                let is_partial = part.items() < items;
                 let mut writes = output.consume(part).await?;
-                if is_partial {
+                if is_split {
                     mark_as_partial(&mut writes, self.table.ctx.id());
                 }
                 rejected += writes.rejected;
