@@ -110,14 +110,18 @@ async fn names_follow_the_strategy_and_the_scrapers_escaping() {
 }
 
 #[tokio::test]
-async fn adjacent_deltas_add_up_and_old_points_are_ignored() {
+async fn deltas_add_up_once_and_old_cumulative_points_are_ignored() {
     let collector = start("").await;
     for (start, time, value, delta, cumulative) in [
         (1, 2, 5, 5, 5),
         (2, 3, 2, 7, 2),
         (2, 3, 2, 7, 2),
-        (1, 2, 9, 7, 2),
-        (8, 9, 1, 1, 1),
+        (1, 2, 5, 7, 2),
+        (8, 9, 1, 8, 1),
+        (3, 4, 2, 10, 1),
+        (0, 10, 3, 13, 3),
+        (10, 10, 1, 14, 1),
+        (10, 10, 1, 15, 1),
     ] {
         let point = json!({ "asInt": value, "startTimeUnixNano": start, "timeUnixNano": time });
         collector
@@ -128,11 +132,10 @@ async fn adjacent_deltas_add_up_and_old_points_are_ignored() {
             [format!("c_total {cumulative}"), format!("d_total {delta}")]
         );
     }
-    assert_dropped(&collector, "out_of_order").await;
     collector
         .send(&[sum("c", 2, json!({ "flags": 1, "timeUnixNano": 10 }))])
         .await;
-    assert_eq!(samples(&collector.a).await, ["d_total 1"]);
+    assert_eq!(samples(&collector.a).await, ["d_total 15"]);
 }
 
 #[tokio::test]
@@ -197,4 +200,32 @@ async fn auth_is_enforced() {
                 .await;
         assert_eq!(response.unwrap().0, expected);
     }
+}
+
+#[tokio::test]
+async fn deltas_of_replicas_add_up_but_not_those_of_tenants() {
+    let collector = start("send_timestamps = true").await;
+    for (tenant, host, time) in [("a", "x", 9), ("a", "y", 9), ("a", "z", 5), ("b", "w", 9)] {
+        let point = json!({ "asInt": 1, "timeUnixNano": time * 1_000_000 });
+        let mut resource = bare_resource(&[sum("d", 1, point)]);
+        resource["resource"] = json!({ "attributes": attributes(&[("host.name", host)]) });
+        assert_eq!(collector.post(tenant, resource).await, 200);
+    }
+    assert_eq!(samples(&collector.a).await, ["d_total 3 9"]);
+    assert_dropped(&collector, "tenant_conflict").await;
+}
+
+#[tokio::test]
+async fn counter_without_its_suffix_has_no_exemplar() {
+    let collector = start("add_metric_suffixes = false\nenable_open_metrics = true").await;
+    let exemplar = json!({ "asInt": 1, "spanId": "1".repeat(16) });
+    let point = json!({ "asInt": 1, "timeUnixNano": 1, "exemplars": [exemplar] });
+    collector
+        .send(&[sum("a", 2, point.clone()), sum("b_total", 2, point)])
+        .await;
+    let (_, page) = get(&collector.a, "/metrics", "application/openmetrics-text").await;
+    assert!(
+        page.contains("\na 1\n") && page.contains("b_total 1 # {"),
+        "{page}"
+    );
 }

@@ -8,10 +8,11 @@
 //! **The series are kept in memory, not in the WAL.** They survive a reload, but not a restart. In a
 //! cluster, scrape every node. For durable delivery, use `prometheus.remote_write` instead.
 //!
-//! A delta is added to its series if it starts when the previous one ended. After a gap, the series
-//! restarts from that delta, as in the Collector. To add up deltas with gaps, put
-//! `otelcol.processor.deltatocumulative` in front. Unlike in the Collector, a repeated delta does not
-//! reset its series, and series expire even if the endpoint is never scraped.
+//! Deltas are added up even if they have gaps, overlap or are out of order, whereas the Collector
+//! resets the series. A repeat of one of the last four deltas of a series is ignored, unless its
+//! interval is empty. Series expire even if the endpoint is never scraped.
+//!
+//! All tenants share the endpoint, `max_memory` and the type of each metric name.
 //!
 //! `corten_ledger_items_total` counts dropped data points by reason:
 //!
@@ -20,7 +21,8 @@
 //! - `too_large`: more than 32 KiB of labels.
 //! - `histogram`: an exponential histogram with a scale below -4 or inconsistent counts.
 //! - `type_conflict`: a metric of another type already has the name.
-//! - `out_of_order`: a delta that is older than its series, or an overlapping histogram delta.
+//! - `tenant_conflict`: another tenant already has the series. Set `tenant_label`.
+//! - `out_of_order`: a histogram delta that is older than its series and has other buckets.
 //! - `too_many_series`: `max_memory` or the memory budget is used up.
 //!
 //! ```alloy
@@ -189,9 +191,7 @@ impl Component {
         let (arguments, memory) = (self.arguments.clone(), self.ctx.working_memory(&batch));
         let owner = tenant.clone();
         let translated = offload(body.len(), move || {
-            arguments
-                .translation
-                .translate(&body, owner.as_str(), memory)
+            arguments.translation.translate(&body, &owner, memory)
         });
         let translated = translated
             .await

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use engine::batch::{MemoryBudget, MemoryReservation};
+use engine::batch::{MemoryBudget, MemoryReservation, Tenant};
 use protos::{DataPoint, MetricKind, add_delta};
 use tokio::time::Instant;
 
@@ -12,7 +12,13 @@ use super::translate::{SeriesUpdate, TranslatedRequest, TranslationSettings};
 pub(super) const NO_RECORDED_VALUE: u32 = 1;
 
 /// The approximate size of a series' map entry, allocation headers and entry in a snapshot.
-const SERIES_OVERHEAD: usize = 224;
+const SERIES_OVERHEAD: usize = 304;
+
+/// How many deltas of a series are remembered, to recognise retries.
+const RECENT_DELTAS: usize = 4;
+
+/// The field number of `time_unix_nano` in all data points.
+const TIME_FIELD: u32 = 3;
 
 /// The approximate size of a family's map entry and first tree node.
 const FAMILY_OVERHEAD: usize = 1024;
@@ -64,28 +70,51 @@ impl SeriesPoint {
         DataPoint::new(self.kind, &self.encoded)
     }
 
-    /// Returns the state after `next`, or `None` if `next` is superseded or was already applied.
-    fn followed_by(&self, mut next: Self, is_delta: bool) -> Result<Option<Self>, DropReason> {
+    /// Returns the total after `delta`. It restarts if the buckets have changed.
+    fn plus(&self, mut delta: Self) -> Result<Self, DropReason> {
         let last = self.view().time_unix_nano();
-        let (start, time) = (
-            next.view().start_time_unix_nano(),
-            next.view().time_unix_nano(),
-        );
-        if !is_delta {
-            return Ok((time >= last).then_some(next));
+        let is_late = delta.view().time_unix_nano() < last;
+        match add_delta(self.view(), delta.view()) {
+            // Prometheus rejects a timestamp that decreases.
+            Some(total) if is_late => {
+                let total = DataPoint::new(delta.kind, &total);
+                let fields = total.fields().filter(|field| field.number != TIME_FIELD);
+                let mut encoded: Vec<u8> = fields.flat_map(|field| field.raw).copied().collect();
+                protos::write::fixed64(&mut encoded, TIME_FIELD, last);
+                delta.encoded = encoded.into();
+            }
+            Some(total) => delta.encoded = total.into(),
+            None if is_late => return Err("out_of_order"),
+            None => {}
         }
-        if time == last && start != last {
-            return Ok(None);
+        Ok(delta)
+    }
+}
+
+#[derive(Debug)]
+struct StoredSeries {
+    point: SeriesPoint,
+    tenant: Tenant,
+    updated: Instant,
+    /// The hashes of the latest deltas, newest first.
+    deltas: [u64; RECENT_DELTAS],
+}
+
+impl StoredSeries {
+    /// Returns the state after `next`, or `None` if `next` is superseded or was already applied.
+    fn followed_by(
+        &self,
+        next: SeriesPoint,
+        delta: Option<u64>,
+    ) -> Result<Option<SeriesPoint>, DropReason> {
+        let time = next.view().time_unix_nano();
+        // Counts of events with the same timestamp are equal without being retries.
+        let is_interval = next.view().start_time_unix_nano() != time;
+        match delta {
+            None => Ok((time >= self.point.view().time_unix_nano()).then_some(next)),
+            Some(hash) if is_interval && self.deltas.contains(&hash) => Ok(None),
+            Some(_) => self.point.plus(next).map(Some),
         }
-        if time < last || (start < last && next.kind != MetricKind::Sum) {
-            return Err("out_of_order");
-        }
-        if start == last
-            && let Some(total) = add_delta(self.view(), next.view())
-        {
-            next.encoded = total.into();
-        }
-        Ok(Some(next))
     }
 }
 
@@ -96,8 +125,7 @@ pub(super) type FamilySnapshot = (Arc<FamilyInfo>, Vec<SeriesPoint>);
 struct StoredFamily {
     /// The first metadata received, which stays until the family expires.
     info: Arc<FamilyInfo>,
-    /// Each series with the time of its last update.
-    series: BTreeMap<Arc<[u8]>, (SeriesPoint, Instant)>,
+    series: BTreeMap<Arc<[u8]>, StoredSeries>,
 }
 
 /// All series of an exporter.
@@ -128,6 +156,7 @@ impl SeriesStore {
         limit: u64,
     ) -> DropCounts {
         let TranslatedRequest {
+            tenant,
             updates,
             targets,
             mut dropped,
@@ -135,12 +164,12 @@ impl SeriesStore {
         } = request;
         drop(reservation);
         for update in updates {
-            if let Err(reason) = self.update(update, memory, limit) {
+            if let Err(reason) = self.update(update, &tenant, memory, limit) {
                 *dropped.entry(reason).or_default() += 1;
             }
         }
         for update in targets {
-            if let Err(reason) = self.update(update, memory, limit) {
+            if let Err(reason) = self.update(update, &tenant, memory, limit) {
                 tracing::debug!(reason, "failed to expose target_info");
             }
         }
@@ -150,6 +179,7 @@ impl SeriesStore {
     fn update(
         &mut self,
         update: SeriesUpdate,
+        tenant: &Tenant,
         memory: &MemoryBudget,
         limit: u64,
     ) -> Result<(), DropReason> {
@@ -157,35 +187,40 @@ impl SeriesStore {
             family: info,
             key,
             mut point,
-            is_delta,
+            delta,
         } = update;
+        let stored = self.families.get(&info.name);
+        let old = stored.and_then(|family| family.series.get(&key));
+        if old.is_some_and(|old| old.tenant != *tenant) {
+            return Err("tenant_conflict");
+        }
         let reservation = self
             .reservation
             .get_or_insert_with(|| memory.empty_reservation(None));
         if point.view().flags() & NO_RECORDED_VALUE != 0 {
             let family = self.families.get_mut(&info.name);
-            if let Some((old, _)) = family.and_then(|family| family.series.remove(&key)) {
-                reservation.shrink_to(reservation.bytes() - old.size());
+            if let Some(old) = family.and_then(|family| family.series.remove(&key)) {
+                reservation.shrink_to(reservation.bytes() - old.point.size());
             }
             return Ok(());
         }
         let mut size = reservation.bytes();
-        let mut is_new = true;
-        match self.families.get(&info.name) {
+        match stored {
             None => size += info.size(),
             Some(family) if family.info.kind != info.kind => return Err("type_conflict"),
-            Some(family) => {
-                if let Some((old, _)) = family.series.get(&key) {
-                    let Some(next) = old.followed_by(point, is_delta)? else {
-                        return Ok(());
-                    };
-                    (point, is_new) = (next, false);
-                    size -= old.size();
-                    if point.labels == old.labels {
-                        // The map's key shares this allocation.
-                        point.labels = old.labels.clone();
-                    }
-                }
+            Some(_) => {}
+        }
+        let (is_new, mut deltas) = (old.is_none(), [delta.unwrap_or_default(); RECENT_DELTAS]);
+        if let Some(old) = old {
+            let Some(next) = old.followed_by(point, delta)? else {
+                return Ok(());
+            };
+            point = next;
+            deltas[1..].copy_from_slice(&old.deltas[..RECENT_DELTAS - 1]);
+            size -= old.point.size();
+            if point.labels == old.point.labels {
+                // The map's key shares this allocation.
+                point.labels = old.point.labels.clone();
             }
         }
         size += point.size();
@@ -201,7 +236,13 @@ impl SeriesStore {
             info,
             series: BTreeMap::new(),
         });
-        family.series.insert(key, (point, Instant::now()));
+        let series = StoredSeries {
+            point,
+            tenant: tenant.clone(),
+            updated: Instant::now(),
+            deltas,
+        };
+        family.series.insert(key, series);
         Ok(())
     }
 
@@ -211,7 +252,7 @@ impl SeriesStore {
         self.families.retain(|_, family| {
             family
                 .series
-                .retain(|_, (_, updated)| now - *updated <= expiration);
+                .retain(|_, series| now - series.updated <= expiration);
             !family.series.is_empty()
         });
         for family in self.families.values() {
@@ -219,7 +260,7 @@ impl SeriesStore {
                 + family
                     .series
                     .values()
-                    .map(|(point, _)| point.size())
+                    .map(|series| series.point.size())
                     .sum::<u64>();
         }
         if let Some(reservation) = &mut self.reservation {
@@ -230,7 +271,7 @@ impl SeriesStore {
     /// Returns all series, so that a scrape can encode them without blocking updates.
     pub(super) fn snapshot(&self) -> Vec<FamilySnapshot> {
         let copy = |family: &StoredFamily| {
-            let series = family.series.values().map(|(point, _)| point.clone());
+            let series = family.series.values().map(|series| series.point.clone());
             (family.info.clone(), series.collect())
         };
         self.families.values().map(copy).collect()

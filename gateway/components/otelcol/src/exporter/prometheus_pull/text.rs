@@ -49,6 +49,8 @@ impl TextEncoder<'_> {
             .map(|label| pair(&label.name, &label.value))
             .collect();
         let labels = labels.join(",");
+        // OpenMetrics allows no exemplars on the `unknown` type, and Prometheus 2 fails the scrape.
+        let is_counter = self.name.ends_with("_total");
         let mut write =
             |suffix: &str, bound: Option<(&str, f64)>, value: f64, exemplar: Option<&Exemplar>| {
                 self.series(suffix, &labels, bound)?;
@@ -58,7 +60,8 @@ impl TextEncoder<'_> {
             write("", None, number.value, None)?;
         }
         if let Some(counter) = &metric.counter {
-            write("", None, counter.value, counter.exemplar.as_ref())?;
+            let exemplar = counter.exemplar.as_ref().filter(|_| is_counter);
+            write("", None, counter.value, exemplar)?;
         }
         if let Some(summary) = &metric.summary {
             for quantile in &summary.quantile {

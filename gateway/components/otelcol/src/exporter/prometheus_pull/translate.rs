@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use common::ArgumentError;
-use engine::batch::{Refusal, WorkingMemory};
+use engine::batch::{Refusal, Tenant, WorkingMemory};
 use prost::Message;
 use protos::{
     Attribute, DataPoint, Metric, MetricKind, Resource, Scope,
@@ -11,6 +11,7 @@ use protos::{
     prometheus::{from_otlp::native_histogram, messages::client},
     resources,
 };
+use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::{
     names::TranslationStrategy,
@@ -42,7 +43,7 @@ pub(super) struct TranslationSettings {
     /// Whether to add all resource attributes as labels to every series.
     #[attr(default = false)]
     resource_to_telemetry_conversion: bool,
-    /// A label for the tenant. Without it, tenants that send the same series overwrite each other.
+    /// A label for the tenant. Without it, a series accepts only the tenant that created it.
     #[attr]
     tenant_label: Option<String>,
     /// How to translate names. Names are always escaped for scrapers that do not accept UTF-8 names.
@@ -59,11 +60,13 @@ pub(super) struct SeriesUpdate {
     /// The encoded labels that identify the series within its family.
     pub(super) key: Arc<[u8]>,
     pub(super) point: SeriesPoint,
-    pub(super) is_delta: bool,
+    /// For a delta, a hash of the data point and its resource, which identifies a retry.
+    pub(super) delta: Option<u64>,
 }
 
 /// The updates of one request.
 pub(super) struct TranslatedRequest {
+    pub(super) tenant: Tenant,
     pub(super) updates: Vec<SeriesUpdate>,
     /// Updates of `target_info`, which are not items of the request.
     pub(super) targets: Vec<SeriesUpdate>,
@@ -73,6 +76,14 @@ pub(super) struct TranslatedRequest {
 
 impl TranslationSettings {
     fn check(&self) -> Result<(), ArgumentError> {
+        if let Some(name) = &self.tenant_label
+            && self.const_labels.contains_key(name)
+        {
+            return Err(ArgumentError::new(
+                "tenant_label",
+                "must not be one of const_labels",
+            ));
+        }
         let constant = self.const_labels.keys().map(|name| ("const_labels", name));
         let mut names = constant.chain(self.tenant_label.iter().map(|name| ("tenant_label", name)));
         match names.find(|(_, name)| name.is_empty() || name.starts_with("__")) {
@@ -96,10 +107,11 @@ impl TranslationSettings {
     pub(super) fn translate(
         &self,
         body: &[u8],
-        tenant: &str,
+        tenant: &Tenant,
         memory: WorkingMemory,
     ) -> Result<TranslatedRequest, Refusal> {
         let mut request = TranslatedRequest {
+            tenant: tenant.clone(),
             updates: Vec::new(),
             targets: Vec::new(),
             dropped: DropCounts::new(),
@@ -107,7 +119,8 @@ impl TranslationSettings {
         };
         for resource in resources(body) {
             let before = request.updates.len();
-            let identity = self.identity(resource, tenant);
+            let identity = self.identity(resource, tenant.as_str());
+            let source = hash_attributes(resource);
             let of_resource = self.resource_labels(resource, &identity);
             for scope in resource.scopes() {
                 let shared = of_resource
@@ -115,7 +128,7 @@ impl TranslationSettings {
                     .and_then(|labels| self.with_scope(labels, scope));
                 for metric in scope.entries().map(Metric::new) {
                     match &shared {
-                        Ok(shared) => self.add_metric(metric, shared, &mut request)?,
+                        Ok(shared) => self.add_metric(metric, shared, source, &mut request)?,
                         Err(reason) => {
                             *request.dropped.entry(*reason).or_default() += metric.count_points()
                         }
@@ -136,6 +149,7 @@ impl TranslationSettings {
         &self,
         metric: Metric<'_>,
         shared: &LabelMap,
+        source: u64,
         request: &mut TranslatedRequest,
     ) -> Result<(), Refusal> {
         let family = self.family(metric).map(Arc::new);
@@ -148,6 +162,7 @@ impl TranslationSettings {
         // Some clients send the newest point first.
         points.sort_by_cached_key(|point| point.time_unix_nano());
         for point in points {
+            let delta = is_delta.then(|| xxh3_64_with_seed(point.bytes(), source));
             match family
                 .clone()
                 .and_then(|family| Ok((family, self.point(point, shared)?)))
@@ -158,7 +173,7 @@ impl TranslationSettings {
                         family,
                         key: point.labels.clone(),
                         point,
-                        is_delta,
+                        delta,
                     });
                 }
                 Err(reason) => *request.dropped.entry(reason).or_default() += 1,
@@ -337,9 +352,18 @@ impl TranslationSettings {
                 kind: MetricKind::Gauge,
                 encoded: one.encode_to_vec().into(),
             },
-            is_delta: false,
+            delta: None,
         })
     }
+}
+
+fn hash_attributes(resource: Resource<'_>) -> u64 {
+    let mut hasher = Xxh3::new();
+    for attribute in resource.attributes() {
+        hasher.update(attribute.key.as_bytes());
+        hasher.update(attribute.value.to_text().as_bytes());
+    }
+    hasher.digest()
 }
 
 fn limited(labels: LabelMap) -> Result<LabelMap, DropReason> {
