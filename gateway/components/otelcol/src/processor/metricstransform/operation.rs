@@ -36,6 +36,7 @@ pub(super) struct OperationBlock {
     #[attr(default)]
     aggregated_values: Vec<String>,
     /// How to merge gauges and sums. Histograms are always added, and summaries are not aggregated.
+    /// A point that is merged with no other keeps its value, even with `count`.
     #[attr(default = AggregationType::Sum)]
     aggregation_type: AggregationType,
     /// The factor of `experimental_scale_value`. Summaries are not scaled, and histograms only by a
@@ -117,10 +118,41 @@ impl OperationBlock {
         Err(ArgumentError::new(missing, "is required for this action"))
     }
 
-    fn warnings(&self) -> Option<(&'static str, &'static str)> {
-        let reason = "is negative, so only gauges and sums are scaled; histograms are unchanged";
-        let scales = self.action == OperationAction::ExperimentalScaleValue;
-        (scales && self.experimental_scale < 0.0).then_some(("experimental_scale", reason))
+    fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        let used: &[&str] = match self.action {
+            OperationAction::AddLabel => &["new_label", "new_value"],
+            OperationAction::UpdateLabel => &["label", "new_label", "value_action"],
+            OperationAction::DeleteLabelValue => &["label", "label_value"],
+            OperationAction::ToggleScalarDataType => &[],
+            OperationAction::ExperimentalScaleValue if self.experimental_scale < 0.0 => {
+                let reason =
+                    "is negative, so only gauges and sums are scaled; histograms are unchanged";
+                return vec![("experimental_scale", reason)];
+            }
+            OperationAction::ExperimentalScaleValue => &["experimental_scale"],
+            OperationAction::AggregateLabels => &["label_set", "aggregation_type"],
+            OperationAction::AggregateLabelValues => &[
+                "label",
+                "aggregated_values",
+                "new_value",
+                "aggregation_type",
+            ],
+        };
+        let arguments = [
+            ("label", !self.label.is_empty()),
+            ("new_label", !self.new_label.is_empty()),
+            ("new_value", !self.new_value.is_empty()),
+            ("label_value", !self.label_value.is_empty()),
+            ("label_set", !self.label_set.is_empty()),
+            ("aggregated_values", !self.aggregated_values.is_empty()),
+            (
+                "aggregation_type",
+                self.aggregation_type != AggregationType::Sum,
+            ),
+            ("experimental_scale", self.experimental_scale != 0.0),
+            ("value_action", !self.value_actions.is_empty()),
+        ];
+        unused_arguments(&arguments, used)
     }
 
     /// `is_whole` is whether all data points were selected, which most actions require.
@@ -199,6 +231,18 @@ impl OperationBlock {
             attributes.push(renamed);
         }
     }
+}
+
+/// Returns a warning for each argument that is set but not `used`.
+pub(super) fn unused_arguments(
+    arguments: &[(&'static str, bool)],
+    used: &[&str],
+) -> Vec<(&'static str, &'static str)> {
+    arguments
+        .iter()
+        .filter(|(name, is_set)| *is_set && !used.contains(name))
+        .map(|(name, _)| (*name, "has no effect with this action"))
+        .collect()
 }
 
 fn number_points(metric: &mut Metric) -> &mut [NumberDataPoint] {
@@ -356,7 +400,7 @@ mod tests {
             let (operation, mut metric) = (scaling(factor).unwrap(), histogram(2.0, 1));
             operation.apply(&mut metric, true, &|_| true);
             assert_eq!(metric, expected, "{factor}");
-            assert_eq!(operation.warnings().is_some(), warns, "{factor}");
+            assert_eq!(operation.warnings().len(), usize::from(warns), "{factor}");
         }
     }
 
@@ -364,5 +408,41 @@ mod tests {
     fn zero_factor_is_an_error() {
         let error = scaling("0.0").unwrap_err();
         assert!(error.contains("other than 0"), "{error}");
+    }
+
+    #[test]
+    fn argument_of_another_action_causes_a_warning() {
+        let warnings = scaling("2.0\nlabel = \"a\"").unwrap().warnings();
+        assert_eq!(warnings, [("label", "has no effect with this action")]);
+    }
+
+    #[test]
+    fn distant_exponential_buckets_are_merged_at_a_lower_scale() {
+        let point = |scale, offset, bucket_counts: Vec<u64>| ExponentialHistogramDataPoint {
+            scale,
+            count: bucket_counts.iter().sum(),
+            sum: Some(0.0),
+            positive: Some(Buckets {
+                offset,
+                bucket_counts,
+            }),
+            ..Default::default()
+        };
+        let metric = |data_points| Metric {
+            data: Some(Data::ExponentialHistogram(ExponentialHistogram {
+                data_points,
+                ..Default::default()
+            })),
+            ..Metric::default()
+        };
+        let mut merged = metric(vec![
+            point(20, -(1 << 20), vec![1]),
+            point(20, 1 << 20, vec![2]),
+            point(19, 0, vec![3, 4]),
+        ]);
+        AggregationType::Sum.apply(&mut merged);
+        let mut counts = vec![0; 129];
+        (counts[0], counts[64], counts[128]) = (1, 7, 2);
+        assert_eq!(merged, metric(vec![point(6, -64, counts)]));
     }
 }

@@ -17,11 +17,13 @@ use protos::otlp::{
 };
 use regex::Regex;
 
-use super::operation::{AggregationType, OperationBlock, label, retain_points, set_label};
+use super::operation::{
+    AggregationType, OperationBlock, label, retain_points, set_label, unused_arguments,
+};
 
 /// One transformation.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub(super) struct TransformBlock {
     /// The name of the metrics to transform, or a regular expression.
     #[attr]
@@ -30,6 +32,8 @@ pub(super) struct TransformBlock {
     #[attr(default = MetricMatchType::Strict)]
     match_type: MetricMatchType,
     /// Selects only data points with these attribute values. A missing attribute is empty.
+    /// `combine` and `group` drop the other points of a selected metric. If there are other points,
+    /// `update` only updates labels, scales and toggles types; use `insert` to rename.
     #[attr(default)]
     experimental_match_labels: BTreeMap<String, String>,
     /// What to do with the selected metrics.
@@ -81,6 +85,26 @@ enum SubmatchCase {
 }
 
 impl TransformBlock {
+    fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        let used: &[&str] = match self.action {
+            TransformAction::Update | TransformAction::Insert => &[],
+            TransformAction::Combine => &["aggregation_type", "submatch_case"],
+            TransformAction::Group => &["group_resource_labels"],
+        };
+        let arguments = [
+            (
+                "aggregation_type",
+                self.aggregation_type != AggregationType::Sum,
+            ),
+            ("submatch_case", self.submatch_case.is_some()),
+            (
+                "group_resource_labels",
+                !self.group_resource_labels.is_empty(),
+            ),
+        ];
+        unused_arguments(&arguments, used)
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         let (argument, message) = match self.action {
             _ if self.include.is_empty() => ("include", "must not be empty"),

@@ -22,6 +22,9 @@ use crate::functions::{
 
 const NAMES: [&str; 6] = ["sum", "mean", "min", "max", "median", "count"];
 
+/// The number of buckets that a merged exponential histogram may always have, as in the SDKs.
+const BUCKETS_MIN: usize = 160;
+
 const CHECK: Check = |arguments, _| match literal_text(arguments, 0) {
     Some(name) if !NAMES.contains(&name) => Err(CheckError::invalid(format!(
         "invalid aggregation function: '{name}', valid options: {}",
@@ -137,7 +140,6 @@ pub fn aggregate_points(metric: &mut Metric, function: &str) {
             let points = std::mem::take(&mut data.data_points);
             let groups = group(points, |point| {
                 let rest = vec![
-                    point.scale as u64,
                     u64::from(point.min.is_some()),
                     u64::from(point.max.is_some()),
                     point.flags.into(),
@@ -150,10 +152,7 @@ pub fn aggregate_points(metric: &mut Metric, function: &str) {
                 ];
                 (&point.attributes, rest)
             });
-            data.data_points = groups
-                .into_iter()
-                .filter_map(merged(merge_exponential))
-                .collect();
+            data.data_points = groups.into_iter().filter_map(merge_exponential).collect();
         }
         Some(Data::Summary(_)) | None => {}
     }
@@ -275,7 +274,28 @@ fn merge_histogram(into: &mut HistogramDataPoint, point: HistogramDataPoint) {
     into.start_time_unix_nano = into.start_time_unix_nano.min(point.start_time_unix_nano);
 }
 
+/// Merges a group at the highest scale at which it needs no more buckets than its points have
+/// together, so that memory stays linear however far apart their values are.
 fn merge_exponential(
+    mut group: Vec<ExponentialHistogramDataPoint>,
+) -> Option<ExponentialHistogramDataPoint> {
+    if group.len() == 1 {
+        return group.pop();
+    }
+    let (mut positive, mut negative) = (BucketMerger::default(), BucketMerger::default());
+    for point in &mut group {
+        positive.push(point.scale, point.positive.take());
+        negative.push(point.scale, point.negative.take());
+    }
+    let mut total = merged(add_exponential_totals)(group)?;
+    let scales = [positive.scale(), negative.scale()].into_iter().flatten();
+    total.scale = scales.min().unwrap_or(total.scale);
+    total.positive = positive.merge(total.scale);
+    total.negative = negative.merge(total.scale);
+    Some(total)
+}
+
+fn add_exponential_totals(
     into: &mut ExponentialHistogramDataPoint,
     point: ExponentialHistogramDataPoint,
 ) {
@@ -287,36 +307,61 @@ fn merge_exponential(
     into.zero_count += point.zero_count;
     into.min = into.min.map(|min| min.min(point.min.unwrap_or_default()));
     into.max = into.max.map(|max| max.max(point.max.unwrap_or_default()));
-    merge_buckets(&mut into.positive, point.positive);
-    merge_buckets(&mut into.negative, point.negative);
     into.exemplars.extend(point.exemplars);
     into.start_time_unix_nano = into.start_time_unix_nano.min(point.start_time_unix_nano);
 }
 
-/// Adds bucket counts, aligning the two offsets.
-fn merge_buckets(into: &mut Option<Buckets>, more: Option<Buckets>) {
-    /// Maximum number of buckets in the merged range.
-    const BUCKETS_MAX: i64 = 100_000;
-    let Some(more) = more.filter(|more| !more.bucket_counts.is_empty()) else {
-        return;
-    };
-    let old = into.take().filter(|old| !old.bucket_counts.is_empty());
-    let Some(old) = old else {
-        *into = Some(more);
-        return;
-    };
-    let start = old.offset.min(more.offset);
-    let end = |buckets: &Buckets| i64::from(buckets.offset) + buckets.bucket_counts.len() as i64;
-    let length = (end(&old).max(end(&more)) - i64::from(start)).min(BUCKETS_MAX);
-    let mut counts = vec![0; length as usize];
-    for buckets in [&old, &more] {
-        let skipped = (i64::from(buckets.offset) - i64::from(start)) as usize;
-        for (count, more) in counts.iter_mut().skip(skipped).zip(&buckets.bucket_counts) {
-            *count += more;
-        }
+/// The positive or negative buckets of several data points, each with its scale.
+#[derive(Default)]
+struct BucketMerger(Vec<(i32, Buckets)>);
+
+impl BucketMerger {
+    fn push(&mut self, scale: i32, buckets: Option<Buckets>) {
+        let buckets = buckets.filter(|buckets| !buckets.bucket_counts.is_empty());
+        self.0.extend(buckets.map(|buckets| (scale, buckets)));
     }
-    *into = Some(Buckets {
-        offset: start,
-        bucket_counts: counts,
-    });
+
+    /// Every count with its index at a scale that is no higher than its own.
+    fn counts(&self, scale: i32) -> impl Iterator<Item = (i64, u64)> {
+        self.0.iter().flat_map(move |(own, buckets)| {
+            let shift = own.abs_diff(scale).min(63);
+            let indexes = (i64::from(buckets.offset)..).map(move |index| index >> shift);
+            indexes.zip(buckets.bucket_counts.iter().copied())
+        })
+    }
+
+    fn range(&self, scale: i32) -> Option<(i64, i64)> {
+        let indexes = || self.counts(scale).map(|(index, _)| index);
+        indexes().min().zip(indexes().max())
+    }
+
+    fn limit(&self) -> usize {
+        let lengths = self
+            .0
+            .iter()
+            .map(|(_, buckets)| buckets.bucket_counts.len());
+        lengths.sum::<usize>().max(BUCKETS_MIN)
+    }
+
+    fn scale(&self) -> Option<i32> {
+        let scale = self.0.iter().map(|(scale, _)| *scale).min()?;
+        let ((first, last), limit) = (self.range(scale)?, self.limit() as i64);
+        let shift = (0..63_i32).find(|&shift| (last >> shift) - (first >> shift) < limit)?;
+        Some(scale.saturating_sub(shift))
+    }
+
+    fn merge(&self, scale: i32) -> Option<Buckets> {
+        let (first, last) = self.range(scale)?;
+        // The limit applies only to an invalid scale that is too low to be reduced.
+        let top = ((last - first) as usize).min(self.limit());
+        let mut bucket_counts = vec![0_u64; top + 1];
+        for (index, count) in self.counts(scale) {
+            let total = &mut bucket_counts[((index - first) as usize).min(top)];
+            *total = total.saturating_add(count);
+        }
+        Some(Buckets {
+            offset: first as i32,
+            bucket_counts,
+        })
+    }
 }
