@@ -73,6 +73,7 @@ def start_gateway() -> Gateway:
         "httpcheck": {"targets": [{"endpoints": ["http://localhost:8080/", "http://localhost:1"]}]},
         "nginx": {"endpoint": "http://localhost:8080/status"},
         "postgresql": postgres | {"metrics": all_metrics("postgresql")},
+        "postgresql/shop": postgres | {"databases": ["shop"]},
         "postgresql/tls": postgres | {"databases": ["postgres"], "tls": verified},
         "postgresql/unix": postgres | {"databases": ["postgres"], "endpoint": "run:5433", "transport": "unix"},
         "postgresql/wrong": postgres | {"password": "wrong"},
@@ -111,6 +112,16 @@ def check_values(gateway: Gateway) -> None:
     expect(f"all {len(required)} metrics have values", lambda: required <= {point[0] for point in gateway.points})
 
 
+def check_restricted_postgres(gateway: Gateway) -> None:
+    start(["psql", "-h", "/run", "-U", "postgres", "shop", "-c", "BEGIN; TRUNCATE orders; SELECT pg_sleep(600)"])
+    expect("the lock is reported", lambda: gateway.value("postgresql.database.locks", "orders", "AccessExclusiveLock"))
+    sql("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC")
+    expect("postgres is closed", lambda: "permission denied" in gateway.health("postgresql.default"))
+    run("psql -h /run -U postgres shop -c", "CREATE TABLE carts (id int PRIMARY KEY)")
+    expect("other tables are still reported", lambda: gateway.value("postgresql.table.size", "public.carts") == 0)
+    expect("other indexes are still reported", lambda: gateway.value("postgresql.index.size", "carts_pkey"))
+
+
 def main() -> None:
     engine, redis, gateway = start_servers(), start_redis(), start_gateway()
 
@@ -125,6 +136,7 @@ def main() -> None:
     check_values(gateway)
     sql("DROP DATABASE closed")
     reports("postgresql.default", "succeeded")
+    check_restricted_postgres(gateway)
     redis.kill()
     reports("redis.default", "refused")
     start_redis()

@@ -177,7 +177,11 @@ impl MetricsScraper for KubeletScraper {
             .iter()
             .any(|metric| metric.is_enabled && metric.name.ends_with("_utilization"));
         let pods = if needs_limits || !self.arguments.extra_metadata_labels.is_empty() {
-            get_json(&endpoints.pods, scrape).await?
+            let pods = get_json(&endpoints.pods, scrape).await;
+            pods.unwrap_or_else(|error| {
+                scrape.errors.push(error);
+                Value::Null
+            })
         } else {
             Value::Null
         };
@@ -256,5 +260,21 @@ mod tests {
         );
         // One container has no limit, so the pod has none.
         assert!(!printed.contains("k8s.pod.cpu_limit_utilization"));
+    }
+
+    #[tokio::test]
+    async fn summary_is_reported_if_the_pod_list_fails() {
+        let summary = json!({"node": {"cpu": {"usageNanoCores": 250_000_000}}});
+        let responses = vec![(200, summary.to_string()), (403, String::new())];
+        let address = common::testing::mock_server(responses).await;
+        let body =
+            format!("endpoint = \"http://{address}\"\nextra_metadata_labels = [\"container.id\"]");
+        assert_lines(
+            &scrape_once::<KubeletScraper>(&body).await.unwrap(),
+            &[
+                "GET /pods returned 403 Forbidden",
+                "k8s.node.cpu.usage{} 0.25",
+            ],
+        );
     }
 }

@@ -55,7 +55,8 @@ pub(crate) struct Arguments {
     /// The user's password.
     #[attr]
     password: Secret,
-    /// Databases to read. If empty, all databases except templates are read.
+    /// Databases to read. If empty, all databases except templates are read. The first one is also
+    /// used for server statistics if the user cannot connect to `postgres`.
     #[attr(default)]
     databases: Vec<String>,
     /// Databases to skip.
@@ -168,8 +169,15 @@ impl PostgresScraper {
         deadline: Instant,
         scrape: &mut Scrape,
     ) -> Result<Vec<String>, QueryError> {
-        let mut session = PostgresSession::open(&self.source, "postgres", deadline).await?;
         let mut databases = self.arguments.databases.clone();
+        // Managed services can deny access to `postgres`, and any database has the server's views.
+        let mut session = PostgresSession::open(&self.source, "postgres", deadline).await;
+        if session.is_err()
+            && let Some(name) = databases.first()
+        {
+            session = PostgresSession::open(&self.source, name, deadline).await;
+        }
+        let mut session = session?;
         if databases.is_empty() {
             let rows = session.query(queries::DATABASE_NAMES).await?;
             databases.extend(rows.into_iter().flat_map(NamedRow::into_values));
@@ -237,7 +245,7 @@ fn record_row(group: &str, row: &NamedRow, identity: &[(&str, &str)], scrape: &m
     resource.record_group(group, &attributes, |column| match row.get(column) {
         Some(value) => PointValue::parse(value),
         // The block counts are null for a table without indexes or TOAST.
-        None => (group == "table").then_some(PointValue::Int(0)),
+        None => (group == "table" && column != "size").then_some(PointValue::Int(0)),
     });
 }
 

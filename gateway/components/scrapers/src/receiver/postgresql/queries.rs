@@ -9,9 +9,9 @@ pub(super) struct StatisticsQuery {
 pub(super) const DATABASE_NAMES: &str =
     "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate";
 
-/// `pg_relation_size` waits for exclusive locks, which would use up the whole scrape's time during
-/// a migration. Hence the lock timeouts.
-pub(super) const FOR_DATABASE: [StatisticsQuery; 5] = [
+/// `pg_relation_size` waits for exclusive locks, so locked relations have no size. The timeouts
+/// cover locks that are requested while a query runs.
+pub(super) const FOR_DATABASE: [StatisticsQuery; 6] = [
     StatisticsQuery {
         group: "database",
         sql: "SELECT * FROM pg_stat_database WHERE datname = current_database()",
@@ -25,7 +25,11 @@ pub(super) const FOR_DATABASE: [StatisticsQuery; 5] = [
         group: "table",
         sql: r#"SET LOCAL lock_timeout = '1s';
             SELECT schemaname || '.' || relname AS "resource:postgresql.table.name",
-                pg_relation_size(relid) AS size, *
+                CASE WHEN relid NOT IN (
+                    SELECT relation FROM pg_locks JOIN pg_database d ON d.oid = database
+                    WHERE locktype = 'relation' AND mode = 'AccessExclusiveLock'
+                        AND datname = current_database()
+                ) THEN pg_relation_size(relid) END AS size, *
             FROM pg_stat_user_tables
                 JOIN pg_statio_user_tables USING (relid, schemaname, relname)"#,
     },
@@ -35,13 +39,26 @@ pub(super) const FOR_DATABASE: [StatisticsQuery; 5] = [
         sql: r#"SET LOCAL lock_timeout = '1s';
             SELECT relname AS "resource:postgresql.table.name",
                 indexrelname AS "resource:postgresql.index.name",
-                sum(pg_relation_size(indexrelid)) AS size, sum(idx_scan) AS idx_scan
+                sum(CASE WHEN indexrelid NOT IN (
+                    SELECT relation FROM pg_locks JOIN pg_database d ON d.oid = database
+                    WHERE locktype = 'relation' AND mode = 'AccessExclusiveLock'
+                        AND datname = current_database()
+                ) THEN pg_relation_size(indexrelid) END) AS size, sum(idx_scan) AS idx_scan
             FROM pg_stat_user_indexes GROUP BY 1, 2"#,
     },
     StatisticsQuery {
         group: "function",
         sql: r#"SELECT funcname AS "point:function", sum(calls) AS calls
             FROM pg_stat_user_functions GROUP BY 1"#,
+    },
+    // Each database has its own `pg_class`. The server's query covers the shared relations.
+    StatisticsQuery {
+        group: "lock",
+        sql: r#"SELECT relname AS "point:relation", mode AS "point:mode",
+                locktype AS "point:lock_type", count(*) AS locks
+            FROM pg_locks JOIN pg_class ON pg_class.oid = relation
+                JOIN pg_database ON pg_database.oid = database
+            WHERE datname = current_database() GROUP BY 1, 2, 3"#,
     },
 ];
 
@@ -80,7 +97,8 @@ pub(super) fn for_server(major_version: u32) -> [StatisticsQuery; 4] {
             group: "lock",
             sql: r#"SELECT relname AS "point:relation", mode AS "point:mode",
                     locktype AS "point:lock_type", count(*) AS locks
-                FROM pg_locks JOIN pg_class ON pg_class.oid = relation GROUP BY 1, 2, 3"#,
+                FROM pg_locks JOIN pg_class ON pg_class.oid = relation
+                WHERE database = 0 GROUP BY 1, 2, 3"#,
         },
     ]
 }
