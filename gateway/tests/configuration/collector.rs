@@ -9,7 +9,7 @@ use test_support::{Gateway, free_address, http_request};
 pub(crate) struct TestCollector {
     pub(crate) gateway: Gateway,
     directory: TempDir,
-    otlp: String,
+    pub(crate) otlp: String,
     pub(crate) a: String,
     b: String,
 }

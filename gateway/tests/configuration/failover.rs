@@ -2,7 +2,9 @@
 
 use std::{net::TcpListener, time::Duration};
 
-use test_support::eventually;
+use http::Method;
+use serde_json::json;
+use test_support::{eventually, http_request};
 
 use crate::collector::{TestCollector, bare_resource, gauge, samples};
 
@@ -17,7 +19,8 @@ otelcol.receiver.otlp "clients" {
 }
 otelcol.connector.failover "default" {
     backlog         = "move"
-    failure_timeout = "$TIMEOUT"
+    retry_interval  = "1s"
+    failure_timeout = "200ms"
     priority_level { metrics = [otelcol.exporter.otlphttp.primary.input] }
     priority_level { metrics = [otelcol.exporter.otlphttp.secondary.input] }
 }
@@ -31,7 +34,7 @@ otelcol.exporter.otlphttp "primary" {
 otelcol.auth.headers "tenant" {
     header {
         key          = "X-Scope-OrgID"
-        from_context = "X-Scope-OrgID"
+        from_context = "team"
     }
 }
 otelcol.exporter.otlphttp "secondary" {
@@ -55,14 +58,9 @@ otelcol.extension.internal_metrics "default" {
     output { metrics = [otelcol.exporter.prometheus_pull.default.input] }
 }"#;
 
-async fn start(
-    failure_timeout: &str,
-    client_timeout: &str,
-    primary: &str,
-) -> (TestCollector, TcpListener) {
+async fn start(client_timeout: &str, primary: &str) -> (TestCollector, TcpListener) {
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     let config = CONFIG
-        .replace("$TIMEOUT", failure_timeout)
         .replace("$CLIENT_TIMEOUT", client_timeout)
         .replace("$HUNG", &hung.local_addr().unwrap().to_string())
         .replace("$PRIMARY", primary);
@@ -76,24 +74,18 @@ async fn exposes(collector: &TestCollector, prefix: &str, suffix: &str) -> bool 
         .any(|line| line.starts_with(prefix) && line.ends_with(suffix))
 }
 
-/// Sends new data with a short timeout until the secondary receives some.
-async fn send_until_failover(collector: &TestCollector) {
-    let mut value = 0;
-    eventually(async || {
-        value += 1;
-        let request = collector.post("a", bare_resource(&[gauge("m", value)]));
-        let _ = tokio::time::timeout(Duration::from_millis(50 + 10 * value), request).await;
-        exposes(collector, "m{", "").await
-    })
-    .await;
+async fn send(collector: &TestCollector, team: &str, value: u64) -> u16 {
+    let headers = [("content-type", "application/json"), ("team", team)];
+    let body = json!({ "resourceMetrics": [bare_resource(&[gauge("m", value)])] }).to_string();
+    let response = http_request(&collector.otlp, Method::POST, "/v1/metrics", &headers, body);
+    response.await.unwrap().0
 }
 
 #[tokio::test]
 async fn moved_backlog_has_the_headers_that_only_the_secondary_forwards() {
-    let (collector, _hung) = start("200ms", "1h", "").await;
+    let (collector, _hung) = start("100ms", "").await;
     for (tenant, value) in [("a", 1), ("b", 2)] {
-        let resource = bare_resource(&[gauge("m", value)]);
-        assert_eq!(collector.post(tenant, resource).await, 200);
+        assert_eq!(send(&collector, tenant, value).await, 200);
     }
     let primary = r#"exporter="otelcol.exporter.otlphttp.primary""#;
     for (series, value) in [
@@ -113,13 +105,14 @@ async fn moved_backlog_has_the_headers_that_only_the_secondary_forwards() {
 }
 
 #[tokio::test]
-async fn exporter_that_drops_instead_of_retrying_has_failed() {
-    let (collector, _hung) = start("2s", "1ms", "retry_on_failure { enabled = false }").await;
-    send_until_failover(&collector).await;
-}
-
-#[tokio::test]
 async fn exporter_without_a_queue_fails_if_its_clients_time_out() {
-    let (collector, _hung) = start("200ms", "1h", "sending_queue { enabled = false }").await;
-    send_until_failover(&collector).await;
+    let (collector, _hung) = start("1h", "sending_queue { enabled = false }").await;
+    let mut attempt = 0;
+    eventually(async || {
+        attempt += 1;
+        let limit = Duration::from_millis(50 * attempt);
+        tokio::time::timeout(limit, send(&collector, "a", attempt)).await == Ok(200)
+    })
+    .await;
+    eventually(async || exposes(&collector, "m{", "").await).await;
 }

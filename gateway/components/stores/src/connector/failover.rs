@@ -44,8 +44,9 @@ use engine::{
     delivery::{
         QueueAdmin, QueueContents, QueueOperation, QueueSelector, RetryPolicy, exporter_type,
     },
-    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext, Health},
 };
+use futures::{StreamExt, future::join, stream};
 use otelcol::{OutputBlock, output::SignalRouter};
 use protos::Signal;
 use tokio::{
@@ -61,6 +62,9 @@ use crate::queued::Exports;
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 const FAILURE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+/// Each move waits up to 5 seconds for requests to a hung backend, and then holds 4 MiB at a time.
+const CONCURRENT_MOVES: usize = 8;
 
 /// The exporters that have no single queue of OTLP.
 const IMMOVABLE: [&str; 5] = [
@@ -236,7 +240,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         // A move can take minutes, and must not delay the failover of other tenants and signals.
         let (sender, stalled) = watch::channel(Vec::new());
-        let both = futures::future::join(self.monitor(sender), self.move_backlogs(stalled));
+        let both = join(self.monitor(sender), self.move_backlogs(stalled));
         stop.run_until_cancelled(both).await;
         Ok(())
     }
@@ -368,30 +372,38 @@ impl Component {
         while stalled.changed().await.is_ok() {
             let queues = stalled.borrow().clone();
             let mut health = Health::healthy("monitoring exporters");
-            for queue in queues {
-                let Some(to) = self.move_target(&queue) else {
-                    continue;
-                };
-                let selector = QueueSelector {
-                    component: Some(queue.destination.clone()),
-                    signal: Some(queue.key.signal),
-                    tenant: Some(queue.key.tenant.to_string()),
-                };
-                if let Err(error) = self
-                    .admin
-                    .apply(&selector, &QueueOperation::Move { to })
-                    .await
-                {
-                    health = Health::unhealthy(format!(
-                        "failed to move the backlog of {}: {error}",
-                        queue.destination
-                    ));
+            let moves: Vec<_> = queues
+                .into_iter()
+                .map(|queue| self.move_backlog(queue))
+                .collect();
+            let mut moves = stream::iter(moves).buffer_unordered(CONCURRENT_MOVES);
+            while let Some(result) = moves.next().await {
+                if let Err(error) = result {
+                    health = Health::unhealthy(error);
                 }
             }
             self.ctx.report(health);
             // A list from before the end of the moves is outdated.
             stalled.mark_unchanged();
         }
+    }
+
+    async fn move_backlog(&self, queue: QueueContents) -> Result<(), ComponentError> {
+        let Some(to) = self.move_target(&queue) else {
+            return Ok(());
+        };
+        let selector = QueueSelector {
+            component: Some(queue.destination.clone()),
+            signal: Some(queue.key.signal),
+            tenant: Some(queue.key.tenant.to_string()),
+        };
+        let moved = self
+            .admin
+            .apply(&selector, &QueueOperation::Move { to })
+            .await;
+        moved
+            .map(drop)
+            .with_context(|| format!("failed to move the backlog of {}", queue.destination))
     }
 
     fn failed_outputs(&self) -> usize {
