@@ -293,9 +293,9 @@ fn adopted_text(adopted: &Adopted) -> String {
     text
 }
 
-fn corruption_text(what: &str, damage: &[Corruption]) -> String {
-    damage.iter().fold(String::new(), |mut text, damage| {
-        let _ = writeln!(text, "{what}: {damage}");
+fn corruption_text(heading: &str, found: &[Corruption]) -> String {
+    found.iter().fold(String::new(), |mut text, corruption| {
+        let _ = writeln!(text, "{heading}: {corruption}");
         text
     })
 }

@@ -23,10 +23,10 @@ fn ok(_: &ReceivedRequest) -> HttpResponse {
 }
 
 /// An exporter for a backend, with additional arguments inside and outside its `client` block.
-fn exporter(backend: &MockBackend, client: &str, beside: &str) -> otlphttp::OtlpHttpBackend {
+fn exporter(backend: &MockBackend, client: &str, extra: &str) -> otlphttp::OtlpHttpBackend {
     let address = backend.address;
     arguments(&format!(
-        "client {{ endpoint = \"http://{address}\"\n{client} }}\n{beside}"
+        "client {{ endpoint = \"http://{address}\"\n{client} }}\n{extra}"
     ))
     .unwrap()
 }

@@ -211,9 +211,9 @@ fn foreach_errors_are_reported() {
         (
             "test.text \"t\" { value = \"\" }\n\
              foreach \"x\" { collection = string.split(test.text.t.value, \",\")\n var = \"v\"\n\
-             template { test.sink \"s\" { nonsense = v } } }"
+             template { test.sink \"s\" { no_such_argument = v } } }"
                 .to_owned(),
-            "nonsense",
+            "no_such_argument",
         ),
         (
             format!(

@@ -147,9 +147,9 @@ async fn sources_stop_before_downstream_custom_components() {
 #[tokio::test]
 async fn secondary_configuration_is_independent() {
     let engine = engine();
-    let beside = engine.sibling("remote");
+    let sibling = engine.sibling("remote");
     load(&engine, "test.sink \"m5\" { }").await;
-    load(&beside, "test.sink \"m5\" { }").await;
+    load(&sibling, "test.sink \"m5\" { }").await;
     let both = ["test.sink.m5", "remote/test.sink.m5"];
     eventually(async || both.iter().all(|sink| seen(sink).running == 1)).await;
     for bad in [
@@ -157,18 +157,18 @@ async fn secondary_configuration_is_independent() {
         "test.sink \"m5\" {",
         "test.source \"m5\" { forward_to = [test.sink.m6.input] }",
     ] {
-        refused(&beside, bad).await;
+        refused(&sibling, bad).await;
     }
     assert!(both.iter().all(|sink| seen(sink).stopped == 0));
-    assert!(beside.port(both[1]).await.is_some());
+    assert!(sibling.port(both[1]).await.is_some());
     assert!(engine.port(both[1]).await.is_none());
-    assert_eq!(beside.view().await[0].module_id(), "remote");
-    beside.stop().await;
+    assert_eq!(sibling.view().await[0].module_id(), "remote");
+    sibling.stop().await;
     assert_eq!(both.map(|sink| seen(sink).stopped), [0, 1]);
-    load(&beside, "test.sink \"m5\" { }").await;
+    load(&sibling, "test.sink \"m5\" { }").await;
     eventually(async || seen(both[1]).running == 2).await;
     engine.stop().await;
-    beside.stop().await;
+    sibling.stop().await;
 }
 
 #[test]
@@ -213,8 +213,8 @@ fn custom_component_errors_are_reported() {
             "component name \"test.snk\"",
         ),
         (
-            "declare \"a\" { test.sink \"x\" { nonsense = 1 } }",
-            "nonsense",
+            "declare \"a\" { test.sink \"x\" { no_such_argument = 1 } }",
+            "no_such_argument",
         ),
         (
             "declare \"a\" { declare \"b\" { test.snk \"x\" { } } }",

@@ -320,11 +320,11 @@ async fn crash_repeatedly(
         rig.test_bed.system().restart()?;
         if number % TELL == 0 {
             let sent = rig.test_bed.sent();
-            let owed = rig.test_bed.outstanding();
+            let queued = rig.test_bed.outstanding();
             print_progress(
                 progress,
                 &format!(
-                    "{:>6.0}s  fault {number} of {count}, {} acknowledged, {owed} queued",
+                    "{:>6.0}s  fault {number} of {count}, {} acknowledged, {queued} queued",
                     start.elapsed().as_secs_f64(),
                     sent.acked
                 ),

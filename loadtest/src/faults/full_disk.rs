@@ -159,7 +159,7 @@ async fn drain(
     tally: &mut FullDiskStats,
     outcome: &mut ScenarioOutcome,
 ) -> Result<(), Error> {
-    let owed = rig.test_bed.outstanding();
+    let queued = rig.test_bed.outstanding();
     rig.inject(OtlpProtocol::Http, BackendFault::Healthy)
         .await?;
     let start = Instant::now();
@@ -167,10 +167,10 @@ async fn drain(
         .wait_until(DRAIN_LIMIT, |test_bed| test_bed.outstanding() == 0)
         .await?;
     // Requests in flight can still add to the backlog.
-    tally.drained += owed;
+    tally.drained += queued;
     outcome.require(drained, || {
         let left = rig.test_bed.outstanding();
-        format!("of {owed} queued items {left} did not arrive with the disk full")
+        format!("of {queued} queued items {left} did not arrive with the disk full")
     });
     let (answer, _) = probe::answer(rig, 0).await?;
     outcome.require(!matches!(answer, SendOutcome::Acked { .. }), || {

@@ -90,13 +90,13 @@ async fn play(
         rig.crashed();
         rig.test_bed.system().restart()?;
         let ready = rig.test_bed.wait_ready(READY_LIMIT).await?;
-        let owed = rig
+        let queued = rig
             .test_bed
             .oracle()
             .outstanding(OtlpProtocol::Http.as_str());
         print_progress(
             progress,
-            &format!("killed, and ready after {ready:.2?} with {owed} items queued"),
+            &format!("killed, and ready after {ready:.2?} with {queued} items queued"),
         )?;
         // Clients retry in a burst after the restart, which must not count as lag.
         rig.wait(BEFORE.min(part / 2)).await?;
@@ -108,7 +108,7 @@ async fn play(
         };
     }
     let now = rig.test_bed.sent();
-    let (owed, bytes) = (rig.acked() - acked, now.bytes - sent.bytes);
+    let (queued, bytes) = (rig.acked() - acked, now.bytes - sent.bytes);
     if bytes >= BACKLOG_MIN {
         for _ in 0..DISK_SAMPLES {
             seen.disk = seen.disk.min(watch(rig, SAMPLE).await?.disk);
@@ -119,7 +119,7 @@ async fn play(
         outcome,
         &seen,
         resident,
-        (owed, bytes, disk_before),
+        (queued, bytes, disk_before),
     );
     catch_up(options, rig, outcome).await
 }
@@ -150,13 +150,13 @@ fn evaluate(
     outcome: &mut ScenarioOutcome,
     seen: &OutagePeaks,
     resident: u64,
-    (owed, bytes, disk_before): (u64, u64, u64),
+    (queued, bytes, disk_before): (u64, u64, u64),
 ) {
-    outcome.require(owed > 0, || "vacuous: nothing was queued".into());
+    outcome.require(queued > 0, || "vacuous: nothing was queued".into());
     let grown = seen.disk.saturating_sub(disk_before);
     let amplification = grown as f64 / bytes as f64;
     outcome.figure(format!(
-        "down for {:?}: {owed} items of {} MB queued, {} MB more on disk ({amplification:.2})",
+        "down for {:?}: {queued} items of {} MB queued, {} MB more on disk ({amplification:.2})",
         options.duration,
         bytes / 1_000_000,
         grown / 1_000_000

@@ -95,10 +95,10 @@ async fn play(
         let minute = start.elapsed().as_secs() / 60;
         if minute > told {
             told = minute;
-            let (acked, owed) = (rig.acked(), rig.test_bed.outstanding());
+            let (acked, queued) = (rig.acked(), rig.test_bed.outstanding());
             print_progress(
                 progress,
-                &format!("{minute:>4} min  {acked} acknowledged, {owed} queued"),
+                &format!("{minute:>4} min  {acked} acknowledged, {queued} queued"),
             )?;
         }
     }

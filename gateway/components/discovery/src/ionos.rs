@@ -23,7 +23,7 @@ use http::Uri;
 use serde_json::Value;
 
 use super::{
-    json::{PrefixedLabels, list, texts},
+    json::{PrefixedLabels, list, strings},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -122,7 +122,7 @@ fn target(server: &Value, collection: &str, port: u16) -> Option<Target> {
     // As in Prometheus, the last interface provides the target's address.
     for nic in list(&server["entities"]["nics"]["items"]).iter().rev() {
         let name = nic["properties"]["name"].as_str().unwrap_or("unnamed");
-        let ips = texts(&nic["properties"]["ips"]);
+        let ips = strings(&nic["properties"]["ips"]);
         all.extend_from_slice(&ips);
         by_name.entry(name).or_default().extend(ips);
     }

@@ -102,7 +102,7 @@ pub(super) fn index<'a>(objects: &'a [Value], field: &str) -> HashMap<String, &'
 }
 
 /// Converts an array's elements to strings.
-pub(super) fn texts(values: &Value) -> Vec<String> {
+pub(super) fn strings(values: &Value) -> Vec<String> {
     list(values).iter().map(text).collect()
 }
 
@@ -126,7 +126,7 @@ pub(super) fn first_text<'a>(values: impl IntoIterator<Item = &'a Value>) -> Opt
 /// Joins values and also surrounds them with the separator, so that a regular expression can match
 /// any of them regardless of position.
 pub(super) fn joined(values: &Value, separator: &str) -> String {
-    format!("{separator}{}{separator}", texts(values).join(separator))
+    format!("{separator}{}{separator}", strings(values).join(separator))
 }
 
 /// Builds a target's labels, which share a prefix.

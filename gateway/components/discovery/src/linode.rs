@@ -20,7 +20,7 @@ use http::Uri;
 use serde_json::{Value, json};
 
 use super::{
-    json::{PrefixedLabels, index, list, text, texts},
+    json::{PrefixedLabels, index, list, strings, text},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -122,7 +122,7 @@ impl Arguments {
     ) -> Target {
         let mut labels = instance_labels(instance);
         let (mut public, mut private, mut extra) = (&Value::Null, &Value::Null, Vec::new());
-        for ip in texts(&instance["ipv4"]) {
+        for ip in strings(&instance["ipv4"]) {
             match addresses.get(&ip).copied() {
                 Some(address) if address["public"] == true && public.is_null() => public = address,
                 Some(address) if address["public"] != true && private.is_null() => {
@@ -145,7 +145,7 @@ impl Arguments {
             let rdns = address["rdns"].as_str().filter(|rdns| *rdns != "null");
             labels.set_text(&format!("{name}_rdns"), rdns.unwrap_or_default());
         }
-        labels.set_joined("tags", &texts(&instance["tags"]), &self.tag_separator);
+        labels.set_joined("tags", &strings(&instance["tags"]), &self.tag_separator);
         labels.set_joined("extra_ips", &extra, &self.tag_separator);
         if let Some(ranges) = slaac.and_then(|ip| routes.get(ip)) {
             labels.set_joined("ipv6_ranges", ranges, &self.tag_separator);

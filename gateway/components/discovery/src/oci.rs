@@ -37,7 +37,7 @@ use serde_json::Value;
 use self::{identity::OciIdentity, session::OciSession};
 use super::{
     credentials::TokenCache,
-    json::{PrefixedLabels, first_text, text, texts},
+    json::{PrefixedLabels, first_text, strings, text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -188,7 +188,7 @@ impl OciDiscovery {
 
 fn target(instance: &Value, vnic: &Value, tenancy: &str, port: u16) -> Option<Target> {
     // Their order changes between responses.
-    let mut ipv6 = texts(&vnic["ipv6Addresses"]);
+    let mut ipv6 = strings(&vnic["ipv6Addresses"]);
     ipv6.sort();
     let host =
         first_text([&vnic["privateIp"], &vnic["publicIp"]]).or(ipv6.first().map(String::as_str))?;

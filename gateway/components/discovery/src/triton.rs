@@ -20,7 +20,7 @@ use http::Uri;
 use serde_json::Value;
 
 use super::{
-    json::{PrefixedLabels, array, below, read, text, texts},
+    json::{PrefixedLabels, array, below, read, strings, text},
     json_api::JsonApi,
     require,
     source::{PollingDiscovery, TargetSource},
@@ -106,7 +106,7 @@ impl Arguments {
                 labels.set("machine_brand", &machine["vm_brand"]);
                 labels.set("machine_image", &machine["vm_image_uuid"]);
                 labels.set("server_id", &machine["server_uuid"]);
-                labels.set_joined("groups", &texts(&machine["groups"]), ",");
+                labels.set_joined("groups", &strings(&machine["groups"]), ",");
             }
             let host = format!("{}.{}", text(&machine[id]), self.dns_suffix);
             labels.at(&host, self.port)

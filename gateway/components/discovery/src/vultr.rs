@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use super::{
     digitalocean::Arguments,
-    json::{PrefixedLabels, text, texts},
+    json::{PrefixedLabels, strings, text},
     json_api::{JsonApi, Pagination},
     source::{PollingDiscovery, TargetSource},
 };
@@ -101,7 +101,7 @@ fn target(instance: &Value, port: u16) -> Target {
         labels.set_integer(name, &instance[field]);
     }
     for name in ["features", "tags"] {
-        labels.set_joined(name, &texts(&instance[name]), ",");
+        labels.set_joined(name, &strings(&instance[name]), ",");
     }
     labels.at(&text(&instance["main_ip"]), port)
 }

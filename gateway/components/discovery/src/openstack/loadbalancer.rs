@@ -6,7 +6,7 @@ use engine::{discovery::Target, graph::ComponentError};
 use serde_json::Value;
 
 use super::session::OpenStackSession;
-use crate::json::{PrefixedLabels, index, list, text, texts};
+use crate::json::{PrefixedLabels, index, list, strings, text};
 
 pub(super) async fn targets(session: &OpenStackSession<'_>) -> Result<Vec<Target>, ComponentError> {
     let balancers = session
@@ -52,7 +52,7 @@ pub(super) async fn targets(session: &OpenStackSession<'_>) -> Result<Vec<Target
         }
         labels.set("project_id", &balancer["project_id"]);
         labels.set("loadbalancer_vip", &balancer["vip_address"]);
-        labels.set_text("loadbalancer_tags", texts(&balancer["tags"]).join(","));
+        labels.set_text("loadbalancer_tags", strings(&balancer["tags"]).join(","));
         if let Some(ip) = balancer["vip_port_id"]
             .as_str()
             .and_then(|id| floating.get(id))

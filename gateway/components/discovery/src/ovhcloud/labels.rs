@@ -6,7 +6,7 @@ use engine::discovery::Target;
 use serde_json::Value;
 
 use super::OvhService;
-use crate::json::{PrefixedLabels, text, texts};
+use crate::json::{PrefixedLabels, strings, text};
 
 /// Returns `None` for a server without an IP address.
 pub(super) fn target(service: OvhService, server: &Value, ips: &Value) -> Option<Target> {
@@ -17,7 +17,7 @@ pub(super) fn target(service: OvhService, server: &Value, ips: &Value) -> Option
     labels.set("name", &server["name"]);
     labels.set("state", &server["state"]);
     let (mut ipv4, mut ipv6) = (None, None);
-    for ip in texts(ips) {
+    for ip in strings(ips) {
         // Any other prefix length denotes a routed block, not the server's address.
         match ip.trim_end_matches("/32").parse::<IpAddr>() {
             Ok(IpAddr::V4(ip)) if !ip.is_unspecified() => ipv4 = Some(ip.to_string()),
@@ -63,7 +63,7 @@ fn vps(server: &Value) -> PrefixedLabels {
     labels.set_integer("model_vcore", &model["vcore"]);
     // The API misspells this field.
     labels.set_integer("maximum_additional_ip", &model["maximumAdditionnalIp"]);
-    let datacenters = texts(&model["datacenter"]).join(" ");
+    let datacenters = strings(&model["datacenter"]).join(" ");
     labels.set_text("datacenter", format!("[{datacenters}]"));
     labels
 }

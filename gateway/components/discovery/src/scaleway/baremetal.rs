@@ -4,7 +4,7 @@ use engine::{discovery::Target, graph::ComponentError};
 
 use super::{Arguments, PAGE_SIZE, PAGINATION};
 use crate::{
-    json::{PrefixedLabels, index, list, text, texts},
+    json::{PrefixedLabels, index, list, strings, text},
     json_api::JsonApi,
 };
 
@@ -32,7 +32,7 @@ pub(super) async fn targets(
         for name in ["id", "name", "zone", "status", "project_id"] {
             labels.set(name, &server[name]);
         }
-        labels.set_joined("tags", &texts(&server["tags"]), ",");
+        labels.set_joined("tags", &strings(&server["tags"]), ",");
         if let Some(offer) = offers.get(&text(&server["offer_id"])) {
             labels.set("type", &offer["name"]);
         }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{Arguments, PAGE_SIZE, PAGINATION};
 use crate::{
-    json::{PrefixedLabels, list, text, texts},
+    json::{PrefixedLabels, list, strings, text},
     json_api::JsonApi,
 };
 
@@ -108,7 +108,7 @@ async fn private_addresses(
 fn server_labels(server: &Value) -> PrefixedLabels {
     let mut labels = PrefixedLabels::new("__meta_scaleway_instance_");
     labels.set_pointers(server, LABELS);
-    labels.set_joined("tags", &texts(&server["tags"]), ",");
+    labels.set_joined("tags", &strings(&server["tags"]), ",");
     if server["public_ip"]["family"] != "inet6" {
         labels.set_some("public_ipv4", &server["public_ip"]["address"]);
     }

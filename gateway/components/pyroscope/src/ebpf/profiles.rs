@@ -285,23 +285,26 @@ mod tests {
         let made = make(&taken(), &targets, look, Times::default(), period);
         assert_eq!(made.len(), 1, "of the other container there is no target");
         protos::pprof::check(&made[0].profile).unwrap();
-        let texts = Fields::new(&made[0].profile).filter_map(|field| match field.value {
+        let strings = Fields::new(&made[0].profile).filter_map(|field| match field.value {
             Value::Bytes(text) if field.number == 6 => {
                 Some(String::from_utf8(text.to_vec()).unwrap())
             }
             _ => None,
         });
-        (texts.collect(), made[0].samples)
+        (strings.collect(), made[0].samples)
     }
 
     #[test]
     fn processes_of_a_target_are_one_profile() {
-        let (texts, samples) = string_table(LOOK);
+        let (strings, samples) = string_table(LOOK);
         assert_eq!(samples, 4);
         for name in ["schedule", "a::b", "[libx.so]", "[unknown]", "ab"] {
-            assert!(texts.iter().any(|text| text == name), "{name} in {texts:?}");
+            assert!(
+                strings.iter().any(|text| text == name),
+                "{name} in {strings:?}"
+            );
         }
-        assert!(!texts.iter().any(|text| text == "worker"));
+        assert!(!strings.iter().any(|text| text == "worker"));
     }
 
     #[test]

@@ -24,16 +24,16 @@ pub(super) fn text(record: &Record) -> String {
 
 fn data(data: &RData) -> String {
     match data {
-        RData::TXT(texts) => quoted(&texts.txt_data),
+        RData::TXT(strings) => quoted(&strings.txt_data),
         RData::HINFO(machine) => quoted([&machine.cpu, &machine.os]),
         RData::CAA(authority) => {
             let value = quoted([&authority.value]);
             format!("{} {} {value}", authority.flags(), authority.tag)
         }
         RData::NAPTR(rule) => {
-            let texts = quoted([&rule.flags, &rule.services, &rule.regexp]);
+            let strings = quoted([&rule.flags, &rule.services, &rule.regexp]);
             let (order, preference) = (rule.order, rule.preference);
-            format!("{order} {preference} {texts} {}", rule.replacement)
+            format!("{order} {preference} {strings} {}", rule.replacement)
         }
         RData::Unknown { code, rdata } => {
             let bytes = &rdata.anything;
@@ -51,7 +51,7 @@ fn raw(bytes: &[u8]) -> String {
 }
 
 /// Quotes and escapes character strings.
-fn quoted<T: AsRef<[u8]>>(texts: impl IntoIterator<Item = T>) -> String {
+fn quoted<T: AsRef<[u8]>>(strings: impl IntoIterator<Item = T>) -> String {
     let quote = |text: T| {
         let letters = text.as_ref().iter().map(|byte| match byte {
             b'"' | b'\\' => format!("\\{}", char::from(*byte)),
@@ -60,8 +60,8 @@ fn quoted<T: AsRef<[u8]>>(texts: impl IntoIterator<Item = T>) -> String {
         });
         format!("\"{}\"", letters.collect::<String>())
     };
-    let texts: Vec<String> = texts.into_iter().map(quote).collect();
-    texts.join(" ")
+    let strings: Vec<String> = strings.into_iter().map(quote).collect();
+    strings.join(" ")
 }
 
 /// Formats DNSSEC keys and signatures as in zone files.
