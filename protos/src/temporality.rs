@@ -32,8 +32,9 @@ const KEY_ATTRIBUTES_BYTES_MAX: usize = 256;
 const TOO_MANY_SERIES: &str = "too_many_series";
 
 /// Estimates the memory of a series in a hash table, which is less than half full after it has grown.
+/// The values are boxed, so that empty slots and the copy of a growing table are small.
 fn series_bytes<S>(key: &[u8], value: &point_value::PointValue) -> usize {
-    3 * size_of::<(Identity, S)>() + key.len() + 2 * value.heap_bytes()
+    3 * size_of::<(Identity, Box<S>)>() + size_of::<S>() + key.len() + 2 * value.heap_bytes()
 }
 
 /// Raises the charge for a series from `charged` to `needed` bytes, and returns its new size.

@@ -27,7 +27,7 @@ pub enum FirstPointPolicy {
 /// The cumulative value already sent for each series.
 #[derive(Debug, Default)]
 pub struct DeltaState {
-    series: HashMap<Identity, SentTotal>,
+    series: HashMap<Identity, Box<SentTotal>>,
     charge: StateCharge,
 }
 
@@ -143,7 +143,8 @@ impl DeltaState {
                     FirstPointPolicy::Dropped => false,
                 };
                 if !counts {
-                    self.series.insert(series, SentTotal { bytes, time, total });
+                    self.series
+                        .insert(series, Box::new(SentTotal { bytes, time, total }));
                     return PointOutcome::Dropped("initial");
                 }
                 // The Collector reports a start time only if the policy has checked it.
@@ -157,7 +158,8 @@ impl DeltaState {
             Some(sent) => match total.since(&sent.total) {
                 Ok(amount) => (sent.time, amount.write(point, sent.time), amount),
                 Err(why) => {
-                    self.series.insert(series, SentTotal { bytes, time, total });
+                    self.series
+                        .insert(series, Box::new(SentTotal { bytes, time, total }));
                     return PointOutcome::Dropped(match why {
                         Discontinuity::Reset => "reset",
                         Discontinuity::Buckets => "bucket_mismatch",
@@ -167,7 +169,7 @@ impl DeltaState {
         };
 
         self.series
-            .insert(series.clone(), SentTotal { bytes, time, total });
+            .insert(series.clone(), Box::new(SentTotal { bytes, time, total }));
         parts.0.push(SentDelta {
             series,
             amount,

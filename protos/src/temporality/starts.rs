@@ -30,7 +30,7 @@ pub enum StartTimePolicy {
 /// The start time of each series.
 #[derive(Debug, Default)]
 pub struct StartTimes {
-    series: HashMap<Identity, SeriesStart>,
+    series: HashMap<Identity, Box<SeriesStart>>,
     charge: StateCharge,
 }
 
@@ -122,14 +122,14 @@ impl StartTimes {
                     StartTimePolicy::At(start) => start.min(time),
                     StartTimePolicy::AtFirst | StartTimePolicy::BehindFirst => time,
                 };
-                let known = place.insert(SeriesStart {
+                let known = place.insert(Box::new(SeriesStart {
                     bytes,
                     start,
                     first: (begin == StartTimePolicy::BehindFirst).then(|| total.clone()),
                     last: total.clone(),
                     time,
                     seen: now,
-                });
+                }));
                 known.outcome(point, &total, time)
             }
         }

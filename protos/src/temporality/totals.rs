@@ -24,7 +24,7 @@ const STEP: u64 = 1_000_000;
 /// The running total of each series.
 #[derive(Debug, Default)]
 pub struct RunningTotals {
-    series: HashMap<Identity, SeriesTotal>,
+    series: HashMap<Identity, Box<SeriesTotal>>,
     charge: StateCharge,
     requires_order: bool,
 }
@@ -140,7 +140,10 @@ impl RunningTotals {
         };
         let id: Identity = series.into();
         let (series, is_new) = match self.series.entry(id.clone()) {
-            Entry::Vacant(place) => (place.insert(SeriesTotal::new(point, &amount)), true),
+            Entry::Vacant(place) => (
+                place.insert(Box::new(SeriesTotal::new(point, &amount))),
+                true,
+            ),
             Entry::Occupied(place) => (place.into_mut(), false),
         };
         (series.seen, series.bytes) = (now, bytes);
