@@ -56,6 +56,7 @@ def check_cluster() -> None:
     assert leader.value("k8s.deployment.desired") is None, "a deleted object is still reported"
     leader.kill()
     expect("the standby takes over", lambda: standby.value("k8s.namespace.phase", "default") == 1)
+    standby.check_kill("k8s.namespace.phase")
 
 
 if __name__ == "__main__":

@@ -3,13 +3,15 @@
 import http.server
 import json
 import os
+import re
 import subprocess
 import threading
+import time
 import urllib.request
 from pathlib import Path
 from typing import Any
 
-from install_chart import start
+from install_chart import expect, start
 
 Json = dict[str, Any]
 
@@ -23,12 +25,16 @@ class Gateway:
         self.port = port
         self.points: list[tuple[str, dict[str, str], float]] = []
         self.records: list[Json] = []
+        self.is_down = False
+        self.times: list[tuple[str, int]] = []
         gateway = self
 
         class Backend(http.server.BaseHTTPRequestHandler):
             def do_POST(self) -> None:
-                gateway.store(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
-                self.send_response_only(200)
+                request, is_down = json.loads(self.rfile.read(int(self.headers["Content-Length"]))), gateway.is_down
+                if not is_down:
+                    gateway.store(request)
+                self.send_response_only(503 if is_down else 200)
                 self.end_headers()
 
         backend = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Backend)
@@ -59,12 +65,29 @@ class Gateway:
         self.process.kill()
         self.process.wait()
 
+    def check_kill(self, *metrics: str) -> None:
+        """Kills the gateway during an outage. All queued points must arrive, including some of each metric."""
+        self.is_down = True
+        time.sleep(10)
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics", timeout=10) as response:
+            queued = sum(map(float, re.findall(r"^corten_queue_items{.*} (\S+)$", response.read().decode(), re.MULTILINE)))
+        self.kill()
+        killed_at, self.times, self.is_down = time.time_ns(), [], False
+        self.process = self.start()
+
+        def is_complete() -> bool:
+            names = [name for name, timestamp in self.times if timestamp < killed_at]
+            return len(names) >= queued > 0 and set(metrics) <= set(names)
+
+        expect(f"{queued:.0f} queued points survive a kill", is_complete)
+
     def store(self, request: Json) -> None:
         for entry in request.get("resourceLogs", []):
             self.records += entry["scopeLogs"][0]["logRecords"]
         for entry in request.get("resourceMetrics", []):
             for metric in entry["scopeMetrics"][0]["metrics"]:
                 for point in (metric.get("sum") or metric["gauge"])["dataPoints"]:
+                    self.times.append((metric["name"], int(point["timeUnixNano"])))
                     labels = attributes(entry.get("resource", {})) | attributes(point)
                     self.points.append((metric["name"], labels, float(point.get("asInt", point.get("asDouble")))))
 

@@ -134,6 +134,7 @@ def main() -> None:
         reports(f"{database}.default_wrong", "password")
     reports("postgresql.default", 'database "closed"')
     check_values(gateway)
+    gateway.check_kill("container.pids.count", "httpcheck.status", "nginx.requests", "postgresql.operations", "redis.db.keys", "system.memory.limit")
     sql("DROP DATABASE closed")
     reports("postgresql.default", "succeeded")
     check_restricted_postgres(gateway)

@@ -1,11 +1,16 @@
 """Sends numbered items through a gateway that is killed, and finds them in a backend's data."""
 
+import contextlib
+import gzip
+import http.server
 import json
 import os
 import re
+import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterable
+from email.message import Message
 from pathlib import Path
 
 from processes import ProcessTest, free_port, get
@@ -16,6 +21,7 @@ REQUEST_ITEMS = 20
 KILL_EVERY = 300
 SIGNALS = ("logs", "metrics", "traces")
 RETRY = 'retry_on_failure { max_interval = "200ms" }'
+JVM = "-Xms512m -Xmx512m -XX:TieredStopAtLevel=1"
 START = time.time_ns()
 
 
@@ -120,6 +126,36 @@ class StoreTest(ProcessTest):
         self.wait_until(lambda: all(set(numbers(signal, read())) == set(range(ITEMS)) for signal in signals), "all items")
         for signal in signals:
             print(f"[{signal}: {ITEMS} stored, {len(numbers(signal, read())) - ITEMS} duplicates]", end=" ", flush=True)
+
+    def deliver(self, signal: str, items: Iterable[object]) -> float:
+        """Sends items, waits for their outcome, and returns the number of new dead letters."""
+        before = self.metric("corten_dead_letter_items")
+        self.send(signal, items)
+        self.drain()
+        return self.metric("corten_dead_letter_items") - before
+
+    def serve(self, respond: Callable[[str, Message, str], tuple[int, str]]) -> str:
+        """Starts a server that passes one path, header set and body at a time to `respond`, and returns its URL."""
+        lock = threading.Lock()
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                if self.headers["Content-Encoding"] == "gzip":
+                    body = gzip.decompress(body)
+                with lock:
+                    status, text = respond(self.path, self.headers, body.decode())
+                with contextlib.suppress(ConnectionError):
+                    self.send_response_only(status)
+                    self.end_headers()
+                    self.wfile.write(text.encode())
+
+            do_PUT = do_POST
+
+        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.shutdown)
+        return f"http://127.0.0.1:{server.server_port}"
 
     def files(self, pattern: str) -> str:
         return "".join(path.read_text(errors="replace") for path in self.directory.glob(pattern))

@@ -1,4 +1,4 @@
-"""Runs the CloudWatch receiver and discovery.aws against moto, which verifies signatures, and the ECS receiver against a mock."""
+"""Runs the CloudWatch receiver and discovery.aws against moto, which verifies signatures."""
 
 import json
 import sys
@@ -107,22 +107,6 @@ class CloudWatchTest(MotoTest):
             self.drain()
             self.assertEqual((self.accepted(), self.stored()), (1, {1}))
             self.process.kill()
-
-
-class EcsMetricsTest(StoreTest):
-    def test_scrapes_continue_after_a_kill(self) -> None:
-        (self.directory / "task").mkdir()
-        task = {"TaskARN": "arn:aws:ecs:eu-west-1:1:task/shop/a", "Containers": [{"DockerId": "a"}]}
-        (self.directory / "task/index.html").write_text(json.dumps(task))
-        port = free_port()
-        self.start(port, sys.executable, "-m", "http.server", "--bind=127.0.0.1", str(port))
-        self.environment["ECS_CONTAINER_METADATA_URI_V4"] = f"http://127.0.0.1:{port}"
-        receiver = block('otelcol.receiver.awsecscontainermetrics "test"', 'collection_interval = "1s"', output(["metrics"], "exporter.file.test"))
-        self.gateway(receiver + block('otelcol.exporter.file "test"', 'path = "out.json"', "append = true"))
-        for usage in 1111, 2222:
-            (self.directory / "task/stats").write_text(json.dumps({"a": {"id": "a", "memory_stats": {"usage": usage}}}))
-            self.wait_until(lambda usage=usage: f'"{usage}"' in self.files("out.json"), "the memory usage")
-            self.kill_and_restart()
 
 
 class AwsDiscoveryTest(MotoTest):

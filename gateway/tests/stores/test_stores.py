@@ -1,22 +1,29 @@
 """Tests each exporter against its backend, with kills of the gateway."""
 
+import base64
 import datetime
 import gzip
+import hashlib
 import json
+import re
 import signal
+import socket
 import subprocess
 import sys
 import urllib.parse
 import urllib.request
+from email.message import Message
 from functools import partial
 
 import boto3
 from harness import (
     ITEMS,
+    JVM,
     RETRY,
     SIGNALS,
     TOOLS,
     StoreTest,
+    attributes,
     block,
     call,
     exporter,
@@ -27,7 +34,6 @@ from harness import (
 from processes import free_port, get
 
 FILE = block('otelcol.exporter.file "test"', 'path = "out/data.json"', "rotation { max_megabytes = 1 }")
-JVM = "-Xms512m -Xmx512m -XX:TieredStopAtLevel=1"
 
 
 class ExporterTest(StoreTest):
@@ -51,7 +57,33 @@ class ExporterTest(StoreTest):
             self.send_with_kills(*signals)
             self.expect_all(partial(self.files, f"{kind}/*.json"), *signals)
 
-    def test_opensearch(self) -> None:
+    def test_grouped_files_rotate_and_survive_a_restart(self) -> None:
+        group = block("group_by", "enabled = true", 'resource_attribute = "service.name"')
+        self.gateway(FILE.replace("data.json", "*.json").replace("rotation", group + "rotation"), output(["logs"], "exporter.file.test"))
+        self.send_with_kills("logs", padding="x" * 1000)
+        self.expect_all(partial(self.files, "out/*.json"), "logs")
+        self.assertTrue(list(self.directory.glob("out/shop-*.json")))
+
+    def test_jaeger(self) -> None:
+        servers = "admin.http", "collector.grpc-server", "collector.http-server", "http-server", "query.grpc-server", "query.http-server"
+        ports = {server: free_port() for server in servers}
+        flags = [f"--{server}.host-port=127.0.0.1:{port}" for server, port in ports.items()]
+        flags += [f"--processor.{name}.server-host-port=127.0.0.1:0" for name in ("jaeger-binary", "jaeger-compact", "zipkin-compact")]
+        address = f"127.0.0.1:{ports['collector.grpc-server']}"
+        command = str(TOOLS / "jaeger/bin/jaeger-all-in-one"), *flags, f"--reporter.grpc.host-port={address}"
+        self.start(ports["query.http-server"], *command, JAEGER_DISABLED="true")
+        client = block("client", f'endpoint = "{address}"', "tls { insecure = true }")
+        self.gateway(block('otelcol.exporter.jaeger "test"', client, RETRY), output(["traces"], "exporter.jaeger.test"))
+        self.send_with_kills("traces")
+        read = partial(get, f"http://127.0.0.1:{ports['query.http-server']}/api/traces/{'1' * 32}")
+        self.expect_all(read, "traces")
+        trace = json.loads(read())["data"][0]
+        self.assertEqual(trace["processes"]["p1"]["serviceName"], "shop")
+        self.assertEqual(trace["spans"][0]["duration"], 5)
+        self.assertIn({"key": "span.kind", "type": "string", "value": "client"}, trace["spans"][0]["tags"])
+
+    def opensearch(self) -> str:
+        """Starts OpenSearch and returns its URL."""
         port, home = free_port(), TOOLS / "opensearch/libexec/opensearch"
         (home / "plugins").mkdir(exist_ok=True)
         settings = {
@@ -68,6 +100,59 @@ class ExporterTest(StoreTest):
         self.start(port, *command, OPENSEARCH_JAVA_HOME=str(TOOLS / "opensearch/lib/jvm"), OPENSEARCH_JAVA_OPTS=JVM)
         url = f"http://127.0.0.1:{port}"
         self.wait_until(lambda: call("PUT", f"{url}/_index_template/otel", {"index_patterns": ["*.otel-*"], "data_stream": {}}))
+        return url
+
+    def test_opensearch_fields_and_index_states(self) -> None:
+        url = self.opensearch()
+
+        def use(kind: str, index: str, *lines: str) -> None:
+            self.gateway(exporter(kind, url, f'logs_index = "{index}"', *lines), output(["logs"], f"exporter.{kind}.test"))
+
+        def read(index: str) -> str:
+            call("POST", f"{url}/_refresh")
+            return get(f"{url}/{index}/_search")
+
+        with self.subTest("an attribute is the parent of another"):
+            use("opensearch", "dots")
+            self.assertEqual(self.deliver("logs", [item("logs", 0, **{"code.function": "a", "code.function.name": "b"})]), 0)
+        with self.subTest("a conflict between documents"):
+            self.assertEqual(self.deliver("logs", [item("logs", 1, source="a"), item("logs", 2, **{"source.address": "b"}), item("logs", 3)]), 1)
+        with self.subTest("duplicate keys"):
+            use("elasticsearch", "keys")
+            self.assertEqual(self.deliver("logs", [item("logs", 0) | {"attributes": attributes({"a": "b"}) * 2}]), 0)
+        with self.subTest("the data stream in the none mode"):
+            use("elasticsearch", "", 'mapping { mode = "none" }')
+            self.deliver("logs", [item("logs", 0, **{"data_stream.dataset": "shop"})])
+            self.assertIn('"Attributes.data_stream.type":"logs"', read("logs-shop-default"))
+        with self.subTest("a circuit breaker"):
+            limit = "network.breaker.inflight_requests.limit"
+            call("PUT", f"{url}/_cluster/settings", {"transient": {limit: "1kb"}})
+            use("opensearch", "breaker")
+            self.send("logs", [item("logs", 0, padding="x" * 2000)])
+            self.wait_until(lambda: re.search("429.*Data too large", self.log.read_text()), "the rejection")
+            call("PUT", f"{url}/_cluster/settings", {"transient": {limit: None}})
+            self.drain()
+            self.assertEqual(self.metric("corten_dead_letter_items"), 0)
+            self.assertEqual(numbers("logs", read("breaker")), [0])
+        with self.subTest("a late record for a closed index"):
+            call("PUT", f"{url}/dated-1970")
+            call("POST", f"{url}/dated-1970/_close")
+            use("opensearch", "dated", 'logs_index_time_format = "yyyy"')
+            self.send("logs", [item("logs", 0) | {"timeUnixNano": "1"}])
+            self.wait_until(lambda: self.send("logs", [item("logs", 1)]) or self.metric("corten_dead_letter_items") == 1, "a dead letter")
+        call("PUT", f"{url}/_cluster/settings", {"transient": {"action.auto_create_index": False}})
+        call("PUT", f"{url}/old", {"aliases": {"alias": {"is_write_index": False}}})
+        for index, error in ("alias", "no write index"), ("missing", "index_not_found"):
+            with self.subTest(error):
+                use("opensearch", index)
+                self.send("logs", [item("logs", 0)])
+                self.wait_until(lambda error=error: error in self.log.read_text(), error)
+                call("PUT", f"{url}/{index}-new", {"aliases": {index: {"is_write_index": True}}})
+                self.drain()
+                self.assertEqual(numbers("logs", read(index)), [0])
+
+    def test_opensearch(self) -> None:
+        url = self.opensearch()
 
         def read(index: str) -> str:
             call("POST", f"{url}/_refresh")
@@ -137,6 +222,68 @@ class ExporterTest(StoreTest):
         self.drain()
         self.assertEqual(self.metric("corten_dead_letter_items"), 1)
         self.assertEqual(numbers("metrics", self.query("SELECT * FROM load")), list(range(ITEMS + 2)))
+
+    def test_influxdb_values(self) -> None:
+        self.gateway(self.influxdb()[1], output(SIGNALS, "exporter.influxdb.test"))
+        with self.subTest("logs in the same second"):
+            for first in 0, 50:
+                self.deliver("logs", (item("logs", number) | {"timeUnixNano": f"{10**18}"} for number in range(first, first + 50)))
+            self.assertEqual(numbers("logs", self.query("SELECT body FROM logs")), list(range(100)))
+        with self.subTest("identical lines without a timestamp"):
+            self.deliver("logs", [{"body": {"stringValue": "same"}}] * 115)
+            self.assertEqual(self.query("SELECT body FROM logs").count("same"), 115)
+        with self.subTest("empty and quoted tags, and missing values"):
+            missing = {"name": "load", "gauge": {"dataPoints": [{"asDouble": "NaN"}, {"asDouble": "Infinity"}, {}]}}
+            self.assertEqual(self.deliver("metrics", [item("metrics", 0, empty=""), missing, item("metrics", 1, args='["java","-Da=b c"]')]), 0)
+            self.assertEqual(numbers("metrics", self.query("SELECT * FROM load")), [0, 1])
+
+    def test_syslog_header_and_stalled_server(self) -> None:
+        server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        server.settimeout(20)
+        arguments = 'endpoint = "127.0.0.1"', f"port = {server.getsockname()[1]}", 'timeout = "2s"', "tls { insecure = true }", RETRY
+        self.gateway(block('otelcol.exporter.syslog "test"', *arguments), output(["logs"], "exporter.syslog.test"))
+
+        def read() -> str:
+            with server.accept()[0] as connection, connection.makefile() as stream:
+                return stream.read()
+
+        elements = [{"key": f"{name}@1", "value": {"kvlistValue": {"values": attributes({name: "]"})}}} for name in "ab"]
+        data = {"key": "structured_data", "value": {"kvlistValue": {"values": elements}}}
+        self.send("logs", [{"timeUnixNano": "123456789", "body": {"stringValue": "text"}, "attributes": [data]}])
+        self.assertEqual(read(), '<165>1 1970-01-01T00:00:00.123456Z - - - - [a@1 a="\\]"][b@1 b="\\]"] text\n')
+        self.send("logs", [item("logs", 0)])
+        with server.accept()[0]:
+            self.assertEqual(numbers("logs", read()), [0])
+
+    def test_s3_upload_has_the_checksum_for_object_lock(self) -> None:
+        matches = []
+
+        def respond(_: str, headers: Message, body: str) -> tuple[int, str]:
+            matches.append(headers["Content-MD5"] == base64.b64encode(hashlib.md5(body.encode()).digest()).decode())
+            return 200, ""
+
+        self.environment |= {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+        uploader = block("s3_uploader", f'endpoint = "{self.serve(respond)}"', 's3_bucket = "archive"')
+        self.gateway(block('otelcol.exporter.awss3 "test"', uploader), output(["logs"], "exporter.awss3.test"))
+        self.deliver("logs", [item("logs", 0)])
+        self.assertEqual(matches, [True])
+
+    def test_s3_replay_of_a_decompressed_copy_in_a_repeated_hour(self) -> None:
+        port = free_port()
+        self.start(port, sys.executable, "-m", "moto.server", "--host=127.0.0.1", f"--port={port}")
+        url = f"http://127.0.0.1:{port}"
+        s3 = boto3.Session("test", "test", region_name="us-east-1").client("s3", endpoint_url=url)
+        s3.create_bucket(Bucket="archive")
+        for number, extension in enumerate(("json", "json", "json.gz")):
+            body = json.dumps({"resourceLogs": [{"scopeLogs": [{"logRecords": [item("logs", number)]}]}]})
+            s3.put_object(Bucket="archive", Key=f"010{number}/logs_1.{extension}", Body=body)
+        self.environment |= {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+        location = f'endpoint = "{url}"', 's3_bucket = "archive"', 's3_partition_format = "%H%M"', 's3_partition_timezone = "America/New_York"'
+        times = 'start_time = "2025-11-02 05:00"', 'end_time = "2025-11-02 06:05"'
+        self.gateway(FILE + block('otelcol.receiver.awss3 "test"', *times, block("s3downloader", *location), output(["logs"], "exporter.file.test")))
+        self.wait_until(lambda: "replay is complete" in self.page("/api/v0/web/components/otelcol.receiver.awss3.test"), "the replay")
+        self.drain()
+        self.assertEqual(numbers("logs", self.files("out/*.json")), [0, 1, 2])
 
     def failover(self, primary: str, *arguments: str) -> None:
         levels = (f"priority_level {{ logs = [otelcol.exporter.{kind}.test.input] }}" for kind in ("influxdb", "file"))

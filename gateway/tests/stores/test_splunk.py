@@ -1,0 +1,80 @@
+"""Tests the Splunk exporter against a mock of HEC's documented responses."""
+
+import json
+from email.message import Message
+
+from harness import SIGNALS, StoreTest, attributes, block, exporter, item, numbers, output
+
+
+class SplunkTest(StoreTest):
+    def connect(self, *arguments: str) -> None:
+        self.stored, self.uses_acks, self.polls = "", False, 0
+        self.channels: dict[str, list[str]] = {}
+        splunk = block("splunk", 'token = "t"', *arguments)
+        self.gateway(exporter("splunkhec", self.serve(self.respond), splunk), output(SIGNALS, "exporter.splunkhec.test"))
+
+    def respond(self, path: str, headers: Message, body: str) -> tuple[int, str]:
+        if self.uses_acks:
+            return self.respond_on_channel(path, headers["X-Splunk-Request-Channel"], body)
+        if "/raw" in path:
+            self.stored += f"{path} {body}"
+            return 200, '{"code": 0}'
+        for number, line in enumerate(body.splitlines()):
+            event = json.loads(line)
+            if event.get("index") == "typo":
+                return 400, json.dumps({"text": "Incorrect index", "code": 7, "invalid-event-number": number + 1})
+            if not str(event["event"] or "").strip():
+                return 400, json.dumps({"text": "Event field cannot be blank", "code": 13, "invalid-event-number": number})
+            self.stored += line
+        return (200, '{"code": 0}') if body else (400, '{"text": "No data", "code": 5}')
+
+    def respond_on_channel(self, path: str, channel: str | None, body: str) -> tuple[int, str]:
+        """Indexes a request only when it acknowledges it, and loses all others in two restarts."""
+        if not channel:
+            return 400, '{"text": "Data channel is missing", "code": 10}'
+        requests = self.channels.setdefault(channel, [])
+        if path != "/services/collector/ack":
+            requests.append(body)
+            return 200, json.dumps({"code": 0, "ackId": len(requests) - 1})
+        self.polls += 1
+        if self.polls in (3, 20):
+            self.channels.clear()
+            return 503, '{"text": "Server is busy", "code": 9}'
+        acks = {number: number < len(requests) for number in json.loads(body)["acks"]}
+        self.stored += "".join(requests[number] for number, is_indexed in acks.items() if is_indexed)
+        return 200, json.dumps({"acks": acks})
+
+    def test_token_that_requires_a_channel(self) -> None:
+        self.connect()
+        self.uses_acks = True
+        self.deliver("logs", [item("logs", 0)])
+        self.assertEqual(numbers("logs", self.stored), [0])
+
+    def test_indexer_acknowledgement_with_kills(self) -> None:
+        self.connect('ack_timeout = "2s"')
+        self.uses_acks = True
+        self.send_with_kills(*SIGNALS)
+        self.expect_all(lambda: self.stored, *SIGNALS)
+
+    def test_incorrect_index(self) -> None:
+        self.connect()
+        records = [item("logs", number, **{"com.splunk.index": "main" if number < 99 else "typo"}) for number in range(100)]
+        for _ in range(2):
+            self.stored = ""
+            self.assertEqual(self.deliver("logs", records), 1)
+        with self.subTest("no duplicates"):
+            self.assertEqual(numbers("logs", self.stored), list(range(99)))
+        self.assertIn("typo", self.log.read_text())
+
+    def test_missing_and_blank_bodies(self) -> None:
+        self.connect()
+        for text in "", " ":
+            with self.subTest(text=text):
+                self.assertEqual(self.deliver("logs", [{"body": {"stringValue": text}}]), 0)
+        self.deliver("logs", [{"attributes": attributes({"kind": "measurement"})}])
+        self.assertIn("measurement", self.stored)
+
+    def test_raw_events_have_the_configured_metadata(self) -> None:
+        self.connect("export_raw = true", 'index = "audit"', 'sourcetype = "a&b"')
+        self.deliver("logs", [{"body": {"stringValue": "text"}}])
+        self.assertEqual(self.stored, "/services/collector/raw?index=audit&sourcetype=a%26b text\n")
