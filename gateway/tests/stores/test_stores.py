@@ -281,7 +281,7 @@ class ExporterTest(StoreTest):
         location = f'endpoint = "{url}"', 's3_bucket = "archive"', 's3_partition_format = "%H%M"', 's3_partition_timezone = "America/New_York"'
         times = 'start_time = "2025-11-02 05:00"', 'end_time = "2025-11-02 06:05"'
         self.gateway(FILE + block('otelcol.receiver.awss3 "test"', *times, block("s3downloader", *location), output(["logs"], "exporter.file.test")))
-        self.wait_until(lambda: "replay is complete" in self.page("/api/v0/web/components/otelcol.receiver.awss3.test"), "the replay")
+        self.wait_until(lambda: "replay is complete" in self.log.read_text(), "the replay")
         self.drain()
         self.assertEqual(numbers("logs", self.files("out/*.json")), [0, 1, 2])
 

@@ -83,13 +83,14 @@ pub struct LogSettings {
 pub const SHOWN: &str = "corten::shown";
 
 /// Corten's own crates, to which the level applies. Dependencies log less.
-const OWN: [&str; 16] = [
+const OWN: [&str; 19] = [
     "collectors",
     "common",
     "corten",
     "discovery",
     "engine",
     "kafka",
+    "kafka_log",
     "loadtest",
     "loki",
     "otelcol",
@@ -98,6 +99,8 @@ const OWN: [&str; 16] = [
     "prometheus",
     "pyroscope",
     "ring",
+    "scrapers",
+    "stores",
     "tail",
     "wal",
 ];
