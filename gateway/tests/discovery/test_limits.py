@@ -2,6 +2,7 @@
 
 from harness import Component, DiscoveryTest
 from mock_api import Response
+from processes import get
 
 CONFIG = 'discovery.scaleway "test" {{\nrole = "instance"\nsecret_key = "k"\napi_url = "{}"\nrefresh_interval = "1s"\n}}'
 
@@ -20,3 +21,15 @@ class LimitsTest(DiscoveryTest):
 
     def test_size_and_retry_after(self) -> None:
         self.check("256MiB", (Response(200, b" " * (65 << 20)), "larger than"), (Response(429, {"message": "quota"}, {"Retry-After": "20"}), "quota"))
+
+    def test_cloudwatch_exporter_retries_throttling(self) -> None:
+        points = {"Datapoints": [{"Timestamp": 1, "Sum": 7}]}
+        responses = iter(["<R><Account>1</Account></R>", Response(400, {"__type": "ThrottlingException"}), points])
+        api = self.serve(lambda _: next(responses))
+        job = 'regions = ["r"]\nnamespace = "AWS/SQS"\ndimensions = {QueueName = "q"}\nmetric {\nname = "Sent"\nstatistics = ["Sum"]\n}'
+        config = f'prometheus.exporter.cloudwatch "t" {{\nsts_region = "r"\nstatic "s" {{\n{job}\n}}\n}}'
+        self.environment |= {"AWS_ENDPOINT_URL": api.url, "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"}
+        url = self.corten(config)
+        self.wait_until(lambda: get(f"{url}/-/ready"), "readiness")
+        self.assertRegex(get(f"{url}/api/v0/component/prometheus.exporter.cloudwatch.t/metrics"), r"aws_sqs_sent_sum\{.*\} 7")
+        self.assertIn("/r/monitoring/aws4_request", api.requests[-1].headers["Authorization"])
