@@ -362,7 +362,7 @@ async fn long_events_are_truncated() {
     let source = "
 filebeat.inputs:
 - {paths: [DIR/a.txt], multiline: {pattern: '^ ', match: after, max_lines: 2, flush_pattern: END}}
-- {paths: [DIR/b.txt], max_bytes: 3}
+- {paths: [DIR/b.txt], max_bytes: 3, not_a_setting: 1}
 - paths: [DIR/c.txt]
   json: {message_key: message, keys_under_root: true}
   multiline: {pattern: '^ ', match: after, timeout: 10ms}

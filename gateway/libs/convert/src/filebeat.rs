@@ -21,7 +21,8 @@ use crate::{
     body::BlockBody,
     scalar::VariableSyntax,
     table::{
-        Converter, FieldMapping, elsewhere, group, ignored, inexact, moved, suggestion, unsupported,
+        Converter, FieldMapping, elsewhere, group, ignored, inexact, keys, moved, suggestion,
+        unsupported,
     },
     yaml::YamlNode,
 };
@@ -105,9 +106,9 @@ pub(crate) fn convert(
     read_files: ReadFiles<'_>,
 ) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
-    check_section(&mut converter, ROOT, root);
+    convert_section(&mut converter, ROOT, root);
     if let Some(section) = root.get("filebeat") {
-        check_section(&mut converter, FILEBEAT, section);
+        convert_section(&mut converter, FILEBEAT, section);
     }
     let mut output = outputs::FilebeatOutput::new(&mut converter, root);
     let inputs = inputs::collect(&mut converter, root, read_files);
@@ -116,10 +117,14 @@ pub(crate) fn convert(
     (converter, body)
 }
 
-/// Checks a section for which `fields` has all keys that affect events, so others are only warnings.
-fn check_section(converter: &mut Converter, fields: &[FieldMapping], section: &YamlNode) {
-    converter.part(fields, section);
-    let known: Vec<&str> = fields.iter().map(FieldMapping::key).collect();
+/// Converts a section for which `fields` has all keys that affect events. Others are only warnings.
+fn convert_section(
+    converter: &mut Converter,
+    fields: &[FieldMapping],
+    section: &YamlNode,
+) -> BlockBody {
+    let mut known = Vec::new();
+    keys(fields, &mut known);
     for entry in section.entries() {
         if !known.contains(&entry.key.as_str()) {
             let help = suggestion(&entry.key, known.iter().copied());
@@ -130,6 +135,7 @@ fn check_section(converter: &mut Converter, fields: &[FieldMapping], section: &Y
             converter.report.warn(entry.line, message);
         }
     }
+    converter.part(fields, section)
 }
 
 /// Whether the file is for Filebeat 6, whose events predate the Elastic Common Schema.

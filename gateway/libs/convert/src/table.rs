@@ -564,7 +564,7 @@ pub(crate) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str
     }
 }
 
-fn keys(fields: &[FieldMapping], known: &mut Vec<&'static str>) {
+pub(crate) fn keys(fields: &[FieldMapping], known: &mut Vec<&'static str>) {
     for field in fields {
         match field.kind {
             FieldKind::Also(more) | FieldKind::Within(more) => keys(more, known),

@@ -66,7 +66,7 @@ pub struct Arguments {
     #[attr(default = "1GiB")]
     max_decompressed_size: ByteSize,
     /// Maximum size of an event. A larger one is skipped and counted as refused, because the client
-    /// would retry it indefinitely.
+    /// would retry it indefinitely. An event above about 7% of `--memory.budget` is skipped too.
     #[attr(default = "32MiB")]
     max_event_size: ByteSize,
     /// TLS settings. Without this block, connections are not encrypted.

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use serde_json::{Value, json};
 
 use super::{
-    autodiscover, external, is_version_6,
+    autodiscover, convert_section, external, is_version_6,
     metadata::MetadataBlocks,
     modules,
     operators::expression,
@@ -45,6 +45,8 @@ const SHARED: &[FieldMapping] = &[
     elsewhere("pipeline"),
     elsewhere("ignore_older"),
     elsewhere("input_type"),
+    elsewhere("line_terminator"),
+    unsupported("service", "set it with `add_fields`"),
     moved("document_type", "Filebeat ignores it since version 6"),
     unsupported(
         "publisher_pipeline",
@@ -72,6 +74,13 @@ const LOG: &[FieldMapping] = &[
     also(SHARED),
     elsewhere("exclude_files"),
     elsewhere("tail_files"),
+    elsewhere("recursive_glob"),
+    unsupported("docker-json", "use a `container` input"),
+    unsupported("_module_name", "set `event.module` with `add_fields`"),
+    unsupported("_fileset_name", "set `fileset.name` with `add_fields`"),
+    ignored("scan", POLLING),
+    ignored("close_older", TRACKING),
+    ignored("force_close_files", TRACKING),
     elsewhere("json"),
     elsewhere("multiline"),
     elsewhere("max_bytes"),
@@ -85,7 +94,6 @@ const CONTAINER_INPUT: &[FieldMapping] = &[also(LOG), also(CONTAINER)];
 
 const DOCKER_INPUT: &[FieldMapping] = &[
     also(CONTAINER_INPUT),
-    elsewhere("containers"),
     elsewhere("combine_partial"),
     ignored("cri", "the format of each line is detected"),
 ];
@@ -127,6 +135,7 @@ impl FilebeatInput {
     pub(super) fn new(mut settings: YamlNode) -> Self {
         if settings.text_of("type") == "docker" {
             let containers = settings.get("containers").cloned().unwrap_or_default();
+            settings.remove("containers");
             let texts = |key: &str| -> Vec<String> {
                 let values = list_at(&containers, key).iter().filter_map(YamlNode::text);
                 values.map(str::to_owned).collect()
@@ -208,6 +217,7 @@ pub(super) fn convert(
     if !labels.is_empty() {
         report.warn(root.line, "set the environment variable `FILEBEAT_VERSION` to Filebeat's version, which is part of events and of default index names");
         report.warn(root.line, "unlike in Filebeat, a single line above 10 MiB is split instead of truncated, and `error.message` is worded differently");
+        report.warn(root.line, "start Corten before the next rotation after Filebeat stops, because the rest of a renamed file is read only if `paths` matches it");
     } else if at(root, "filebeat.config").is_some() {
         // Filebeat starts like this too, and its default configuration does.
         report.warn(root.line, no_input);
@@ -249,7 +259,33 @@ fn receiver(
         }
     };
     check_references(converter, input);
-    let mut body = converter.convert(fields, input);
+    // Only `filestream` still gains settings, so its unknown keys may have an effect.
+    let mut body = match kind {
+        "filestream" => converter.convert(fields, input),
+        _ => convert_section(converter, fields, input),
+    };
+    for (key, value, alternative) in [
+        (
+            "line_terminator",
+            "auto",
+            "remove it if lines end in LF or CRLF",
+        ),
+        (
+            "combine_partial",
+            "true",
+            "remove it, so that partial lines are joined",
+        ),
+    ] {
+        converter.require(input, key, value, alternative);
+    }
+    if let Some(recursion) = input.get("recursive_glob") {
+        converter.require(
+            recursion,
+            "enabled",
+            "true",
+            "remove it, and replace `**` with `*`",
+        );
+    }
     let paths: Vec<_> = list_at(input, "paths")
         .iter()
         .filter_map(YamlNode::text)
@@ -270,12 +306,6 @@ fn receiver(
         converter.report.error(input.line, message);
         return None;
     }
-    converter.require(
-        input,
-        "combine_partial",
-        "true",
-        "remove it, so that partial lines are joined",
-    );
     let mut operators = exclude_files(list_at(input, excluded), &mut body);
     reading(converter, input, kind, &mut body);
     operators.extend(parsers::operators(converter, input, kind));
@@ -336,15 +366,15 @@ fn selection(
     }) {
         body.set("symlinks", "true");
     }
-    if let Some(fingerprint) = scanner.and_then(|it| it.get("fingerprint"))
-        && fingerprint.get("enabled").is_some()
-    {
-        let is_enabled = flag(converter, fingerprint, "enabled", false);
+    let fingerprint = scanner.and_then(|it| it.get("fingerprint"));
+    let fingerprint = fingerprint.filter(|it| it.get("enabled").is_some());
+    let has_fingerprint = fingerprint.map(|it| flag(converter, it, "enabled", false));
+    if let Some(is_enabled) = has_fingerprint {
         body.set("fingerprint", is_enabled.to_string());
-        if is_enabled {
-            let message = "Filebeat waits until a file has 1,024 bytes, but Corten sends its first lines without `log.file.fingerprint`";
-            converter.report.warn(fingerprint.line, message);
-        }
+    }
+    if kind == "filestream" && has_fingerprint != Some(false) {
+        let message = "with fingerprints, the default since version 9, Filebeat waits until a file has 1,024 bytes; Corten sends its first lines without `log.file.fingerprint`";
+        converter.report.warn(root.line, message);
     }
     body
 }

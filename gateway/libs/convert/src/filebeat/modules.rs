@@ -3,19 +3,16 @@
 use serde_json::json;
 
 use super::{
+    convert_section,
     processors::VERSION,
     settings::{at, flag, read_at_line},
 };
 use crate::{
-    table::{Converter, FieldMapping, elsewhere, group},
+    table::{Converter, FieldMapping, elsewhere},
     yaml::{MapEntry, YamlNode},
 };
 
-const FILESET: &[FieldMapping] = &[
-    elsewhere("enabled"),
-    elsewhere("input"),
-    group("var", &[elsewhere("paths")]),
-];
+const FILESET: &[FieldMapping] = &[elsewhere("enabled"), elsewhere("input"), elsewhere("var")];
 
 fn default_paths(dataset: &str) -> Option<&'static [&'static str]> {
     match dataset {
@@ -62,6 +59,9 @@ fn input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<
         return None;
     };
     converter.convert(FILESET, settings);
+    if let Some(variables) = settings.get("var") {
+        convert_section(converter, &[elsewhere("paths")], variables);
+    }
     if at(settings, "input.processors").is_some() {
         let message = "the `processors` of a fileset are not converted: make them global, with a condition on `event.dataset`";
         converter.report.error(line, message);
@@ -89,7 +89,11 @@ fn input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<
     }
     let defaults = read_at_line(&format!("{defaults:#}"), line).ok()?;
     let mut input = YamlNode::empty(line);
-    let layers = [settings.get("input"), settings.get("var"), Some(&defaults)];
+    let own_paths = YamlNode::map(
+        line,
+        [("paths".to_owned(), at(settings, "var.paths").cloned())],
+    );
+    let layers = [settings.get("input"), Some(&own_paths), Some(&defaults)];
     for entry in layers.into_iter().flatten().flat_map(YamlNode::entries) {
         if !entry.value.is_null() {
             input.inherit(entry.clone());

@@ -19,6 +19,7 @@ use crate::{
     yaml::{NodeContent, YamlNode},
 };
 
+const NO_LOGIN: &str = "the Beats protocol has no login";
 const DELIVERY: &str = "the exporter sets its own batch size, concurrency and retries";
 
 const SHARED: &[FieldMapping] = &[
@@ -91,7 +92,7 @@ impl<'a> FilebeatOutput<'a> {
             }
             _ => {
                 let message = format!(
-                    "the `{kind}` output is not converted: only `elasticsearch`, `logstash`, `kafka` and `console` are"
+                    "the `{kind}` output is not converted: use `elasticsearch`, `logstash` or `kafka`, or bypass this error and add an exporter"
                 );
                 converter.report.error(entry.line, message);
                 return Self::default();
@@ -426,6 +427,8 @@ fn logstash(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
         texts("hosts").named("endpoints"),
         boolean("loadbalance").named("load_balance"),
         elsewhere("index"),
+        moved("username", NO_LOGIN),
+        moved("password", NO_LOGIN),
         ignored("pipelining", DELIVERY),
         ignored("slow_start", DELIVERY),
         ignored("ttl", "each batch has its own connection"),

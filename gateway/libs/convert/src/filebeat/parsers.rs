@@ -66,7 +66,7 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
             "ndjson" => event["json"] = ndjson(converter, settings, is_filestream),
             _ => {
                 let message = format!(
-                    "the `{name}` parser is not converted: only `container`, `multiline` and `ndjson` are"
+                    "the `{name}` parser is not converted: remove it, and use processors or an ingest pipeline"
                 );
                 converter.report.error(settings.line, message);
             }
