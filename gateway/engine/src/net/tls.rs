@@ -157,6 +157,7 @@ pub struct ClientTls {
     settings: TlsSettings,
     skip_verify: bool,
     protocols: &'static [&'static str],
+    resumes_sessions: bool,
 }
 
 impl ClientTls {
@@ -175,6 +176,7 @@ impl ClientTls {
             settings,
             skip_verify,
             protocols,
+            resumes_sessions: true,
         };
         tls.config()?;
         Ok(tls)
@@ -198,6 +200,7 @@ impl ClientTls {
             settings,
             skip_verify,
             protocols,
+            resumes_sessions: true,
         })
     }
 
@@ -208,6 +211,18 @@ impl ClientTls {
             settings: TlsSettings::default(),
             skip_verify: false,
             protocols: &[],
+            resumes_sessions: true,
+        }
+    }
+
+    /// The same settings, for servers that fail a handshake that resumes a session.
+    #[must_use]
+    pub fn without_resumption(&self) -> Self {
+        Self {
+            read: OnceLock::new(),
+            settings: self.settings.clone(),
+            resumes_sessions: false,
+            ..*self
         }
     }
 
@@ -232,7 +247,15 @@ impl ClientTls {
         let (settings, skip_verify, protocols) =
             (self.settings.clone(), self.skip_verify, self.protocols);
         let (interval, files) = (settings.reload_interval, settings.files().collect());
-        let make = move || client_config(&settings, skip_verify, protocols);
+        let resumes_sessions = self.resumes_sessions;
+        let make = move || {
+            client_config(&settings, skip_verify, protocols).map(|mut config| {
+                if !resumes_sessions {
+                    config.resumption = rustls::client::Resumption::disabled();
+                }
+                config
+            })
+        };
         let read = ReloadingConfig::new(interval, files, make)?;
         Ok(self.read.get_or_init(|| read).get())
     }

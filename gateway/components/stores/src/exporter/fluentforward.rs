@@ -111,6 +111,8 @@ impl ExporterArguments for Arguments {
         }
         let block = self.tls.as_ref().filter(|tls| !tls.insecure);
         let tls = block.map(|tls| tls.client(&[])).transpose()?;
+        // Fluentd issues session tickets, but fails the handshakes that use them.
+        let tls = tls.map(|tls| Arc::new(tls.without_resumption()));
         // The dialer selects TLS by the scheme.
         let scheme = if tls.is_some() { "https" } else { "http" };
         let mut urls = Vec::new();
