@@ -99,6 +99,15 @@ impl S3Archive {
         arguments: &ArchiveArguments,
         disable_ssl: bool,
     ) -> Result<Self, ComponentError> {
+        let credentials = Sigv4::of_role(&arguments.region, (&arguments.role_arn, ""), false);
+        Self::with_credentials(arguments, disable_ssl, credentials)
+    }
+
+    pub(crate) fn with_credentials(
+        arguments: &ArchiveArguments,
+        disable_ssl: bool,
+        credentials: Sigv4,
+    ) -> Result<Self, ComponentError> {
         if !is_bucket_name(&arguments.s3_bucket) {
             return Err(ArgumentError::new(
                 "s3_bucket",
@@ -108,7 +117,7 @@ impl S3Archive {
         }
         let signer = Sigv4Signer::new(&Sigv4 {
             service_name: "s3".to_owned(),
-            ..Sigv4::of_role(&arguments.region, (&arguments.role_arn, ""), false)
+            ..credentials
         })?;
         let scheme = if disable_ssl { "http://" } else { "https://" };
         let endpoint = match arguments.endpoint.as_str() {

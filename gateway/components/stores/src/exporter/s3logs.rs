@@ -19,10 +19,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{
-    clock,
-    sigv4::{Sigv4, Sigv4Signer},
-};
+use common::{clock, sigv4::Sigv4};
 use engine::{
     batch::{MergeSettings, offload},
     delivery::DeliveryVerdict,
@@ -123,16 +120,15 @@ impl ExporterArguments for Arguments {
             &self.endpoint,
             self.s3_force_path_style,
         );
-        let mut archive = S3Archive::new(&bucket, false)?;
-        archive.signer = Sigv4Signer::new(&Sigv4 {
-            service_name: "s3".to_owned(),
+        let credentials = Sigv4 {
             access_key: self.access_key.clone(),
             secret_key: self
                 .secret_key
                 .clone()
                 .filter(|key| !key.expose().is_empty()),
             ..Sigv4::of_role(&self.region, (&self.role_arn, ""), false)
-        })?;
+        };
+        let archive = S3Archive::with_credentials(&bucket, false, credentials)?;
         let store = S3LogStore {
             arguments: self.clone(),
             archive,
