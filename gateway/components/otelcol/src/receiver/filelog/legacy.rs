@@ -60,6 +60,8 @@ enum FileIdentity {
     Path(String),
     /// Any other file at this path, which a rotation has put there.
     Successor(PathBuf),
+    /// Any file that was created after the agent last saved its offsets.
+    CreatedLater,
     /// The hexadecimal SHA-256 of the first [`FINGERPRINT_BYTES`].
     Fingerprint(String),
 }
@@ -132,6 +134,8 @@ impl LegacyPositions {
                 FileIdentity::in_directory_of(metadata.ino(), path),
                 FileIdentity::Path(path.to_owned()),
             ]);
+        } else {
+            identities.push(FileIdentity::CreatedLater);
         }
         identities.push(FileIdentity::Successor(path.into()));
         let offset = *identities

@@ -14,11 +14,16 @@ pub(super) fn read(path: &Path, positions: &mut LegacyPositions) -> io::Result<(
     let text = text.trim_start_matches('\u{feff}').trim();
     // Fluentd also skips corrupt lines, which a crash can leave.
     let entries: Vec<_> = text.lines().filter_map(entry).collect();
-    if entries.is_empty() && !text.is_empty() {
+    // A file that was emptied while Fluentd had it open contains only offsets, between zero bytes.
+    let is_emptied = text
+        .chars()
+        .all(|it| it == '\0' || it.is_ascii_hexdigit() || it.is_whitespace());
+    if entries.is_empty() && !is_emptied {
         return Err(io::Error::other(
-            "not a Fluentd position file: expected a path, an offset and an inode on each line",
+            "not a Fluentd position file: expected a path, an offset and an inode on each line; correct the path, or remove legacy_positions",
         ));
     }
+    positions.insert(FileIdentity::CreatedLater, 0);
     // Until Fluentd compacts the file, a later line replaces an earlier one.
     let latest: HashMap<_, _> = entries
         .into_iter()
@@ -65,6 +70,23 @@ mod tests {
             read(pos.as_ref(), &mut positions).unwrap();
             assert_eq!(positions.offset(&log), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn file_created_after_an_emptied_position_file_is_read_whole() {
+        let directory = tempfile::tempdir().unwrap();
+        let [log, pos] = ["a.log", "a.pos"].map(|name| directory.path().join(name));
+        fs::write(&log, "line\n").unwrap();
+        fs::write(&pos, "\0\0c796950c").unwrap();
+        fs::File::open(&pos)
+            .unwrap()
+            .set_modified(std::time::UNIX_EPOCH)
+            .unwrap();
+        let mut positions = LegacyPositions::default();
+        read(&pos, &mut positions).unwrap();
+        // Not every file system records when a file was created.
+        let expected = log.metadata().unwrap().created().ok().map(|_| 0);
+        assert_eq!(positions.offset(log.to_str().unwrap()), expected);
     }
 
     #[test]
