@@ -1,12 +1,14 @@
-//! Compares a converted Fluentd configuration with the documents that Fluentd itself indexed.
+//! Compares a converted Fluentd configuration with the documents and files that Fluentd itself wrote.
 
 use std::{
-    io,
+    collections::BTreeMap,
+    fs, io,
+    path::Path,
     sync::{Arc, Mutex},
 };
 
 use axum::{Router, body::Bytes};
-use flate2::read::GzDecoder;
+use flate2::read::{GzDecoder, MultiGzDecoder};
 use serde_json::{Value, json};
 use test_support::{Gateway, eventually};
 
@@ -72,6 +74,71 @@ async fn indexes_the_same_documents_as_fluentd() {
         expected.iter().all(|document| indexed.contains(document))
     })
     .await;
+}
+
+/// The sorted lines of each file.
+fn written_files(directory: &Path) -> io::Result<BTreeMap<String, Vec<String>>> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        let file = fs::File::open(directory.join(&name))?;
+        let text = if name.ends_with(".gz") {
+            io::read_to_string(MultiGzDecoder::new(file))?
+        } else {
+            io::read_to_string(file)?
+        };
+        let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
+        lines.sort();
+        files.insert(name, lines);
+    }
+    Ok(files)
+}
+
+#[tokio::test]
+async fn writes_the_same_files_as_fluentd() {
+    let inputs = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/configuration/fluentd");
+    let directory = tempfile::tempdir().unwrap();
+    let out = directory.path().join("out");
+    let _gateway = Gateway::start_in(
+        directory.path(),
+        &format!("@include {inputs}/files.conf"),
+        &[
+            "--config.format=fluentd",
+            "--stability.level=public-preview",
+        ],
+        &[
+            ("LOGS", &format!("{inputs}/logs")),
+            ("OUT", out.to_str().unwrap()),
+            ("TZ", "IST-5:30"),
+        ],
+    )
+    .await
+    .unwrap();
+    let expected: BTreeMap<String, Vec<String>> =
+        serde_json::from_str(include_str!("fluentd/expected_files.json")).unwrap();
+    eventually(async || written_files(&out).is_ok_and(|files| files == expected)).await;
+}
+
+#[test]
+fn errors_in_included_files_name_their_place() {
+    for (content, expected) in [
+        (
+            "\n<source>\n@type exec\n</source>",
+            "line 2: a.conf:2: the plugin `exec`",
+        ),
+        ("<source>", "line 2: a.conf:1: `<source>` has no end tag"),
+        ("include a.conf", "no file includes itself"),
+    ] {
+        let result = convert::convert_with_files(
+            convert::Format::Fluentd,
+            "\n@include *.conf",
+            &[],
+            |_| true,
+            &|_| Ok(vec![("a.conf".into(), content.to_owned())]),
+        );
+        let report = result.report(false);
+        assert!(report.contains(expected), "{report}");
+    }
 }
 
 #[test]

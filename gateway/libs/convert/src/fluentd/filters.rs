@@ -40,7 +40,23 @@ fn grep(filter: &Directive, group: &mut StatementGroup) {
             .into_iter()
             .chain(has_top_level.then_some(filter));
         let rules = parents.flat_map(|parent| parent.sections(&[kind]));
-        let tests: Vec<_> = rules.filter_map(|rule| grep_test(rule, group)).collect();
+        let mut tests: Vec<_> = rules
+            .filter_map(|rule| {
+                grep_test(rule, rule.required("key"), rule.required("pattern"), group)
+            })
+            .collect();
+        for key in (1..=20)
+            .filter(|_| has_top_level)
+            .map(|number| format!("{kind}{number}"))
+        {
+            match filter.constant(&key).map(|it| it.split_once(' ')) {
+                Some(Some((field, source))) => {
+                    tests.extend(grep_test(filter, field, &format!("/{source}/"), group))
+                }
+                Some(None) => filter.reject(&key, "expected a field and a regular expression"),
+                None => {}
+            }
+        }
         if !tests.is_empty() {
             group.drop_if(&format!(
                 "{negation}({})",
@@ -50,9 +66,14 @@ fn grep(filter: &Directive, group: &mut StatementGroup) {
     }
 }
 
-fn grep_test(rule: &Directive, group: &mut StatementGroup) -> Option<String> {
-    let field = RecordField::new(rule, "key", rule.required("key"));
-    let regex = ruby_regex(rule, "pattern", rule.required("pattern"))?;
+fn grep_test(
+    rule: &Directive,
+    field: &str,
+    pattern: &str,
+    group: &mut StatementGroup,
+) -> Option<String> {
+    let field = RecordField::new(rule, "key", field);
+    let regex = ruby_regex(rule, "pattern", pattern)?;
     let mut value = group.stringify(&field.path());
     // Ruby sees no empty line after a final line break, which Docker's records have.
     if compile(&regex)?.is_match("") {

@@ -30,6 +30,9 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
     match parser.kind {
         "in_http" | "default" => {
             group.condition = Some("time_unix_nano == 0".to_owned());
+            if source.section("parse").is_none() && source.text("time_format").is_none() {
+                group.drop_if(r#"IsString(body["time"])"#);
+            }
             decoded.convert("body", true, group);
         }
         "json" => {

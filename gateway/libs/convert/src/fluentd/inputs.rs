@@ -145,10 +145,19 @@ fn tcp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         );
     }
     group.set(TAG, &literal(source.required_text("tag")));
+    source.report(
+        DiagnosticLevel::Warning,
+        "text after a connection's last line break is an event, whereas Fluentd drops it",
+    );
+    group.set("body", r#"TrimSuffix(body, "\n")"#);
     parse_line(&parser, "body", false, group);
     let mut body = BlockBody::default();
     body.set("listen_address", address(source, "5170"));
     preserve_whitespace(&mut body);
+    // Unlike the default, this keeps empty lines and carriage returns.
+    let mut lines = BlockBody::default();
+    lines.set("line_end_pattern", quote("\n"));
+    body.block("multiline", lines);
     server_tls(source, &mut body);
     body
 }
@@ -233,6 +242,9 @@ fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
             expression(&format!("^.*?(?:{regex})")),
         );
         body.block("multiline", multiline);
+        if source.flag("emit_unmatched_lines", false) {
+            source.report(DiagnosticLevel::Warning, "the lines before a file's first entry become one `unmatched_line`, whereas Fluentd emits each");
+        }
         group.push(r#"replace_pattern(body, "\r?\n$", "")"#);
     } else {
         body.set("preserve_empty_lines", "true");

@@ -53,6 +53,16 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
 
 fn topic(output: &Directive, topic_key: &str, group: &mut StatementGroup) {
     let (chunk, target) = (ChunkKeys::of(output, "topic"), member("attributes", TOPIC));
+    if !chunk.has("tag")
+        && output
+            .section("inject")
+            .is_some_and(|it| it.text("tag_key").is_some())
+    {
+        output.report(
+            DiagnosticLevel::Inexact,
+            "`tag_key` gets the tag, whereas Fluentd writes null; add `tag` to `<buffer KEYS>`",
+        );
+    }
     let default = output.text("default_topic");
     if let Some(template) = output.text("topic") {
         let topic = chunk.expand("topic", template, group);

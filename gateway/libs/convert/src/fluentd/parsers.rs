@@ -28,7 +28,13 @@ impl<'a> ParserSettings<'a> {
     /// `default` is empty if the plugin requires a parser.
     pub(super) fn of(plugin: &'a Directive, default: &'a str) -> Self {
         let (section, kind) = match plugin.sections(&["parse"]).first().copied() {
-            Some(section) => (section, section.plugin()),
+            Some(section) => {
+                plugin.ignore(
+                    "format time_format time_key keep_time_key",
+                    "Fluentd reads only the `<parse>` section",
+                );
+                (section, section.plugin())
+            }
             None => (plugin, plugin.constant("format").unwrap_or_default()),
         };
         Self {
@@ -127,7 +133,7 @@ impl<'a> ParserSettings<'a> {
             }
             "json" => {
                 section.ignore("json_parser stream_buffer_size", "there is one JSON parser");
-                section.report(DiagnosticLevel::Warning, "JSON with `NaN`, a comment or an unescaped control character does not parse, and an integer beyond 64 bits becomes a float");
+                section.report(DiagnosticLevel::Warning, "a JSON array, or JSON with `NaN`, a comment or an unescaped control character, does not parse, and an integer beyond 64 bits becomes a float");
                 group.set(PARSED, &format!("ParseJSON({source}, parse_ints=true)"));
                 Some(DefaultTime::Number)
             }
@@ -215,8 +221,7 @@ impl<'a> ParserSettings<'a> {
             "cri" => {
                 section.require("time_key", "time");
                 Some((
-                    r"(?s)^\s*(?<time>\S+)\s+(?<stream>\S+)\s+(?<logtag>\S+)\s+(?<message>.*)"
-                        .to_owned(),
+                    r"(?s)^(?<time>\S*)\s(?<stream>\S*)\s(?<logtag>\S*)\s(?<message>.*)".to_owned(),
                     DefaultTime::Iso8601,
                 ))
             }
@@ -261,7 +266,7 @@ impl<'a> ParserSettings<'a> {
             })
             .collect();
         let end = source.trim_end_matches(['$', ')']);
-        if !end.ends_with(".*") && !end.ends_with(".+") {
+        if ![".*", ".+", r"[\s\S]*"].iter().any(|it| end.ends_with(it)) {
             self.section.report(DiagnosticLevel::Inexact, "the formats are matched once for each entry, whereas Fluentd repeats them on the remaining text; end the last one with `.*`");
         }
         format!("/{source}/m")

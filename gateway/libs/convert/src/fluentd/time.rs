@@ -1,7 +1,7 @@
 //! Converts the time settings of parsers and outputs.
 
 use super::{directive::Directive, statements::StatementGroup, strings::literal};
-use crate::{body::quote, report::DiagnosticLevel};
+use crate::{body::quote, events::escape, report::DiagnosticLevel};
 
 /// In OTTL, `%S` also reads a fraction, and `%z` reads `Z` and offsets with a colon.
 pub(super) const ISO_8601: [&str; 2] = ["%FT%T", "%FT%T%z"];
@@ -71,6 +71,16 @@ pub(super) fn parse(
         _ if has_zone_name => "UTC",
         "" => "Local",
         name => name,
+    };
+    let field = match parser
+        .constant("time_format")
+        .filter(|it| *it != "%iso8601")
+    {
+        Some(format) => group.variable(&[&format!(
+            r#"ExtractPatterns({field}, {})["time"]"#,
+            quote(&prefix_regex(format))
+        )]),
+        None => field.to_owned(),
     };
     let variable = group.variable(&[]);
     for format in formats {
@@ -147,6 +157,28 @@ fn number(field: &str, has_fraction: bool, group: &mut StatementGroup) -> String
         group.set_if(&variable, value, &format!("{parts} != nil"));
     }
     variable
+}
+
+/// Matches the part of a value that a format reads. Fluentd ignores the rest, such as a final `Z`.
+fn prefix_regex(format: &str) -> String {
+    let text = |text: &str| escape(text).replace(' ', " *");
+    let format = format
+        .replace("%F", "%Y-%m-%d")
+        .replace("%T", "%R:%S")
+        .replace("%R", "%H:%M");
+    let mut parts = format.split('%');
+    let mut regex = format!("^(?P<time>{}", text(parts.next().unwrap_or_default()));
+    for part in parts {
+        let mut rest = part.trim_start_matches([':', '3', '6', '9']).chars();
+        regex += match rest.next() {
+            Some('Y' | 'L' | 'N') => "[0-9]+",
+            Some('a' | 'A' | 'b' | 'B' | 'h' | 'p') => "[A-Za-z]+",
+            Some('z' | 'Z') => "(?:[A-Z]+|[-+][0-9:]+)",
+            _ => " ?[0-9][0-9]?",
+        };
+        regex += &text(rest.as_str());
+    }
+    regex + ")"
 }
 
 fn layout(format: &str) -> Option<String> {

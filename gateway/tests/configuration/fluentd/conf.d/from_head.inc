@@ -1,0 +1,1 @@
+read_from_head true
