@@ -35,10 +35,10 @@ class ElasticsearchTest(StoreTest):
         port = free_port()
         settings = "network.host=127.0.0.1", f"http.port={port}", f"transport.port={free_port()}", "discovery.type=single-node"
         settings += "cluster.routing.allocation.disk.threshold_enabled=false", "xpack.security.enabled=false"
-        # Elasticsearch does not run as root.
-        command = "unshare", "--map-user=1000", "--pid", "--fork", "--kill-child", f"elasticsearch-{VERSION}/bin/elasticsearch"
+        # Elasticsearch does not run as root. The PID namespace ends the server together with its launcher.
+        command = "unshare", "--map-user=1000", "--map-group=1000", "--pid", "--fork", "--mount-proc", "--kill-child", f"elasticsearch-{VERSION}/bin/elasticsearch"
         java = Path(shutil.which("java") or "java").resolve().parents[1]
-        self.start(port, *command, *(f"-E{setting}" for setting in settings), ES_JAVA_HOME=str(java), ES_JAVA_OPTS=JVM)
+        self.start(port, *command, *(f"-E{setting}" for setting in settings), ES_JAVA_HOME=str(java), ES_JAVA_OPTS=f"{JVM} -XX:+StartAttachListener")
         url = f"http://127.0.0.1:{port}"
         self.wait_until(lambda: call("PUT", f"{url}/metrics-generic.otel-default", time_series_index()))
 
