@@ -14,7 +14,7 @@
 # make upgrade       upgrades a cluster from two old commits and rolls it back; OLD="PATH..." uses existing binaries
 # make discovery     compares discovered targets with those of Prometheus; needs micromamba. ARGS=test_linode selects a provider
 # make syslog        Debian's rsyslog and syslog-ng, and a journal
-# make stores        OpenSearch, Zipkin, InfluxDB, rsyslog, moto and files store every item through kills, also from a Beats client
+# make stores        Elasticsearch, InfluxDB, Jaeger and the other destinations store every item through kills, also from a Beats client
 # make azure-gcp     the Azure and Google Cloud exporters against mocks, and Event Hubs and Pub/Sub through kills
 # make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
 # make exporters     compares the embedded exporters with the originals; needs Go

@@ -6,7 +6,19 @@ import subprocess
 from functools import partial
 from pathlib import Path
 
-from harness import ITEMS, JVM, SIGNALS, TOOLS, StoreTest, attributes, call, exporter, item, numbers, output
+from harness import (
+    ITEMS,
+    JVM,
+    SIGNALS,
+    TOOLS,
+    StoreTest,
+    attributes,
+    call,
+    exporter,
+    item,
+    numbers,
+    output,
+)
 from processes import free_port, get
 
 VERSION = "8.19.21"

@@ -3,7 +3,16 @@
 import json
 from email.message import Message
 
-from harness import SIGNALS, StoreTest, attributes, block, exporter, item, numbers, output
+from harness import (
+    SIGNALS,
+    StoreTest,
+    attributes,
+    block,
+    exporter,
+    item,
+    numbers,
+    output,
+)
 
 
 class SplunkTest(StoreTest):

@@ -15,7 +15,8 @@
 //!
 //! Rejected documents become dead letters, and only the failed documents of a request are retried.
 //!
-//! This component is tested against OpenSearch's bulk API, but not against Elasticsearch.
+//! This component is tested against the minimal distribution of Elasticsearch 8.19. That lacks the
+//! built-in templates and the field types of histograms and summaries, so those are untested.
 //!
 //! ```alloy
 //! otelcol.exporter.elasticsearch "default" {

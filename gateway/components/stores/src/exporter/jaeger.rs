@@ -3,8 +3,6 @@
 //! This is the `jaeger` exporter that the Collector had until 0.85. For Jaeger 1.35 and later,
 //! prefer `otelcol.exporter.otlp`, which also keeps the attributes of links and scopes.
 //!
-//! This component is tested against Corten's Jaeger receiver, but not against Jaeger.
-//!
 //! ```alloy
 //! otelcol.exporter.jaeger "default" {
 //!     client {
