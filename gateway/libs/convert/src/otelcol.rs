@@ -9,6 +9,7 @@ mod agent;
 pub(crate) mod annotation;
 mod clickhouse;
 mod connectors;
+mod cycles;
 mod exporters;
 mod extensions;
 mod failover;
@@ -247,10 +248,18 @@ fn part(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
     for (pipeline, own) in pipelines.iter_mut().zip(own) {
         // Profiles often pass the same processors in another order, which would also be a cycle.
         if own || pipeline.signal == profiles::SIGNAL {
-            let parts = [pipeline.group.as_str(), pipeline.signal.as_str()];
-            pipeline.place = parts.join("_").trim_start_matches('_').to_owned();
+            separate(pipeline);
         }
     }
+    // Pipelines may also list their processors in different orders.
+    if cycles::has_cycle(pipelines, connectors) {
+        pipelines.iter_mut().for_each(separate);
+    }
+}
+
+fn separate(pipeline: &mut CollectorPipeline) {
+    let parts = [pipeline.group.as_str(), pipeline.signal.as_str()];
+    pipeline.place = parts.join("_").trim_start_matches('_').to_owned();
 }
 
 /// Splits an ID such as `otlp/eu` into its type and name.

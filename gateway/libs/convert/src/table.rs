@@ -454,6 +454,9 @@ impl Converter {
     }
 
     fn scalar(&self, kind: FieldKind, text: &str, variables: VariableSyntax) -> Option<String> {
+        if matches!(kind, FieldKind::Mebibytes) && variables.are_in(text) {
+            return Some(variables.expression(&format!("{text}MiB")));
+        }
         if matches!(kind, FieldKind::Text) || variables.are_in(text) {
             return Some(variables.expression(text));
         }

@@ -693,3 +693,37 @@ fn annotations_cannot_name_other_hosts_or_files() {
         assert!(result.contains(expected), "{config}: {result}");
     }
 }
+
+#[test]
+fn collector_pipelines_with_opposite_orders_share_no_processor() {
+    for (order, instances) in [("batch, filter", 1), ("filter, batch", 2)] {
+        let source = format!(
+            "receivers: {{otlp: }}\nprocessors: {{batch: , filter: }}\nexporters: {{debug: }}\nservice: {{pipelines: {{\
+             logs: {{receivers: [otlp], processors: [batch, filter], exporters: [debug]}}, \
+             traces: {{receivers: [otlp], processors: [{order}], exporters: [debug]}}}}}}"
+        );
+        let text = convert(Format::Otelcol, &source, &[], |_| true)
+            .text
+            .unwrap();
+        assert_eq!(text.matches("processor.batch \"").count(), instances);
+    }
+}
+
+#[test]
+fn collector_settings_in_alternative_forms() {
+    let source = "receivers: {kafka: {topic: old}}\n\
+        processors: {memory_limiter: {limit_mib: '${env:LIMIT}', limit_percentage: 80}}\n\
+        exporters: {prometheusremotewrite: {namespace: shop, headers: [{name: team, value: blue}]}}\n\
+        service: {pipelines: {metrics: {receivers: [kafka], processors: [memory_limiter], exporters: [prometheusremotewrite]}}}";
+    let conversion = convert(Format::Otelcol, source, &[], |_| true);
+    let text = conversion.accepted(false).unwrap();
+    for expected in [
+        r#"topics = ["old"]"#,
+        r#"sys.env("LIMIT") + "MiB""#,
+        r#""shop_$1""#,
+        r#"team = "blue""#,
+    ] {
+        assert!(text.contains(expected), "no {expected} in {text}");
+    }
+    assert!(!text.contains("percentage"));
+}

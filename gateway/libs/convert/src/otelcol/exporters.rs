@@ -88,9 +88,11 @@ const DEBUG: &[FieldMapping] = &[
     number("sampling_thereafter").default("1"),
     boolean("use_internal_logger").default("true"),
     texts("output_paths"),
+    ignored("sending_queue", "data is printed as it arrives"),
 ];
 
 const OTLP: &[FieldMapping] = &[
+    moved("batcher", "`sending_queue` configures batching"),
     duration("timeout").default("5s"),
     block("sending_queue", QUEUE),
     block("retry_on_failure", RETRY),

@@ -1,4 +1,4 @@
-//! Rewrites the syntax of older Collector releases, so that the field tables need only one form.
+//! Rewrites older and alternative Collector syntax, so that the field tables need only one form.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use super::parts;
 use crate::{
     report::DiagnosticLevel,
     table::Converter,
-    yaml::{MapEntry, YamlNode},
+    yaml::{MapEntry, NodeContent, YamlNode},
 };
 
 /// Before Collector 0.36, these keys were not nested in `tls`.
@@ -22,12 +22,22 @@ const TLS_KEYS: [&str; 6] = [
 pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
     for receiver in children(root, "receivers") {
         upgrade_server(&mut receiver.value);
+        if parts(&receiver.key).0 == "kafka" {
+            upgrade_kafka_topic(&mut receiver.value);
+        }
         for protocol in children(&mut receiver.value, "protocols") {
             upgrade_server(&mut protocol.value);
         }
     }
     for MapEntry { key, value, .. } in children(root, "exporters") {
         let kind = parts(key).0;
+        value.relocate("logLevel", &["loglevel"]);
+        if let Some(queue) = value.get_mut("sending_queue") {
+            queue.relocate("blocking", &["block_on_overflow"]);
+        }
+        if let Some(headers) = value.get_mut("headers") {
+            header_pairs_to_map(headers);
+        }
         if kind == "zipkin" {
             value.relocate("url", &["endpoint"]);
         }
@@ -42,6 +52,11 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
         }
     }
     for processor in children(root, "processors") {
+        // The Collector prefers the absolute limit.
+        if !matches!(processor.value.text_of("limit_mib"), "" | "0") {
+            processor.value.remove("limit_percentage");
+            processor.value.remove("spike_limit_percentage");
+        }
         if parts(&processor.key).0 == "filter" {
             upgrade_filter(&mut processor.value);
         }
@@ -66,6 +81,39 @@ fn upgrade_server(server: &mut YamlNode) {
     server.relocate("cors_allowed_origins", &["cors", "allowed_origins"]);
     server.relocate("cors_allowed_headers", &["cors", "allowed_headers"]);
     server.relocate("tls_settings", &["tls"]);
+}
+
+/// The top-level topic applies to each signal that has none.
+fn upgrade_kafka_topic(receiver: &mut YamlNode) {
+    // Other encodings are not valid for every signal, so the topic stays and is reported.
+    if !matches!(receiver.text_of("encoding"), "" | "otlp_proto") {
+        return;
+    }
+    let Some(topic) = receiver.take("topic") else {
+        return;
+    };
+    for signal in super::SIGNALS {
+        let own = receiver
+            .get(signal)
+            .and_then(|it| it.get("topics").or(it.get("topic")));
+        if own.is_none() {
+            receiver.overlay_at(&[*signal, "topics"], topic.clone());
+        }
+    }
+}
+
+fn header_pairs_to_map(headers: &mut YamlNode) {
+    if let NodeContent::List(pairs) = &headers.content
+        && pairs
+            .iter()
+            .all(|pair| pair.get("name").is_some() && pair.get("value").is_some())
+    {
+        let entries: Vec<_> = pairs
+            .iter()
+            .map(|pair| (pair.text_of("name").to_owned(), pair.get("value").cloned()))
+            .collect();
+        *headers = YamlNode::map(headers.line, entries);
+    }
 }
 
 /// Turns `profiles` and plain lists of conditions into groups of conditions.

@@ -405,6 +405,7 @@ const FILTER: &[FieldMapping] = &[
 ];
 
 const TRANSFORM: &[FieldMapping] = &[
+    unsupported("flatten_data", "add a `groupbyattrs` processor"),
     text("error_mode").default("ignore"),
     custom("trace_statements", |converter, map, body| {
         statements(converter, map, "trace_statements", body)

@@ -3,7 +3,7 @@
 
 use super::{ComponentSource, parts};
 use crate::{
-    body::{BlockBody, GeneratedBlock, label_in, list},
+    body::{BlockBody, GeneratedBlock, label_in, list, quote},
     prometheus::{self, GeneratedComponents},
     table::{
         Converter, FieldMapping, boolean, custom, duration, elsewhere, group, ignored, inexact,
@@ -61,10 +61,8 @@ pub(super) const EXPORTER: &[FieldMapping] = &[
             .named("include_target_info")
             .default("true")],
     ),
-    unsupported(
-        "namespace",
-        "rename the metrics with a `prometheus.relabel` rule",
-    ),
+    elsewhere("namespace"),
+    unsupported("export_created_metric", "`_created` series are not sent"),
     elsewhere("endpoint"),
     elsewhere("headers"),
     elsewhere("external_labels"),
@@ -133,15 +131,47 @@ pub(super) fn write(
     source: &ComponentSource<'_>,
     exporter: &mut BlockBody,
 ) -> Vec<GeneratedBlock> {
-    let receiver = format!("prometheus.remote_write.{}.receiver", source.label);
+    let mut receiver = format!("prometheus.remote_write.{}.receiver", source.label);
+    let mut blocks = Vec::new();
+    if let Some(namespace) = source
+        .settings
+        .get("namespace")
+        .filter(|it| it.text() != Some(""))
+    {
+        let relabel = prefix_names(converter, namespace, receiver);
+        blocks.push(GeneratedBlock::new(
+            "prometheus.relabel",
+            &format!("{}_namespace", source.label),
+            relabel,
+        ));
+        receiver = format!("prometheus.relabel.{}_namespace.receiver", source.label);
+    }
     exporter.set("forward_to", list(&[receiver]));
     let mut write = converter.part(WRITE, source.settings);
     authorize(converter, source, "prometheus.remote_write", &mut write);
-    vec![GeneratedBlock::new(
+    blocks.push(GeneratedBlock::new(
         "prometheus.remote_write",
         source.label,
         write,
-    )]
+    ));
+    blocks
+}
+
+/// Returns the body of a `prometheus.relabel` that adds the namespace to every metric name.
+fn prefix_names(converter: &mut Converter, namespace: &YamlNode, receiver: String) -> BlockBody {
+    let prefix = namespace.text().unwrap_or_default();
+    if !prefix.is_ascii() || !syntax::is_identifier(prefix) {
+        let message =
+            "`namespace` is converted only if it is a valid metric name without variables";
+        converter.report.error(namespace.line, message);
+    }
+    let (mut relabel, mut rule) = (BlockBody::default(), BlockBody::default());
+    rule.set("source_labels", list(&[quote("__name__")]));
+    rule.set("target_label", quote("__name__"));
+    rule.set("replacement", quote(&format!("{prefix}_$1")));
+    relabel.set("forward_to", list(&[receiver]));
+    relabel.block("rule", rule);
+    relabel
 }
 
 /// Adds an exporter's credentials to the `endpoint` block of its write component.

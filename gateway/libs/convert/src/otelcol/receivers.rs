@@ -13,7 +13,7 @@ use super::{
 };
 use crate::table::{
     FieldMapping, also, block, boolean, bytes, duration, elsewhere, group, ignored, number,
-    section, text,
+    section, text, unsupported,
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
@@ -68,7 +68,11 @@ pub(super) const ALL: &[CollectorComponent] = &[
         ..receiver(
             &["prometheus"],
             "otelcol.receiver.prometheus",
-            &[elsewhere("config")],
+            &[
+                elsewhere("config"),
+                unsupported("trim_metric_suffixes", "add a `transform` processor"),
+                unsupported("use_start_time_metric", "add a `metricstarttime` processor"),
+            ],
             METRICS,
         )
     },
