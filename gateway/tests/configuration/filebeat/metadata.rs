@@ -75,7 +75,7 @@ async fn host_and_cloud_fields_are_added() {
     ])
     .await;
     let inputs = ["", "azure", "digitalocean", "gcp", "hetzner", "nova"].map(|provider| {
-        format!("- {{paths: [DIR/a.txt], processors: [add_cloud_metadata: {{host: '{address}', providers: [{provider}]}}]}}\n")
+        format!("- {{paths: [DIR/a.txt], processors: [add_cloud_metadata: {{host: '{address}', timeout: 1m, providers: [{provider}]}}]}}\n")
     });
     let source = format!(
         "filebeat.inputs:\n{}processors: [add_host_metadata: ~, add_docker_metadata.host: 'unix://DIR/none']",
