@@ -31,6 +31,9 @@ use crate::{
     trace_tracker::TraceTracker,
 };
 
+/// The largest response that discovery accepts must fit, even if the budget for requests is small.
+const API_MEMORY_MIN: u64 = 64 << 20;
+
 /// Handles to the process-wide services. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Services {
@@ -45,6 +48,7 @@ struct ServicesInner {
     storage: OnceLock<PathBuf>,
     requires_request_ids: OnceLock<()>,
     memory: MemoryBudget,
+    api_memory: MemoryBudget,
     state_budget: StateBudget,
     listeners: ListenerRegistry,
     gate: AdminAuth,
@@ -81,6 +85,7 @@ impl Services {
             tier: OnceLock::new(),
             storage: OnceLock::new(),
             requires_request_ids: OnceLock::new(),
+            api_memory: MemoryBudget::new(memory.limit().max(API_MEMORY_MIN)),
             memory,
             listeners: ListenerRegistry::new(&metrics),
             gate: AdminAuth::default(),
@@ -189,6 +194,12 @@ impl Services {
     /// The memory budget for data in flight.
     pub fn memory(&self) -> &MemoryBudget {
         &self.shared.memory
+    }
+
+    /// The memory budget for the responses of discovery and cloud exporters. It is separate, so that
+    /// clients cannot make them fail, and a long listing cannot make receivers refuse data.
+    pub fn api_memory(&self) -> &MemoryBudget {
+        &self.shared.api_memory
     }
 
     /// The listening sockets, which stay open across reloads.

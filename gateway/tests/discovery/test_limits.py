@@ -16,8 +16,13 @@ class LimitsTest(DiscoveryTest):
         self.check_failures(api, component, failures)
 
     def test_memory_budget(self) -> None:
-        many_pages = {"total_count": 500, "servers": [{"name": "x" * (1 << 20)}]}
-        self.check("16MiB", *((Response(200, body), "memory budget") for body in (" " * (17 << 20), [0] * 200_000, many_pages)))
+        many_pages = {"total_count": 500, "servers": [{"unused": [0] * 400_000}]}
+        self.check("16MiB", *((Response(200, body), "memory budget") for body in ([0] * 800_000, many_pages)))
+
+    def test_discovery_does_not_use_the_budget_of_receivers(self) -> None:
+        api = self.serve(lambda _: {"servers": [{"private_ip": "10.0.0.1", "unused": [0] * 200_000}]})
+        url = self.corten(CONFIG.format(api.url), "--memory.budget=16MiB")
+        self.wait_until(Component(f"{url}/api/v0/web/components/discovery.scaleway.test").targets, "targets")
 
     def test_size_and_retry_after(self) -> None:
         self.check("256MiB", (Response(200, b" " * (65 << 20)), "larger than"), (Response(429, {"message": "quota"}, {"Retry-After": "20"}), "quota"))

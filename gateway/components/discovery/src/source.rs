@@ -73,7 +73,7 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
         Ok(Self {
             source: S::new(arguments)?,
             failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
-            memory: ctx.services().memory().clone(),
+            memory: ctx.services().api_memory().clone(),
             finder: DiscoveryState::new(ctx),
         })
     }

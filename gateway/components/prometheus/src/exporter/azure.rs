@@ -91,7 +91,7 @@ impl MetricsSource for AzureSource {
         Ok(Self {
             arguments,
             instance: ctx.id().to_string(),
-            memory: ctx.services().memory().clone(),
+            memory: ctx.services().api_memory().clone(),
             client: ResourceManager::new(environment, identity, &http)?,
         })
     }

@@ -434,7 +434,7 @@ impl MetricsSource for CloudWatchSource {
         };
         Ok(Self {
             instance: ctx.id().to_string(),
-            memory: ctx.services().memory().clone(),
+            memory: ctx.services().api_memory().clone(),
             cloudwatch: CloudWatch::new(endpoints.aws(&roles)?, jobs, arguments.labels_snake_case),
             decoupled: arguments.decoupled_scraping,
             found: Mutex::default(),

@@ -128,7 +128,7 @@ impl MetricsSource for GcpSource {
         Ok(Self {
             arguments,
             instance: ctx.id().to_string(),
-            memory: ctx.services().memory().clone(),
+            memory: ctx.services().api_memory().clone(),
             client: CloudApiClient::google(SCOPE)?,
             projects: ids.into_iter().map(MonitoredProject::new).collect(),
             totals: Mutex::default(),

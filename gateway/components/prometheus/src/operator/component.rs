@@ -173,7 +173,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
             refusals: RejectionReporter::new(watch_context.connection.client(), operator.ctx.id()),
             lists: DiscoveryTasks::new(
                 watch_context.board.clone(),
-                operator.ctx.services().memory().clone(),
+                operator.ctx.services().api_memory().clone(),
             ),
             made: JobCache::default(),
             scrapers: ScraperCache::default(),
