@@ -29,6 +29,13 @@ const SHARE_OF_FREE: f64 = 7.0;
 /// for copies that exist only during a flush or while a table grows, and those must still fit.
 const SHARE_OF_MEASURED_FREE: f64 = 4.0 / 3.0;
 
+/// Tenants flush and grow at the same time, so this part of the others' estimates must fit as well.
+const OTHERS_WEIGHT: f64 = 0.5;
+
+/// The others count as at most this multiple of a tenant's own estimate, so that a small tenant can
+/// still grow when the large ones have stopped.
+const OTHERS_MULTIPLE_MAX: f64 = 32.0;
+
 /// This fraction (1/n) of the process's limit is left for its code and for kernel buffers.
 const RESERVED_DIVISOR: u64 = 16;
 
@@ -173,11 +180,17 @@ impl StateUsage {
     /// The bytes that a tenant may add.
     fn available(&self, tenant: &Tenant) -> usize {
         let free = self.limit.unwrap_or(usize::MAX).saturating_sub(self.used);
-        let share = self
-            .process_limit
-            .map_or(SHARE_OF_FREE, |_| SHARE_OF_MEASURED_FREE);
-        // The largest n for which held + n <= share * (free - n).
-        ((share * free as f64 - self.held(tenant) as f64) / (share + 1.0)) as usize
+        let (free, held) = (free as f64, self.held(tenant) as f64);
+        // The largest n for which weight * (held + n) + others <= share * (free - n).
+        let solve = |share: f64, weight: f64, others: f64| {
+            ((share * free - weight * held - others) / (share + weight)) as usize
+        };
+        if self.process_limit.is_none() {
+            return solve(SHARE_OF_FREE, 1.0, 0.0);
+        }
+        let others = OTHERS_WEIGHT * (self.used as f64 - held);
+        let if_small = solve(SHARE_OF_MEASURED_FREE, 1.0 + OTHERS_MULTIPLE_MAX, 0.0);
+        solve(SHARE_OF_MEASURED_FREE, 1.0, others).max(if_small)
     }
 
     fn replace(&mut self, tenant: &Tenant, old: usize, new: usize) {
@@ -266,13 +279,29 @@ mod tests {
         let [mut first, mut second, mut third, mut quiet] = ["a", "b", "c", "quiet"]
             .map(|tenant| budget.charge(&"a.b".into(), &Tenant::new(tenant).unwrap()));
         for charge in [&mut first, &mut second, &mut third] {
-            budget.follow_process(300, 1600);
-            assert!(charge.grow(600));
+            budget.follow_process(0, 1600);
+            assert!(charge.grow(550));
         }
-        budget.follow_process(1100, 1600);
+        budget.follow_process(600, 1600);
         assert!(!first.grow(100));
         assert!(quiet.grow(100));
         assert!(!budget.is_fixed());
+    }
+
+    #[test]
+    fn many_large_tenants_leave_memory_for_flushes_and_small_tenants() {
+        let budget = StateBudget::default();
+        let charge = |id: u32| budget.charge(&"a.b".into(), &Tenant::new(&id.to_string()).unwrap());
+        let mut charges: Vec<_> = (0..50).map(charge).collect();
+        let mut resident = 0;
+        for _ in 0..200 {
+            for charge in &mut charges {
+                budget.follow_process(resident, 1_600_000);
+                resident += 250 * u64::from(charge.grow(1000));
+            }
+        }
+        assert!((400_000..800_000).contains(&resident), "{resident}");
+        assert!(charge(50).grow(20_000));
     }
 
     #[test]
