@@ -118,7 +118,7 @@ async fn docker_containers_follow_templates_and_hints() {
         "co.elastic.logs/processors.1.rename.fields.0.from": "text",
         "co.elastic.logs/processors.1.rename.fields.0.to": "message",
     });
-    let containers = vec![
+    let containers = [
         container(
             "1",
             "running",
