@@ -263,10 +263,12 @@ class ExporterTest(StoreTest):
             return 200, ""
 
         self.environment |= {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
-        uploader = block("s3_uploader", f'endpoint = "{self.serve(respond)}"', 's3_bucket = "archive"')
-        self.gateway(block('otelcol.exporter.awss3 "test"', uploader), output(["logs"], "exporter.awss3.test"))
+        location = f'endpoint = "{self.serve(respond)}"', 's3_bucket = "archive"'
+        config = block('otelcol.exporter.awss3 "test"', block("s3_uploader", *location))
+        config += block('otelcol.exporter.s3logs "test"', *location, 'path = "%{uuid_flush}"')
+        self.gateway(config, output(["logs"], "exporter.awss3.test", "exporter.s3logs.test"))
         self.deliver("logs", [item("logs", 0)])
-        self.assertEqual(matches, [True])
+        self.assertEqual(matches, [True, True])
 
     def test_s3_replay_of_a_decompressed_copy_in_a_repeated_hour(self) -> None:
         port = free_port()

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{clock, sigv4::Sigv4};
+use data_encoding::BASE64;
 use engine::{
     batch::{MergeSettings, offload},
     delivery::DeliveryVerdict,
@@ -27,6 +28,7 @@ use engine::{
     net::client::BackendResponse,
 };
 use http::{HeaderValue, Method, StatusCode, Uri, header::RANGE};
+use md5::{Digest, Md5};
 use otelcol::exporter::blocks::limit;
 use protos::Signal;
 use syntax::Secret;
@@ -215,9 +217,12 @@ impl S3LogStore {
     async fn upload(&self, path: &str, lines: Vec<u8>) -> Result<(), DeliveryVerdict> {
         let (arguments, id) = (&self.arguments, Uuid::new_v4().to_string());
         let codec = arguments.lines.codec();
-        let body = offload(lines.len(), move || codec.compress(&lines))
-            .await
-            .map_err(busy)?;
+        let (checksum, body) = offload(lines.len(), move || {
+            let body = codec.compress(&lines);
+            (BASE64.encode(&Md5::digest(&body)), body)
+        })
+        .await
+        .map_err(busy)?;
         let time = clock::timestamp().strftime("%H%M%S").to_string();
         let key = path
             .replace("%{uuid_flush}", &id)
@@ -230,6 +235,8 @@ impl S3LogStore {
         };
         let url = self.url(&key, index)?;
         let mut covered = vec![
+            // A bucket with Object Lock requires a checksum.
+            ("content-md5", checksum.as_str()),
             ("content-type", arguments.content_type.as_str()),
             ("if-none-match", "*"),
             ("x-amz-acl", arguments.acl.as_str()),
