@@ -31,6 +31,13 @@ pub(super) fn limit_state(
     }
 }
 
+/// The budget that determines when the allocator purges freed memory. With more than half of the
+/// limit, freed memory would count against the state of components, or exhaust the container.
+pub(super) fn purge_budget(budget: u64, configured_limit: Option<u64>) -> u64 {
+    let limit = configured_limit.or_else(|| memory_limit(Path::new("/")));
+    limit.map_or(budget, |limit| budget.min(limit / 2))
+}
+
 /// The smallest of the host's memory and the limits of the process's cgroup and its ancestors.
 fn memory_limit(root: &Path) -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
@@ -55,6 +62,12 @@ fn memory_limit(root: &Path) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_limit_lowers_the_purge_budget() {
+        assert_eq!(purge_budget(256, Some(200)), 100);
+        assert_eq!(purge_budget(256, Some(1024)), 256);
+    }
 
     #[test]
     fn smallest_limit_of_host_and_cgroups_applies() {

@@ -116,7 +116,8 @@ async fn gateway(
     tokio::spawn(huge_pages::enable_under_load(memory.clone()));
     let services = Services::new(memory, logs);
     let report = memory_limit::limit_state(services.state_budget().clone(), &options);
-    allocator::purge_under_pressure(options.memory_budget, report);
+    let purge_budget = memory_limit::purge_budget(options.memory_budget, options.memory_limit);
+    allocator::purge_under_pressure(purge_budget, report);
     let log = tokio::select! {
         log = open_wal(&options) => log?,
         // Nothing has been written yet, and the next start recovers the WAL as it would after a
