@@ -21,10 +21,7 @@
 
 mod request;
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use common::{ArgumentError, clock, scrape::output::ScrapeOutput};
 use engine::{
@@ -34,7 +31,7 @@ use engine::{
 use otelcol::ProfilesOutputBlock;
 use profiler::{Profiler, explain_start_error};
 use protos::pprof::Times;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::scraper::Exports;
