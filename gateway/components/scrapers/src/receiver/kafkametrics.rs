@@ -325,7 +325,13 @@ fn record_group(
         }
         let attributes = [name, ("topic", &*topic[0].topic)];
         resource.record("kafka.consumer_group.offset_sum", offset_sum, &attributes);
-        resource.record("kafka.consumer_group.lag_sum", lag_sum, &attributes);
+        // A partial sum would resolve alerts on lag while a broker is down.
+        if topic
+            .iter()
+            .all(|partition| ends.contains_key(partition) || !committed.contains_key(partition))
+        {
+            resource.record("kafka.consumer_group.lag_sum", lag_sum, &attributes);
+        }
     }
 }
 
@@ -339,12 +345,15 @@ mod tests {
         let (_, mut scrape) =
             build::<KafkaScraper>("brokers = [\"kafka:9092\"]\nscrapers = [\"consumers\"]")
                 .unwrap();
-        let partitions = [("a", 0), ("a", 1), ("unread", 0)].map(|(topic, number)| PartitionId {
-            topic: topic.into(),
-            number,
-        });
-        let ends: Offsets = partitions.iter().map(|it| (it.clone(), 10)).collect();
-        let committed = Offsets::from([(partitions[0].clone(), 4)]);
+        let partitions =
+            [("a", 0), ("a", 1), ("unread", 0), ("offline", 0)].map(|(topic, number)| {
+                PartitionId {
+                    topic: topic.into(),
+                    number,
+                }
+            });
+        let ends: Offsets = partitions[..3].iter().map(|it| (it.clone(), 10)).collect();
+        let committed = Offsets::from([(partitions[0].clone(), 4), (partitions[3].clone(), 4)]);
         let group = ConsumerGroup {
             name: "g".to_owned(),
             ..ConsumerGroup::default()
@@ -359,5 +368,6 @@ mod tests {
             ],
         );
         assert!(!printed.contains("unread"));
+        assert!(!printed.contains("lag_sum{group=g,topic=offline}"));
     }
 }
