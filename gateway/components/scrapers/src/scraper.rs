@@ -108,6 +108,12 @@ pub(crate) trait MetricsScraper: Sized + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), ComponentError>> + Send;
 }
 
+/// A scraper that a pod's annotations can start. The pod controls both the arguments and the server.
+pub(crate) trait PodScraper: MetricsScraper {
+    /// Builds a scraper that contacts only its endpoint, and uses none of Corten's credentials.
+    fn for_pod(arguments: Self::Arguments) -> Result<Self, ComponentError>;
+}
+
 /// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub(crate) struct Exports {}
@@ -145,19 +151,7 @@ impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
     type Exports = Exports;
 
     fn build(all: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let (arguments, ownership) = (S::scrape_arguments(&all).clone(), S::ownership(&all));
-        let scraper = S::new(all)?;
-        let catalog = arguments.catalog(&scraper)?;
-        let outputs = arguments.output.outputs(&ctx).of(Signal::Metrics).clone();
-        Ok(Self {
-            scraper,
-            arguments,
-            catalog,
-            ownership,
-            outputs,
-            pod_attributes: BTreeMap::new(),
-            ctx,
-        })
+        Self::new(all, S::new, ctx)
     }
 
     fn exports(&self) -> Exports {
@@ -171,19 +165,43 @@ impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
     }
 }
 
-impl<S: MetricsScraper> ScrapingReceiver<S> {
-    /// Adapts the receiver to a pod that another component has discovered.
+impl<S: PodScraper> ScrapingReceiver<S> {
+    /// Builds the receiver for a pod that another component has discovered.
     pub(crate) fn for_pod(
-        self,
+        arguments: S::Arguments,
         output: &OutputBlock,
         pod_attributes: BTreeMap<String, String>,
-    ) -> Self {
-        let outputs = output.outputs(&self.ctx).of(Signal::Metrics).clone();
-        Self {
+        ctx: ComponentContext,
+    ) -> Result<Self, ComponentError> {
+        let receiver = Self::new(arguments, S::for_pod, ctx)?;
+        let outputs = output.outputs(&receiver.ctx).of(Signal::Metrics).clone();
+        Ok(Self {
             outputs,
             pod_attributes,
-            ..self
-        }
+            ..receiver
+        })
+    }
+}
+
+impl<S: MetricsScraper> ScrapingReceiver<S> {
+    fn new(
+        all: S::Arguments,
+        build: impl FnOnce(S::Arguments) -> Result<S, ComponentError>,
+        ctx: ComponentContext,
+    ) -> Result<Self, ComponentError> {
+        let (arguments, ownership) = (S::scrape_arguments(&all).clone(), S::ownership(&all));
+        let scraper = build(all)?;
+        let catalog = arguments.catalog(&scraper)?;
+        let outputs = arguments.output.outputs(&ctx).of(Signal::Metrics).clone();
+        Ok(Self {
+            scraper,
+            arguments,
+            catalog,
+            ownership,
+            outputs,
+            pod_attributes: BTreeMap::new(),
+            ctx,
+        })
     }
 
     async fn scrape_periodically(self: Arc<Self>) -> Result<(), ComponentError> {

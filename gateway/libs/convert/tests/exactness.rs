@@ -680,13 +680,37 @@ fn annotations_cannot_name_other_hosts_or_files() {
         ("redis", "tls: {key_file: key}", "`key_file` cannot be set"),
         ("filelog", "include: [other]", "`include` cannot be set"),
         ("redis", "username: a`1 + 1`", "unsupported expression"),
-        ("redis", "typo: 1", "unknown key `typo`"),
+        ("redis", "method: GET", "unknown key `method`"),
+        ("redis", "tls: {tpm: {path: a}}", "`tpm` cannot be set"),
+        ("redis", "transport: unix", "`transport` cannot be set"),
+        ("nginx", "[]", "expected a map"),
+        ("nginx", "endpoint: []", "must be the pod's address"),
+        ("httpcheck", "targets: [{proxy_url: a}]", "cannot be set"),
+        ("filelog", "<<: {delete_after_read: true}", "cannot be set"),
+        ("filelog", "resource: {a: EXPR(env('A'))}", "`env()`"),
+        ("filelog", "attributes: {a: EXPR('A' | env ())}", "`env()`"),
+        ("filelog", "operators: [{if: env/**/('A')}]", "`env()`"),
+        (
+            "filelog",
+            r#"operators: [{if: "\x65nv//\n('A')"}]"#,
+            "`env()`",
+        ),
+        ("filelog", "resource:\n a: EXPR(e`name`('A'))", "`env()`"),
+        (
+            "filelog",
+            "resource: {endpoint: EXPR(body.env)}",
+            "\"EXPR(body.env)\"",
+        ),
     ] {
         let target = "192.0.2.1:80".to_owned();
         let receiver = convert::AnnotatedReceiver {
             kind: kind.to_owned(),
             config: config.to_owned(),
-            variables: [("endpoint".to_owned(), target.clone())].into(),
+            variables: [
+                ("endpoint".to_owned(), target.clone()),
+                ("name".to_owned(), "nv".to_owned()),
+            ]
+            .into(),
             target,
         };
         let result = receiver.convert().unwrap_or_else(|error| error.to_string());

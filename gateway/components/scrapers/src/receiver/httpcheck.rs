@@ -35,7 +35,7 @@ use crate::{
     otlp::{int_attribute, string_attribute},
     ownership::Ownership,
     scrape::{Scrape, ScrapedResource},
-    scraper::{MetricsScraper, ScrapeArguments},
+    scraper::{MetricsScraper, PodScraper, ScrapeArguments},
 };
 
 /// The share of the scrape timeout that a check may use, so that a hung target is still reported.
@@ -90,6 +90,15 @@ struct HttpCheck {
 type CheckResult = Result<(u16, usize), ComponentError>;
 
 pub(crate) struct HttpChecker(Vec<HttpCheck>);
+
+impl PodScraper for HttpChecker {
+    fn for_pod(mut arguments: Arguments) -> Result<Self, ComponentError> {
+        for target in &mut arguments.targets {
+            target.client.follow_redirects = false;
+        }
+        Self::new(arguments)
+    }
+}
 
 impl MetricsScraper for HttpChecker {
     type Arguments = Arguments;

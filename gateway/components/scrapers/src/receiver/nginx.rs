@@ -23,7 +23,7 @@ use crate::{
     endpoint::HttpEndpoint,
     ownership::Ownership,
     scrape::Scrape,
-    scraper::{MetricsScraper, ScrapeArguments},
+    scraper::{MetricsScraper, PodScraper, ScrapeArguments},
 };
 
 /// The numbers on the page, in order.
@@ -51,6 +51,13 @@ pub(crate) struct Arguments {
 struct StatusPageError;
 
 pub(crate) struct NginxScraper(HttpEndpoint);
+
+impl PodScraper for NginxScraper {
+    fn for_pod(mut arguments: Arguments) -> Result<Self, ComponentError> {
+        arguments.client.follow_redirects = false;
+        Self::new(arguments)
+    }
+}
 
 impl MetricsScraper for NginxScraper {
     type Arguments = Arguments;

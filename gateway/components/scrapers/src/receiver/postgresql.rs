@@ -27,7 +27,7 @@ use collectors::{
     QueryError,
     postgres::{DataSource, NamedRow, PostgresSession},
 };
-use common::sharding::ClusteringBlock;
+use common::{ArgumentError, sharding::ClusteringBlock};
 use engine::graph::{ComponentError, ErrorContext};
 use syntax::Secret;
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ use crate::{
     endpoint::{SocketTransport, host_and_port},
     ownership::Ownership,
     scrape::{PointValue, Scrape},
-    scraper::{MetricsScraper, ScrapeArguments},
+    scraper::{MetricsScraper, PodScraper, ScrapeArguments},
 };
 
 /// Arguments of `otelcol.receiver.postgresql`.
@@ -97,6 +97,18 @@ pub(crate) struct PostgresScraper {
     source: DataSource,
     /// The value of `service.instance.id`.
     instance: String,
+}
+
+impl PodScraper for PostgresScraper {
+    fn for_pod(arguments: Arguments) -> Result<Self, ComponentError> {
+        // The driver's default is the name of Corten's user.
+        if arguments.username.is_empty() {
+            return Err(ArgumentError::new("username", "must not be empty").into());
+        }
+        let mut scraper = Self::new(arguments)?;
+        scraper.source = scraper.source.isolated();
+        Ok(scraper)
+    }
 }
 
 impl MetricsScraper for PostgresScraper {

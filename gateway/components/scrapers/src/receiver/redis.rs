@@ -33,7 +33,7 @@ use crate::{
     endpoint::{SocketTransport, host_and_port},
     ownership::Ownership,
     scrape::{PointValue, Scrape, ScrapedResource},
-    scraper::{MetricsScraper, ScrapeArguments},
+    scraper::{MetricsScraper, PodScraper, ScrapeArguments},
 };
 
 /// Arguments of `otelcol.receiver.redis`.
@@ -73,6 +73,12 @@ pub(crate) struct ServerRun {
     id: String,
     uptime: u64,
     start_time: Option<u64>,
+}
+
+impl PodScraper for RedisScraper {
+    fn for_pod(arguments: Arguments) -> Result<Self, ComponentError> {
+        Self::new(arguments)
+    }
 }
 
 impl MetricsScraper for RedisScraper {

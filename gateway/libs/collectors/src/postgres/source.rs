@@ -2,7 +2,12 @@
 //!
 //! Errors never quote the name, because it contains a password.
 
-use std::{collections::BTreeMap, fmt, path::Path, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use percent_encoding::percent_decode_str;
 use tokio_postgres::{
@@ -48,6 +53,7 @@ pub enum SourceError {
 #[derive(Clone, PartialEq)]
 pub struct DataSource {
     settings: BTreeMap<String, String>,
+    is_isolated: bool,
 }
 
 /// Environment variables that supply defaults for parameters, as in libpq.
@@ -111,7 +117,10 @@ impl DataSource {
         if let Some(database) = settings.remove("database") {
             settings.entry("dbname".to_owned()).or_insert(database);
         }
-        let source = Self { settings };
+        let source = Self {
+            settings,
+            is_isolated: false,
+        };
         source.config(&|_| None).map(|_| source)
     }
 
@@ -121,8 +130,25 @@ impl DataSource {
         let settings = set
             .map(|&(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
-        let source = Self { settings };
+        let source = Self {
+            settings,
+            is_isolated: false,
+        };
         source.config(&|_| None).map(|_| source)
+    }
+
+    /// Ignores the `PG*` variables and the home directory, whose credentials an untrusted server
+    /// must not receive.
+    #[must_use]
+    pub fn isolated(self) -> Self {
+        Self {
+            is_isolated: true,
+            ..self
+        }
+    }
+
+    fn home(&self) -> Option<PathBuf> {
+        std::env::home_dir().filter(|_| !self.is_isolated)
     }
 
     fn get(&self, name: &str) -> Option<&str> {
@@ -160,6 +186,9 @@ impl DataSource {
 
     /// Returns a copy with defaults from the environment.
     pub(super) fn completed(&self) -> Self {
+        if self.is_isolated {
+            return self.clone();
+        }
         let mut settings = self.settings.clone();
         for (name, variable) in VARIABLES {
             let value = std::env::var(variable).ok();
@@ -167,7 +196,7 @@ impl DataSource {
                 settings.entry(name.to_owned()).or_insert(value);
             }
         }
-        Self { settings }
+        Self { settings, ..*self }
     }
 
     /// The TLS parameters.
@@ -182,6 +211,7 @@ impl DataSource {
             authorities: self.get("sslrootcert"),
             certificate: self.get("sslcert"),
             key: self.get("sslkey"),
+            home: self.home(),
             is_inline: matches!(self.get("sslinline"), Some("true" | "1" | "yes" | "on")),
         }
     }
@@ -295,7 +325,7 @@ impl DataSource {
     fn stored_password(&self, read: &dyn Fn(&Path) -> Option<String>) -> Option<String> {
         let text = match self.get("passfile") {
             Some(path) => read(Path::new(path))?,
-            None => read(&std::env::home_dir()?.join(".pgpass"))?,
+            None => read(&self.home()?.join(".pgpass"))?,
         };
         let user = self.get("user").unwrap_or_default();
         let wanted = [
@@ -330,6 +360,8 @@ pub(super) struct TlsParameters<'a> {
     pub authorities: Option<&'a str>,
     pub certificate: Option<&'a str>,
     pub key: Option<&'a str>,
+    /// The directory that contains the default files, in `.postgresql`.
+    pub home: Option<PathBuf>,
     /// Whether the values are PEM text instead of paths.
     pub is_inline: bool,
 }

@@ -133,7 +133,10 @@ fn pem(
         Some(text) if tls.is_inline => return Ok(Some(text.as_bytes().to_vec())),
         Some(path) => PathBuf::from(path),
         None => {
-            let home = std::env::home_dir().map(|home| home.join(".postgresql").join(usual));
+            let home = tls
+                .home
+                .as_ref()
+                .map(|home| home.join(".postgresql").join(usual));
             return Ok(home.and_then(|path| std::fs::read(path).ok()));
         }
     };

@@ -1,7 +1,7 @@
 //! Converts the receiver settings in a pod's discovery annotation.
 //!
 //! The pod's author is not the gateway's operator, so the settings cannot name files or other
-//! hosts, and `${env:NAME}` is not expanded.
+//! hosts or call `env()`, and `${env:NAME}` is not expanded.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,48 @@ use crate::{
     yaml::{self, NodeContent, YamlNode},
 };
 
-const FORBIDDEN_KEYS: [&str; 7] = [
-    "ca_file",
-    "cert_file",
-    "delete_after_read",
-    "include",
-    "key_file",
-    "proxy_url",
-    "transport",
+/// Settings that cannot name a file or an address. A receiver's new settings are refused by default.
+const ALLOWED_KEYS: &[&str] = &[
+    "attributes",
+    "body",
+    "ca_pem",
+    "cert_pem",
+    "cipher_suites",
+    "collection_interval",
+    "databases",
+    "encoding",
+    "exclude",
+    "exclude_databases",
+    "exclude_older_than",
+    "fingerprint_size",
+    "force_flush_period",
+    "header",
+    "headers",
+    "include_file_name",
+    "include_file_path",
+    "include_file_record_number",
+    "initial_delay",
+    "insecure",
+    "insecure_skip_verify",
+    "key_pem",
+    "max_log_size",
+    "max_version",
+    "method",
+    "metrics",
+    "min_version",
+    "multiline",
+    "operators",
+    "password",
+    "poll_interval",
+    "preserve_leading_whitespaces",
+    "preserve_trailing_whitespaces",
+    "resource",
+    "resource_attributes",
+    "retry_on_failure",
+    "server_name_override",
+    "start_at",
+    "timeout",
+    "username",
 ];
 
 /// Why an annotation cannot be used.
@@ -35,6 +69,9 @@ pub enum AnnotationError {
     /// A key would give access to more than the pod.
     #[error("`{0}` cannot be set in an annotation")]
     ForbiddenKey(String),
+    /// An expression would read the gateway's environment.
+    #[error("`env()` cannot be used in an annotation")]
+    Environment,
     /// An endpoint is not that of the pod.
     #[error("the endpoint must be the pod's address, {0}; write it as `endpoint` in backticks")]
     ForeignEndpoint(String),
@@ -66,7 +103,8 @@ impl AnnotatedReceiver {
             .ok_or_else(|| AnnotationError::Invalid(format!("unknown receiver `{}`", self.kind)))?;
         let mut given =
             yaml::read(&self.config).map_err(|error| AnnotationError::Invalid(error.message))?;
-        self.resolve("", &mut given)?;
+        self.resolve(&mut given)?;
+        self.check_settings(&given)?;
         let target = &self.target;
         let defaults = match receiver.component {
             "otelcol.receiver.filelog" => json!({
@@ -96,27 +134,52 @@ impl AnnotatedReceiver {
             .map_err(|error| AnnotationError::Invalid(error.to_string()))
     }
 
-    /// Expands and checks the value of `key`.
-    fn resolve(&self, key: &str, node: &mut YamlNode) -> Result<(), AnnotationError> {
-        if FORBIDDEN_KEYS.contains(&key) && (key, node.text()) != ("transport", Some("tcp")) {
-            return Err(AnnotationError::ForbiddenKey(key.to_owned()));
+    fn check_settings(&self, settings: &YamlNode) -> Result<(), AnnotationError> {
+        // Any other value would replace the default endpoint.
+        let NodeContent::Map(entries) = &settings.content else {
+            return Err(AnnotationError::Invalid(
+                "expected a map of settings".to_owned(),
+            ));
+        };
+        entries.iter().try_for_each(|entry| {
+            let mut elements = entry.value.elements().iter();
+            match entry.key.as_str() {
+                "endpoint" => self.check_endpoint(&entry.value),
+                "endpoints" => elements.try_for_each(|url| self.check_endpoint(url)),
+                "targets" | "tls" => elements.try_for_each(|map| self.check_settings(map)),
+                "transport" if entry.value.text() == Some("tcp") => Ok(()),
+                key if ALLOWED_KEYS.contains(&key) => Ok(()),
+                key => Err(AnnotationError::ForbiddenKey(key.to_owned())),
+            }
+        })
+    }
+
+    fn check_endpoint(&self, endpoint: &YamlNode) -> Result<(), AnnotationError> {
+        let text = endpoint.text().unwrap_or_default();
+        let address = text
+            .strip_prefix("http://")
+            .or(text.strip_prefix("https://"))
+            .map_or(Some(text), |rest| rest.split('/').next());
+        if address == Some(self.target.as_str()) {
+            Ok(())
+        } else {
+            Err(AnnotationError::ForeignEndpoint(self.target.clone()))
         }
+    }
+
+    /// Expands the variables in all values. The result is checked, because the pod sets them too.
+    fn resolve(&self, node: &mut YamlNode) -> Result<(), AnnotationError> {
         match &mut node.content {
             NodeContent::List(elements) => elements
                 .iter_mut()
-                .try_for_each(|element| self.resolve(key, element)),
+                .try_for_each(|element| self.resolve(element)),
             NodeContent::Map(entries) => entries
                 .iter_mut()
-                .try_for_each(|entry| self.resolve(&entry.key, &mut entry.value)),
+                .try_for_each(|entry| self.resolve(&mut entry.value)),
             NodeContent::Scalar { text, .. } => {
                 *text = self.expand(text)?;
-                let address = text
-                    .strip_prefix("http://")
-                    .or(text.strip_prefix("https://"))
-                    .map_or(Some(text.as_str()), |rest| rest.split('/').next());
-                if matches!(key, "endpoint" | "endpoints") && address != Some(self.target.as_str())
-                {
-                    return Err(AnnotationError::ForeignEndpoint(self.target.clone()));
+                if may_call_env(text) {
+                    return Err(AnnotationError::Environment);
                 }
                 Ok(())
             }
@@ -143,4 +206,14 @@ impl AnnotatedReceiver {
         }
         Ok(expanded + text)
     }
+}
+
+/// An operator's expression can call a function only by its literal name, with nothing but
+/// whitespace and comments before the parenthesis.
+fn may_call_env(text: &str) -> bool {
+    text.match_indices("env").any(|(at, name)| {
+        let rest = text[at + name.len()..].trim_start();
+        !text[..at].ends_with(char::is_alphabetic)
+            && ["(", "//", "/*"].iter().any(|next| rest.starts_with(next))
+    })
 }

@@ -39,6 +39,7 @@ pub(super) struct ReceiverRequest {
     pub(super) log_key: Option<String>,
     pub(super) receiver: AnnotatedReceiver,
     pub(super) attributes: Strings,
+    pub(super) uses_host_network: bool,
 }
 
 pub(super) fn requests(pod: &DynamicObject, arguments: &Arguments) -> Vec<ReceiverRequest> {
@@ -133,6 +134,10 @@ impl AnnotatedContainer<'_> {
         request
             .attributes
             .extend(select(variables, CONTAINER_ATTRIBUTES));
+        // `filelog` evaluates expressions in attributes, and Kubernetes accepts any string as an image.
+        request
+            .attributes
+            .retain(|_, value| !value.contains("EXPR("));
         request.receiver.target = format!("/var/log/pods/{directory}/{container}/*.log");
         request.log_key = Some(container.to_owned());
         Some(request)
@@ -167,6 +172,7 @@ impl AnnotatedContainer<'_> {
                 variables["pod.namespace"], variables["pod.name"]
             ),
             log_key: None,
+            uses_host_network: self.pod.data["spec"]["hostNetwork"] == true,
             attributes: select(&variables, POD_ATTRIBUTES),
             receiver: AnnotatedReceiver {
                 kind: kind.to_owned(),
@@ -199,7 +205,7 @@ mod tests {
             }},
             "spec": {"containers": [
                 {"name": "quiet", "ports": [{"containerPort": 80}, {"containerPort": 6379}]},
-                {"name": "exited", "ports": [{"containerPort": 6379}]},
+                {"name": "exited", "image": "EXPR(env('A'))", "ports": [{"containerPort": 6379}]},
                 {"name": "waiting"},
             ]},
             "status": {"podIP": "::1", "containerStatuses": [
@@ -218,5 +224,6 @@ mod tests {
         let targets: Vec<_> = found.iter().map(|it| it.receiver.target.as_str()).collect();
         assert_eq!(targets, ["[::1]:6379", "/var/log/pods/n_p_u/exited/*.log"]);
         assert_eq!(found[1].attributes["container.id"], "2");
+        assert!(!found[1].attributes.contains_key("container.image.name"));
     }
 }

@@ -8,11 +8,14 @@ use std::{
 
 use engine::graph::{
     Component, ComponentContext, ComponentError, Health, HealthReport, HealthState,
-    standard_library,
 };
 use futures::{FutureExt, future::BoxFuture};
 use otelcol::{OutputBlock, receiver::filelog};
-use syntax::{Decoder, Evaluator, SourceFile, eval::EmptyScope};
+use syntax::{
+    Decoder, Evaluator, SourceFile,
+    eval::EmptyScope,
+    stdlib::{Environment, Library},
+};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +25,7 @@ use super::{
 };
 use crate::{
     receiver::{httpcheck::HttpChecker, nginx::NginxScraper, redis::RedisScraper},
-    scraper::{MetricsScraper, ScrapingReceiver},
+    scraper::{PodScraper, ScrapingReceiver},
 };
 
 /// Delay before a failed receiver runs again.
@@ -34,6 +37,21 @@ enum CreateError {
     UnknownScraper(String),
     #[error("invalid config annotation: {0}")]
     Arguments(String),
+    #[error("a pod with hostNetwork has the node's address; configure a receiver for it instead")]
+    HostNetwork,
+}
+
+/// Hides Corten's environment from any `sys.env` call that the converter generates.
+struct EmptyEnvironment;
+
+impl Environment for EmptyEnvironment {
+    fn variable(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn hostname(&self) -> Option<String> {
+        None
+    }
 }
 
 /// Runs a built receiver until the token is cancelled.
@@ -189,15 +207,16 @@ impl PodReceivers {
         }
     }
 
-    fn scraper<S: MetricsScraper>(
+    fn scraper<S: PodScraper>(
         &self,
         request: &ReceiverRequest,
         ctx: ComponentContext,
     ) -> Result<RunReceiver, ComponentError> {
-        let receiver = ScrapingReceiver::<S>::build(decode(request)?, ctx)?;
-        Ok(erase(
-            receiver.for_pod(&self.output, request.attributes.clone()),
-        ))
+        if request.uses_host_network {
+            return Err(CreateError::HostNetwork.into());
+        }
+        let attributes = request.attributes.clone();
+        ScrapingReceiver::<S>::for_pod(decode(request)?, &self.output, attributes, ctx).map(erase)
     }
 }
 
@@ -214,7 +233,7 @@ fn decode<A: syntax::Arguments>(request: &ReceiverRequest) -> Result<A, Componen
         .blocks()
         .next()
         .ok_or("the converted annotation has no block")?;
-    let library = standard_library();
+    let library = Library::new(Arc::new(EmptyEnvironment), "");
     let evaluator = Evaluator::new(&source, &EmptyScope, &library);
     let mut decoder = Decoder::new(block, &evaluator).ignoring_label();
     let arguments = A::decode(&block.body, &mut decoder);
