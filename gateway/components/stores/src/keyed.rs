@@ -1,13 +1,22 @@
 //! Records that an attribute assigns to a file, an object or a tag.
 
+use common::ArgumentError;
 use engine::batch::Codec;
 use indexmap::IndexMap;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protos::otlp::{common::v1::any_value::Value, logs::v1::LogRecord};
 
 use crate::{
+    item::ItemContext,
+    queued::DeliveryBlocks,
     records::{EncodeError, RecordChunk, RecordWriter},
     value::{text, to_json},
 };
+
+/// The slash keeps a client from extending its tenant's name with `path_attribute`.
+const TENANT: &str = "%{tenant}/";
+
+const TENANT_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 /// The records of a chunk that have the same key.
 #[derive(Default)]
@@ -19,11 +28,12 @@ pub(crate) struct KeyedGroup {
 /// How log records become the lines of a file or an object.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct LineArguments {
-    /// The path, or its start if `path_attribute` is set.
+    /// The path, or its start if `path_attribute` is set. With `tenant_attribute`, it must contain
+    /// `%{tenant}/`, which becomes the percent-encoded tenant, or `@none` for data without one.
     #[attr]
     pub(crate) path: String,
     /// An attribute of the log record whose value is appended to `path`. A record becomes a dead
-    /// letter if the value is missing, or adds `..` as a path segment.
+    /// letter if the value is missing or too long, or adds `..` as a path segment.
     #[attr(default)]
     path_attribute: String,
     /// The text after each body.
@@ -35,26 +45,58 @@ pub(crate) struct LineArguments {
 }
 
 impl LineArguments {
-    pub(crate) fn encode(
+    /// Lines have no attributes, so only the path can separate tenants.
+    pub(crate) fn check(&self, delivery: &DeliveryBlocks) -> Result<(), ArgumentError> {
+        let why = match delivery.tenant_attribute.as_str() {
+            "" if self.path.contains("%{tenant}") => {
+                "contains %{tenant}, which requires tenant_attribute"
+            }
+            key if !key.is_empty() && !self.path.contains(TENANT) => {
+                "must contain %{tenant}/ if tenant_attribute is set"
+            }
+            _ if self.path.is_empty() && self.path_attribute.is_empty() => "must not be empty",
+            _ => return Ok(()),
+        };
+        Err(ArgumentError::new("path", why))
+    }
+
+    pub(crate) fn path_of(
         &self,
+        context: &ItemContext<'_>,
         record: &LogRecord,
-        out: &mut RecordWriter<'_>,
-    ) -> Result<(), EncodeError> {
+        delivery: &DeliveryBlocks,
+    ) -> Result<String, EncodeError> {
+        let start = match tenant(context, delivery) {
+            Some(tenant) => self.path.replace(
+                TENANT,
+                &format!("{}/", utf8_percent_encode(tenant, TENANT_ENCODED)),
+            ),
+            None => self.path.replace(TENANT, "@none/"),
+        };
         let suffix = match self.path_attribute.as_str() {
             "" => "",
             key => string_attribute(record, key).ok_or(EncodeError::Invalid(
                 "the record has no string in path_attribute",
             ))?,
         };
-        let path = format!("{}{suffix}", self.path);
-        let variable = &path[self.path.rfind('/').unwrap_or(0)..];
+        let path = format!("{start}{suffix}");
+        let variable = &path[start.rfind('/').unwrap_or(0)..];
         if variable.split('/').any(|segment| segment == "..") {
             return Err(EncodeError::Invalid("path_attribute adds .. to the path"));
         }
+        Ok(path)
+    }
+
+    pub(crate) fn encode(
+        &self,
+        path: &str,
+        record: &LogRecord,
+        out: &mut RecordWriter<'_>,
+    ) -> Result<(), EncodeError> {
         let body = to_json(record.body.as_ref());
         push(
             out,
-            &path,
+            path,
             &[text(&body).as_bytes(), self.line_ending.as_bytes()],
         )
     }
@@ -66,6 +108,14 @@ impl LineArguments {
             Codec::Identity
         }
     }
+}
+
+/// The value of `tenant_attribute`.
+pub(crate) fn tenant<'a>(
+    context: &'a ItemContext<'_>,
+    delivery: &DeliveryBlocks,
+) -> Option<&'a str> {
+    context.resource.get(&delivery.tenant_attribute)?.as_str()
 }
 
 pub(crate) fn string_attribute<'a>(record: &'a LogRecord, key: &str) -> Option<&'a str> {

@@ -3,6 +3,7 @@
 //! A body that is a map is sent as the record, and any other body as its `message`. The attribute
 //! `fluent.tag` is the tag, and other attributes are not sent. Each batch has its own connection,
 //! and is retried until a server acknowledges it. Authentication with a shared key is not supported.
+//! `tenant_attribute` sets a field of the record, which is null for data without a tenant.
 //!
 //! This component is tested against Fluentd, but not against Fluent Bit.
 //!
@@ -209,10 +210,14 @@ impl RecordStore for ForwardStore {
         let OtlpItem::Log(record) = item else {
             return Err(EncodeError::SIGNAL);
         };
-        let fields = match to_json(record.body.as_ref()) {
+        let mut fields = match to_json(record.body.as_ref()) {
             fields @ Json::Object(_) => fields,
             message => json!({ "message": message }),
         };
+        let delivery = &self.arguments.delivery;
+        if !delivery.tenant_attribute.is_empty() {
+            fields[delivery.tenant_attribute.as_str()] = json!(keyed::tenant(context, delivery));
+        }
         let fields = rmp_serde::to_vec(&fields)
             .map_err(|_| EncodeError::Invalid("the body cannot be encoded as MessagePack"))?;
         let time = context.log_time(record);

@@ -2,6 +2,7 @@
 //!
 //! A body that is not a string is written as JSON. Missing directories are created. Data leaves the
 //! queue only after the file is fsynced, and a write that a crash interrupts is undone and repeated.
+//! One file is open at a time, but the number of files is not limited.
 //! To write OTLP, use `otelcol.exporter.file`.
 //!
 //! ```alloy
@@ -46,6 +47,12 @@ use crate::{
 /// Limits the copy that groups records by file.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 
+/// Leaves space in Linux's `PATH_MAX` for the working directory and the name of the undo file.
+const PATH_BYTES_MAX: usize = 2048;
+
+/// Linux's `NAME_MAX`.
+const NAME_BYTES_MAX: usize = 255;
+
 /// Arguments of `otelcol.exporter.logfile`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct Arguments {
@@ -79,11 +86,13 @@ impl ExporterArguments for Arguments {
     }
 
     fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
+        self.lines.check(&self.delivery)?;
         if self.lines.path.is_empty() {
             return Err(ArgumentError::new("path", "must not be empty").into());
         }
         let store = LogFileStore {
             arguments: Arc::new(self.clone()),
+            link: std::path::absolute(&self.symlink_path).ok(),
             turn: Arc::default(),
         };
         Ok(RecordBackend::new(store, ctx))
@@ -92,6 +101,8 @@ impl ExporterArguments for Arguments {
 
 pub(crate) struct LogFileStore {
     arguments: Arc<Arguments>,
+    /// The absolute `symlink_path`.
+    link: Option<PathBuf>,
     /// Makes a stuck disk block only one thread.
     turn: Arc<Mutex<()>>,
 }
@@ -99,14 +110,19 @@ pub(crate) struct LogFileStore {
 impl RecordStore for LogFileStore {
     fn encode(
         &self,
-        _: &ItemContext<'_>,
+        context: &ItemContext<'_>,
         item: OtlpItem<'_>,
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
         let OtlpItem::Log(record) = item else {
             return Err(EncodeError::SIGNAL);
         };
-        self.arguments.lines.encode(record, out)
+        let path = self
+            .arguments
+            .lines
+            .path_of(context, record, &self.arguments.delivery)?;
+        check_path(Path::new(&path), self.link.as_deref())?;
+        self.arguments.lines.encode(&path, record, out)
     }
 
     fn chunk_limits(&self, _: Signal) -> (usize, usize) {
@@ -152,6 +168,25 @@ impl RecordStore for LogFileStore {
     fn timeout(&self) -> Duration {
         limit(Duration::ZERO)
     }
+}
+
+/// Rejects the paths that would block the queue or interfere with the exporter's own files.
+fn check_path(path: &Path, link: Option<&Path>) -> Result<(), EncodeError> {
+    let mut names = path.iter().map(|name| name.as_encoded_bytes());
+    let why = if path.as_os_str().len() > PATH_BYTES_MAX
+        || path.iter().any(|name| name.len() > NAME_BYTES_MAX)
+    {
+        "the path exceeds 2048 bytes, or a name in it exceeds 255"
+    } else if names.any(|name| name.starts_with(b".") && name.ends_with(b".undo")) {
+        "names that match .*.undo are reserved"
+    } else if link
+        .is_some_and(|link| std::path::absolute(path).is_ok_and(|path| path.starts_with(link)))
+    {
+        "the path leads through symlink_path"
+    } else {
+        return Ok(());
+    };
+    Err(EncodeError::Invalid(why))
 }
 
 /// Appends all bytes or none, because a partial gzip member makes the rest of a file unreadable.

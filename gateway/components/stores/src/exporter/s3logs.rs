@@ -53,6 +53,14 @@ const INDEX_MAX: u64 = 1 << 32;
 
 const INDEX: &str = "%{index}";
 
+const UUID: &str = "%{uuid_flush}";
+
+/// The bytes that a key gains when [`UUID`] is replaced.
+const UUID_GROWTH: usize = uuid::fmt::Hyphenated::LENGTH - UUID.len();
+
+/// The limit of Amazon S3.
+const KEY_BYTES_MAX: usize = 1024;
+
 /// Arguments of `otelcol.exporter.s3logs`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct Arguments {
@@ -116,6 +124,7 @@ impl ExporterArguments for Arguments {
     }
 
     fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
+        self.lines.check(&self.delivery)?;
         let bucket = ArchiveArguments::of_bucket(
             &self.s3_bucket,
             &self.region,
@@ -225,7 +234,7 @@ impl S3LogStore {
         .map_err(busy)?;
         let time = clock::timestamp().strftime("%H%M%S").to_string();
         let key = path
-            .replace("%{uuid_flush}", &id)
+            .replace(UUID, &id)
             .replace("%{hex_random}", &id[..4])
             .replace("%{hms_slice}", &time);
         let (_turn, index) = if key.contains(INDEX) {
@@ -265,14 +274,24 @@ impl S3LogStore {
 impl RecordStore for S3LogStore {
     fn encode(
         &self,
-        _: &ItemContext<'_>,
+        context: &ItemContext<'_>,
         item: OtlpItem<'_>,
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
         let OtlpItem::Log(record) = item else {
             return Err(EncodeError::SIGNAL);
         };
-        self.arguments.lines.encode(record, out)
+        let path = self
+            .arguments
+            .lines
+            .path_of(context, record, &self.arguments.delivery)?;
+        // S3 would fail the upload, and with it the later objects of the batch.
+        if !(1..=KEY_BYTES_MAX).contains(&(path.len() + UUID_GROWTH * path.matches(UUID).count())) {
+            return Err(EncodeError::Invalid(
+                "the object key is empty or exceeds 1024 bytes",
+            ));
+        }
+        self.arguments.lines.encode(&path, record, out)
     }
 
     fn chunk_limits(&self, _: Signal) -> (usize, usize) {
