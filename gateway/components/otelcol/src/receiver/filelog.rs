@@ -46,7 +46,7 @@ use engine::{
     relabel::search,
 };
 use filebeat::{FileInputs, FileSelector, FilebeatBlock};
-use legacy::{LegacyPositions, LegacyPositionsBlock};
+use legacy::{LegacyPositions, LegacyPositionsBlock, rotated};
 use order::OrderingCriteria;
 use owner::FileAttributes;
 use protos::Signal;
@@ -366,6 +366,15 @@ impl Component {
         self.arguments.resource.extend(resource.clone());
         Self { positions, ..self }
     }
+
+    fn report_rotated(&self, followed: Vec<rotated::FollowedFile>, included: Vec<String>) {
+        let id = self.ctx.id().clone();
+        tokio::task::spawn_blocking(move || {
+            for warning in rotated::warnings(&followed, &included) {
+                tracing::warn!(component = &*id, "{warning}");
+            }
+        });
+    }
 }
 
 impl graph::Component for Component {
@@ -393,7 +402,8 @@ impl graph::Component for Component {
         let (mut search, exclude) = FilelogSource::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
-        let files = FilelogSource::new(&self.arguments, &self.positions, &self.ctx).await?;
+        let mut files = FilelogSource::new(&self.arguments, &self.positions, &self.ctx).await?;
+        let mut followed = std::mem::take(&mut files.legacy.followed);
         let mut selector = None;
         if let Some(block) = &self.arguments.filebeat {
             let (operators, inputs) = (&self.arguments.operators, files.inputs.clone());
@@ -420,6 +430,9 @@ impl graph::Component for Component {
                     let found = found.filter_map(|target| Some(target.get("__path__")?.to_owned()));
                     let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect();
                     let found: Vec<String> = found.into_iter().collect();
+                    if !followed.is_empty() {
+                        self.report_rotated(std::mem::take(&mut followed), found.clone());
+                    }
                     let found = match &order {
                         Some(order) => order.choose(found),
                         None => found,
@@ -481,15 +494,20 @@ impl FilelogSource {
         ctx: &ComponentContext,
     ) -> Result<Self, ComponentError> {
         let places = FilePositions::open(ctx.services().wal(), positions).await?;
-        let first_run = places.first_run(clock::nanoseconds())?;
+        let now = clock::nanoseconds();
+        let first_run = places.first_run(now)?;
         let (block, id) = (arguments.legacy_positions.clone(), ctx.id().clone());
-        let legacy = match block {
+        let mut legacy = match block {
             Some(block) => {
                 let loaded = tokio::task::spawn_blocking(move || block.load(&id)).await;
                 loaded.context("failed to import legacy_positions")??
             }
             None => LegacyPositions::default(),
         };
+        // After the first run, a rotated file may be one that this component has read.
+        if first_run != now {
+            legacy.followed = Vec::new();
+        }
         let outputs = arguments.output.outputs(ctx);
         let pauses = [
             arguments.poll_interval,

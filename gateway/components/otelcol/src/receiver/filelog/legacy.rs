@@ -2,6 +2,7 @@
 
 mod filebeat;
 mod fluentd;
+pub(super) mod rotated;
 
 use std::{
     collections::HashMap,
@@ -80,6 +81,8 @@ pub(super) struct LegacyPositions {
     offsets: HashMap<FileIdentity, u64>,
     /// When the agent last saved offsets. A file that was created later only reuses an inode or path.
     saved: Option<SystemTime>,
+    /// The files that Fluentd was following.
+    pub(super) followed: Vec<rotated::FollowedFile>,
 }
 
 impl LegacyPositionsBlock {
