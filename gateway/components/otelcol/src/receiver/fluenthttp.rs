@@ -33,6 +33,7 @@ use protos::{
     Budget, FormatError, Signal, Translated,
     fluent::{self, RecordBody, Scan},
 };
+use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -50,6 +51,9 @@ const BODY_COPIES: usize = 8;
 /// The MessagePack headers of a pair, and of the EventTime that starts it.
 const ENTRY_HEADER: &[u8] = b"\x92\xd7\0";
 
+/// Limits the recursion while the field `time` is searched.
+const DEPTH_MAX: usize = 64;
+
 /// The arguments of `otelcol.receiver.fluenthttp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = check)]
@@ -62,6 +66,10 @@ pub struct Arguments {
     /// `text` makes the whole request the field `message`.
     #[attr(default = "auto")]
     format: RequestFormat,
+    /// Whether to refuse a request that has no parameter `time` if the field `time` of a record is
+    /// a string, as Fluentd does without a `<parse>` section.
+    #[attr(default = false)]
+    refuse_string_time: bool,
     #[squash]
     settings: HttpSettings,
     /// Configures where to send the records.
@@ -99,11 +107,11 @@ impl HttpReceiver for Arguments {
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
-        EventRoutes(ingest, self.format)
+        EventRoutes(ingest, self)
     }
 }
 
-struct EventRoutes(HttpIngest, RequestFormat);
+struct EventRoutes(HttpIngest, Arguments);
 
 impl RouteHandler for EventRoutes {
     fn ingest(&self) -> &HttpIngest {
@@ -115,9 +123,16 @@ impl RouteHandler for EventRoutes {
         head: &Parts,
         body: Incoming,
     ) -> Result<HttpResponse, Box<HttpResponse>> {
+        let query = head.uri.query().unwrap_or_default();
+        let has_records = query.split('&').any(|pair| {
+            matches!(
+                pair.split_once('='),
+                Some(("json" | "ndjson" | "msgpack", _))
+            )
+        });
         match head.method {
             // Health checks use GET.
-            Method::GET => return Ok(plain(StatusCode::OK, "")),
+            Method::GET if !has_records => return Ok(plain(StatusCode::OK, "")),
             Method::POST | Method::PUT => {}
             _ => return Ok(only_post()),
         }
@@ -125,9 +140,10 @@ impl RouteHandler for EventRoutes {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
         let request = EventRequest {
-            format: self.1,
+            format: self.1.format,
+            refuse_string_time: self.1.refuse_string_time,
             tag: head.uri.path().trim_matches('/').replace('/', "."),
-            query: head.uri.query().unwrap_or_default().to_owned(),
+            query: query.to_owned(),
             content_type: content_type(&head.headers).unwrap_or_default(),
         };
         let format = BodyFormat::Other(Arc::new(move |body, budget| {
@@ -147,6 +163,7 @@ impl RouteHandler for EventRoutes {
 
 struct EventRequest {
     format: RequestFormat,
+    refuse_string_time: bool,
     tag: String,
     query: String,
     content_type: String,
@@ -184,6 +201,14 @@ impl EventRequest {
             let end = Scan::default()
                 .end(rest)?
                 .ok_or_else(|| malformed("the last record is incomplete"))?;
+            if self.refuse_string_time
+                && time == [0, 0]
+                && let Some(text) = string_time(&rest[..end])
+            {
+                return Err(malformed(format!(
+                    "the field time must be a number of Unix seconds, not the string \"{text:.40}\""
+                )));
+            }
             entries.extend_from_slice(ENTRY_HEADER);
             entries.extend_from_slice(time.map(u32::to_be_bytes).as_flattened());
             entries.extend_from_slice(&rest[..end]);
@@ -242,6 +267,18 @@ impl EventRequest {
             .collect();
         Some(percent_decode(&spaced).collect())
     }
+}
+
+/// The field `time` of a MessagePack record, if it is a string.
+fn string_time(record: &[u8]) -> Option<&str> {
+    #[derive(Deserialize)]
+    struct TimeField<'a> {
+        time: &'a str,
+    }
+
+    let mut decoder = rmp_serde::Deserializer::from_read_ref(record);
+    decoder.set_max_depth(DEPTH_MAX);
+    Some(TimeField::deserialize(&mut decoder).ok()?.time)
 }
 
 fn json_to_msgpack(json: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {

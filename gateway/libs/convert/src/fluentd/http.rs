@@ -16,7 +16,7 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
         "keepalive_timeout backlog blocking_timeout dump_error_log",
         "it only tunes Fluentd's server",
     );
-    source.report(DiagnosticLevel::Warning, "multipart requests are refused, and a record whose time or text does not parse is dropped without an error response");
+    source.report(DiagnosticLevel::Warning, "multipart requests are refused, and a record that `<parse>` cannot read is dropped without an error response");
     let mut body = BlockBody::default();
     body.set("endpoint", address(source, "9880"));
     body.set("max_request_body_size", quote(&size_limit(source)));
@@ -31,7 +31,7 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
         "in_http" | "default" => {
             group.condition = Some("time_unix_nano == 0".to_owned());
             if source.section("parse").is_none() && source.text("time_format").is_none() {
-                group.drop_if(r#"IsString(body["time"])"#);
+                body.set("refuse_string_time", "true");
             }
             decoded.convert("body", true, group);
         }
