@@ -587,6 +587,17 @@ fn fluentd_directives() {
             output("@type forward;<security>;</security>"),
             "shared keys",
         ),
+        (output("@type kafka2"), "no key"),
+        (
+            parser("@type json;time_format %Y-%m-%d %H:%M:%S %Z"),
+            "zone name",
+        ),
+        (
+            output(
+                "@type loki;url http://a;extra_labels a:b;<buffer>;flush_thread_count 2;</buffer>",
+            ),
+            "`fluentd_thread`",
+        ),
         (output("@type kafka2;use_event_time true"), "timestamp"),
         (
             output("@type rewrite_tag_filter;<rule>;key a;pattern a;tag $1;</rule>"),

@@ -243,7 +243,7 @@ fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         );
         body.block("multiline", multiline);
         if source.flag("emit_unmatched_lines", false) {
-            source.report(DiagnosticLevel::Warning, "the lines before a file's first entry become one `unmatched_line`, whereas Fluentd emits each");
+            source.report(DiagnosticLevel::Inexact, "the lines before a file's first entry become one `unmatched_line`, whereas Fluentd emits each");
         }
         group.push(r#"replace_pattern(body, "\r?\n$", "")"#);
     } else {

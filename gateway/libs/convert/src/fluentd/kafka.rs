@@ -17,7 +17,7 @@ const TOPIC: &str = "fluent.topic";
 
 pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> NextInputs {
     output.ignore("get_kafka_client_log max_send_retries ack_timeout connect_timeout socket_timeout share_producer", "it only tunes Fluentd's client");
-    output.report(DiagnosticLevel::Warning, "messages have no key, whereas Fluentd takes the key and partition from the fields `message_key`, `partition_key` and `partition` if a record has them");
+    output.report(DiagnosticLevel::Inexact, "messages have no key, whereas Fluentd takes the key and partition from the fields `message_key`, `partition_key` and `partition` if a record has them; check that none does");
     if output.flag("use_event_time", false) {
         output.report(DiagnosticLevel::Inexact, "a message's timestamp is the time of sending; replace `use_event_time` with `time_key` in `<inject>`");
     }

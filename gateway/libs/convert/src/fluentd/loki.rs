@@ -17,8 +17,8 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
         .and_then(|it| it.text("flush_thread_count"));
     if output.flag("include_thread_label", true) && threads.is_some_and(|it| it != "1") {
         output.report(
-            DiagnosticLevel::Warning,
-            "streams have no `fluentd_thread` label",
+            DiagnosticLevel::Inexact,
+            "streams have no `fluentd_thread` label; set `include_thread_label false` to accept this",
         );
     }
     output.require("extract_kubernetes_labels", "false");

@@ -48,7 +48,7 @@ pub(super) fn parse(
         (_, Some(format), _) | (_, None, DefaultTime::Format(format)) => {
             match format.strip_suffix("%Z") {
                 Some(start) => {
-                    parser.report(DiagnosticLevel::Warning, "`%Z` reads an offset, `Z`, `UTC` or `GMT`; an event with another zone name is dropped");
+                    parser.report(DiagnosticLevel::Inexact, "`%Z` reads an offset, `Z`, `UTC` or `GMT`; an event with another zone name is dropped, so use `%z`, or the literal name and `timezone`");
                     layout(start).map(|it| {
                         ["UTC", "GMT", "%z"]
                             .map(|zone| format!("{it}{zone}"))
