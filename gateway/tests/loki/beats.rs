@@ -58,10 +58,29 @@ fn receiver(consumer: &str) -> String {
 }
 
 #[tokio::test]
-async fn acknowledged_events_survive_a_kill_and_invalid_ones_are_skipped() {
+async fn events_that_are_not_stored_are_not_acknowledged() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = receiver("exporter.debug.out") + "otelcol.exporter.debug \"out\" { }";
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+    let large = json!({ "message": "x".repeat(2000) }).to_string();
+    for (json, reason) in [(large.as_str(), "too_large"), ("{", "invalid")] {
+        let window = frame(b"2W", 2, &[event(1, "{}"), event(2, json)].concat());
+        let mut stream = send(&gateway.api, &window).await;
+        assert_eq!(acknowledged(&mut stream).await, None);
+        let counted = format!("outcome=\"refused\",reason=\"{reason}\"}} 1");
+        assert!(gateway.says("/metrics", &counted).await);
+    }
+}
+
+#[tokio::test]
+async fn acknowledged_events_survive_a_kill_and_invalid_ones_can_be_skipped() {
     let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = receiver("processor.attributes.hints") + &way(&address, "none");
+    let config = config.replace(
+        "max_event_size",
+        "skip_invalid_events = true\nmax_event_size",
+    );
     let holding = config.replace("batch_wait = \"20ms\"", "batch_wait = \"1h\"");
     let gateway = ReceiverGateway::start(directory.path(), &holding, free_port()).await;
     let mut no_checksum = Codec::Deflate.compress(&event(1, "{}")).to_vec();
@@ -95,6 +114,8 @@ async fn acknowledged_events_survive_a_kill_and_invalid_ones_are_skipped() {
     let mut stream = send(&gateway.api, &pipelined.concat()).await;
     assert_eq!(acknowledged(&mut stream).await, Some(3));
     assert_eq!(acknowledged(&mut stream).await, Some(4));
+    let counted = r#"outcome="refused",reason="invalid"} 1"#;
+    assert!(gateway.says("/metrics", counted).await);
     gateway.kill().await;
 
     let _gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;

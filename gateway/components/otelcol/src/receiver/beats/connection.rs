@@ -216,7 +216,7 @@ impl BeatsListener {
         Ok(sequence)
     }
 
-    /// Adds an event to the batch, or skips it if no retry could succeed.
+    /// Adds an event to the batch, unless it is invalid or too large.
     async fn read_event(
         &self,
         frames: &mut FrameReader<impl AsyncRead + Unpin>,
@@ -225,8 +225,8 @@ impl BeatsListener {
     ) -> Result<(), Refusal> {
         let (held, memory_max) = (batch.memory.bytes(), self.memory.limit() / 2);
         let buffer_bytes = BUFFER_COPIES * length as u64;
-        let fits =
-            length as u64 <= self.arguments.max_event_size.bytes() && buffer_bytes <= memory_max;
+        let size_max = self.arguments.max_event_size.bytes();
+        let fits = length as u64 <= size_max && buffer_bytes <= memory_max;
         let mut json = Vec::new();
         for offset in (0..length).step_by(READ_BYTES) {
             let (start, step) = (
@@ -249,9 +249,13 @@ impl BeatsListener {
                 record.map_err(|error| Refusal::unavailable("not_read", error.to_string()))?;
             record.map_err(|error| Refusal::invalid("invalid", error.to_string()))
         } else {
-            let message = format!(
-                "its {length} bytes exceed max_event_size, or need more than half of --memory.budget"
-            );
+            let message = if length as u64 > size_max {
+                format!("an event of {length} bytes exceeds max_event_size ({size_max} bytes)")
+            } else {
+                format!(
+                    "decoding an event of {length} bytes needs more than half of --memory.budget"
+                )
+            };
             Err(Refusal::invalid("too_large", message))
         };
         batch.memory.shrink_to(held);
@@ -262,8 +266,8 @@ impl BeatsListener {
                 batch.count += 1;
             }
             Err(refusal) => {
+                self.skip_or_refuse(&batch.sender, &refusal)?;
                 self.count(&batch.sender, &refusal);
-                self.warn("skipping a Beats event", batch.sender.client, &refusal);
             }
         }
         Ok(())
@@ -303,9 +307,21 @@ impl BeatsListener {
             } else if let Some(halves) = part.halves() {
                 parts.extend(halves.into_iter().rev());
             } else {
-                self.warn("skipping a Beats event", sender.client, &refusal);
+                self.skip_or_refuse(&sender, &refusal)?;
             }
         }
+        Ok(())
+    }
+
+    /// Lumberjack cannot refuse one event, so skipping it acknowledges data that is not stored.
+    fn skip_or_refuse(&self, sender: &ClientIdentity, refusal: &Refusal) -> Result<(), Refusal> {
+        if !self.arguments.skip_invalid_events {
+            let message = format!(
+                "{refusal}; the client will retry it until you fix the cause or set skip_invalid_events"
+            );
+            return Err(Refusal::invalid(refusal.reason, message));
+        }
+        self.warn("skipping a Beats event", sender.client, refusal);
         Ok(())
     }
 
