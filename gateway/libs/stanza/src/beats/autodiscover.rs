@@ -3,7 +3,7 @@
 use ottl::Compile;
 use serde_json::json;
 
-use super::{DEPTH_MAX, Event, condition, fields};
+use super::{Event, condition, fields};
 use crate::{Map, SettingError, Value};
 
 /// Hints are strings, but these settings are booleans or numbers.
@@ -94,7 +94,7 @@ fn nest(hints: &Event) -> Result<Event, SettingError> {
         let is_json = path.starts_with("processors.") && text.starts_with('{');
         let typed = (is_json || TYPED_SETTINGS.contains(&name)).then(|| text.parse::<Value>());
         let value = typed.and_then(Result::ok).unwrap_or_else(|| value.clone());
-        if path.split('.').count() > DEPTH_MAX || !fields::put(&mut nested, path, value) {
+        if !fields::put(&mut nested, path, value) {
             return Err(SettingError::invalid(format!(
                 "the hint '{path}' conflicts with another one, or is nested too deeply"
             )));

@@ -17,8 +17,12 @@ pub(super) fn remove(event: &mut Event, path: &str) -> Option<Value> {
     })
 }
 
-/// Sets a field. Returns `false` if one of its parents is not a map.
+/// Sets a field. Returns `false` if one of its parents is not a map, or the path is too deep.
 pub(super) fn put(event: &mut Event, path: &str, value: Value) -> bool {
+    // A container's hints can supply the path, and deep nesting overflows the stack.
+    if path.split('.').nth(DEPTH_MAX).is_some() {
+        return false;
+    }
     match path.split_once('.').filter(|_| !event.contains_key(path)) {
         Some((first, rest)) => {
             let parent = event.entry(first).or_insert_with(|| Event::new().into());
