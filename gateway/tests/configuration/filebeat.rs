@@ -7,6 +7,7 @@ use std::{
     fs,
     os::unix::fs::MetadataExt,
     path::Path,
+    process::Command,
     sync::{Arc, Mutex},
 };
 
@@ -66,6 +67,20 @@ async fn run_on(files: &[(&str, &str)], source: &str, count: usize) -> Vec<Value
         fs::write(directory.path().join(name), content).unwrap();
     }
     run(directory.path(), source, count).await
+}
+
+/// Runs a subcommand on a configuration, and returns whether it succeeded and all its output.
+fn command(arguments: &[&str], version: &str, source: &str) -> (bool, String) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), source).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_corten"))
+        .args(arguments)
+        .arg(file.path())
+        .env("FILEBEAT_VERSION", version)
+        .output()
+        .unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.success(), text)
 }
 
 /// The value at a JSON pointer in each document.
@@ -476,4 +491,41 @@ async fn old_and_empty_registries_are_read() {
         .await;
         assert_eq!(column(&found, "/message"), json!(lines));
     }
+}
+
+#[test]
+fn differences_in_ordinary_events_fail_the_conversion() {
+    let system = "filebeat.modules: [{module: system, auth: ~}]";
+    let journal = "filebeat.modules: [{module: system, auth.var.use_journald: true}]";
+    let hints = "filebeat.autodiscover.providers: [{type: docker, host: 'unix:///none', hints.enabled: true}]";
+    let cloud = "processors: [add_cloud_metadata.host: 'localhost:0']";
+    let index = "output.elasticsearch.index: own";
+    for (version, setting, is_exact, expected) in [
+        ("8.15.0", system, true, "-system-auth-pipeline"),
+        ("8.17.0", system, true, "-system-auth-entrypoint"),
+        ("", system, false, "was renamed"),
+        ("8.17.0", journal, false, "`use_journald`"),
+        ("8.17.0", hints, false, "the hints `module`"),
+        ("8.17.0", cloud, false, "`orchestrator.cluster`"),
+        ("8.17.0", index, true, "\"own\""),
+        ("7.17.0", index, false, "Filebeat 7"),
+        ("9.0.0", "", false, "`log.file.fingerprint`"),
+    ] {
+        let source = format!(
+            "filebeat.inputs: [{{type: filestream, paths: [/var/log/pods/a]}}]\noutput.elasticsearch.hosts: ['localhost:0']\n{setting}"
+        );
+        let (succeeded, output) = command(&["convert", "-f", "filebeat"], version, &source);
+        assert!(
+            succeeded == is_exact && output.contains(expected),
+            "{version} {setting}: {output}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_system_module_joins_indented_lines() {
+    let source = "filebeat.modules: [{module: system, syslog.var.paths: [DIR/a.txt]}]";
+    let found = run_on(&[("a.txt", "a\n\tb\nc\n")], source, 1).await;
+    assert_eq!(found[0]["message"], "a\n\tb");
+    assert_eq!(found[0]["event"]["dataset"], "system.syslog");
 }

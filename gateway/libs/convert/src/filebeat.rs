@@ -144,3 +144,10 @@ fn is_version_6(root: &YamlNode) -> bool {
         .iter()
         .any(|path| settings::at(root, path).is_some())
 }
+
+/// The major and minor version in `FILEBEAT_VERSION`, on which some defaults depend.
+fn release() -> Option<(u32, u32)> {
+    let version = std::env::var("FILEBEAT_VERSION").ok()?;
+    let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+    Some((numbers.next()??, numbers.next()??))
+}

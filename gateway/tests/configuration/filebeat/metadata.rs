@@ -13,7 +13,7 @@ use axum::{
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use super::{column, run, run_on};
+use super::{column, command, run, run_on};
 
 /// Serves responses by the end of their path, and returns the address. Those for the same path are
 /// used in turn, and the last one is repeated.
@@ -114,6 +114,7 @@ async fn docker_containers_follow_templates_and_hints() {
         "co.elastic.logs/exclude_lines": "^debug, ^trace",
     });
     let decoding = json!({
+        "co.elastic.logs/processors.add_tags": json!({ "tags": "deep", "target": "a.".repeat(20_000) }).to_string(),
         "co.elastic.logs/json.keys_under_root": "true",
         "co.elastic.logs/processors.1.rename.fields.0.from": "text",
         "co.elastic.logs/processors.1.rename.fields.0.to": "message",
@@ -153,6 +154,7 @@ processors: [add_docker_metadata: {match_source: false, match_fields: [container
     assert_eq!(found[0]["container"], expected);
     assert_eq!(found[0]["docker"]["container"]["labels"], labels);
     assert_eq!(found[0]["_index"], "db");
+    assert_eq!(found[2].get("a"), None);
 }
 
 #[tokio::test]
@@ -218,5 +220,65 @@ cloud: {id: '${CLOUD}', auth: '${CLOUD}'}
             json!({ "id": id, "runtime": "containerd", "image": { "name": "shop:1" } })
         );
         assert_eq!(event["orchestrator"]["cluster"]["name"], "prod");
+    }
+}
+
+#[tokio::test]
+async fn hints_cannot_read_variables_or_other_files() {
+    let (directory, id) = (tempfile::tempdir().unwrap(), "a".repeat(64));
+    let other = directory.path().join("0.txt");
+    write_log(&other, &["private"]);
+    write_log(&directory.path().join(format!("{id}/json.log")), &["own"]);
+    let references = json!({ "a": "${FILEBEAT_VERSION}", "b": "EXPR(env(\"FILEBEAT_VERSION\"))" });
+    let labels = json!({
+        "co.elastic.logs/processors.add_fields.fields": references.to_string(),
+        "co.elastic.logs/paths": other,
+        "co.elastic.logs/raw": json!([{ "type": "log", "paths": [other] }]).to_string(),
+    });
+    let list = json!([{ "Id": id, "Names": ["/a"], "State": "running", "Labels": labels }]);
+    let source = "
+filebeat.autodiscover.providers:
+- type: docker
+  host: tcp://ADDRESS
+  hints.default_config: {type: container, paths: ['DIR/${data.container.id}/*.log']}
+";
+    let source = source.replace("ADDRESS", &serve(vec![("/containers/json", list)]).await);
+    let found = run(directory.path(), &source, 1).await;
+    assert_eq!(column(&found, "/message"), json!(["own"]));
+    assert_eq!(found[0]["fields"], references);
+}
+
+#[test]
+fn validate_and_convert_open_no_connections() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let (address, file) = (
+        listener.local_addr().unwrap(),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    let kubeconfig = json!({
+        "current-context": "test",
+        "contexts": [{ "name": "test", "context": { "cluster": "test" } }],
+        "clusters": [{ "name": "test", "cluster": { "server": format!("http://{address}") } }],
+    });
+    fs::write(file.path(), format!("{kubeconfig:#}")).unwrap();
+    let source = format!("
+filebeat.autodiscover.providers: [{{type: kubernetes, node: a, kube_config: '{}', hints.enabled: true}}]
+processors: [add_cloud_metadata.host: '{address}', add_docker_metadata.host: 'tcp://{address}']
+output.elasticsearch.hosts: ['{address}']", file.path().display());
+    for arguments in [
+        ["convert", "--source-format=filebeat", "--bypass-errors"],
+        [
+            "validate",
+            "--config.format=filebeat",
+            "--stability.level=public-preview",
+        ],
+    ] {
+        let (succeeded, output) = command(&arguments, "8.17.0", &source);
+        assert!(succeeded, "{output}");
+        assert_eq!(
+            listener.accept().unwrap_err().kind(),
+            std::io::ErrorKind::WouldBlock
+        );
     }
 }

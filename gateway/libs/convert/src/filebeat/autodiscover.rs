@@ -105,7 +105,7 @@ impl ProviderInputs {
 
     fn add_hints(&mut self, converter: &mut Converter, hints: &YamlNode, condition: Option<Value>) {
         let message = "the hints `module`, `fileset`, `pipeline` and `raw` are ignored and logged as errors: add a template for containers that use them";
-        converter.report.warn(hints.line, message);
+        converter.report.inexact(hints.line, message);
         let default = hints.get("default_config").cloned();
         let mut input = default.unwrap_or_else(|| YamlNode::empty(hints.line));
         let is_enabled = flag(converter, &input, "enabled", true);

@@ -317,6 +317,7 @@ fn receiver(
         output.beat_name(),
         &mut blocks,
     ));
+    blocks.check_cloud(converter, input.line, &paths);
     let mut outputs = BlockBody::default();
     outputs.set(
         "logs",
@@ -372,9 +373,10 @@ fn selection(
     if let Some(is_enabled) = has_fingerprint {
         body.set("fingerprint", is_enabled.to_string());
     }
-    if kind == "filestream" && has_fingerprint != Some(false) {
+    let is_default = super::release() >= Some((9, 0));
+    if kind == "filestream" && has_fingerprint.unwrap_or(is_default) {
         let message = "with fingerprints, the default since version 9, Filebeat waits until a file has 1,024 bytes; Corten sends its first lines without `log.file.fingerprint`";
-        converter.report.warn(root.line, message);
+        converter.report.inexact(input.line, message);
     }
     body
 }

@@ -171,6 +171,25 @@ impl MetadataBlocks {
         Some(remaining)
     }
 
+    /// Reports the cloud fields that are missing on Kubernetes nodes.
+    pub(super) fn check_cloud(&self, converter: &mut Converter, line: usize, paths: &[&str]) {
+        if !self.has("cloud") {
+            return;
+        }
+        let message = "`add_cloud_metadata` does not add `orchestrator.cluster` on EKS, AKS and GKE: set it with `add_fields` there";
+        let is_pod_log =
+            |path: &&str| path.contains("/log/containers/") || path.contains("/log/pods/");
+        let has_node = self
+            .0
+            .get("kubernetes")
+            .is_some_and(|block| !block.is_empty() || self.has("autodiscover"));
+        if has_node || paths.iter().any(is_pod_log) {
+            converter.report.inexact(line, message);
+        } else {
+            converter.report.warn(line, message);
+        }
+    }
+
     pub(super) fn append_to(&self, body: &mut BlockBody) {
         for (name, arguments) in &self.0 {
             let mut block = BlockBody::default();
@@ -183,8 +202,6 @@ impl MetadataBlocks {
 }
 
 fn cloud(converter: &mut Converter, settings: &YamlNode) -> Value {
-    let message = "`add_cloud_metadata` does not add `orchestrator.cluster` on EKS, AKS and GKE: set it with `add_fields` there";
-    converter.report.warn(settings.line, message);
     let mut providers = Vec::new();
     for provider in list_at(settings, "providers") {
         match provider.text().unwrap_or_default() {

@@ -5,14 +5,21 @@ use serde_json::json;
 use super::{
     convert_section,
     processors::VERSION,
+    release,
     settings::{at, flag, read_at_line},
 };
 use crate::{
-    table::{Converter, FieldMapping, elsewhere},
+    table::{Converter, FieldMapping, elsewhere, unsupported},
     yaml::{MapEntry, YamlNode},
 };
 
 const FILESET: &[FieldMapping] = &[elsewhere("enabled"), elsewhere("input"), elsewhere("var")];
+
+const SYSTEM_VARIABLES: &[FieldMapping] = &[
+    elsewhere("paths"),
+    elsewhere("use_journald"),
+    unsupported("tags", "use `input.tags`"),
+];
 
 fn default_paths(dataset: &str) -> Option<&'static [&'static str]> {
     match dataset {
@@ -24,6 +31,8 @@ fn default_paths(dataset: &str) -> Option<&'static [&'static str]> {
         "apache.error" => Some(&["/var/log/apache2/error.log*", "/var/log/httpd/error_log*"]),
         "nginx.access" => Some(&["/var/log/nginx/access.log*"]),
         "nginx.error" => Some(&["/var/log/nginx/error.log*"]),
+        "system.auth" => Some(&["/var/log/auth.log*", "/var/log/secure*"]),
+        "system.syslog" => Some(&["/var/log/messages*", "/var/log/syslog*"]),
         _ => None,
     }
 }
@@ -60,14 +69,26 @@ fn input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<
     };
     converter.convert(FILESET, settings);
     if let Some(variables) = settings.get("var") {
-        convert_section(converter, &[elsewhere("paths")], variables);
+        if module == "system" {
+            converter.convert(SYSTEM_VARIABLES, variables);
+            converter.require(
+                variables,
+                "use_journald",
+                "false",
+                "add a `loki.source.journal`",
+            );
+        } else {
+            convert_section(converter, &[elsewhere("paths")], variables);
+        }
     }
     if at(settings, "input.processors").is_some() {
         let message = "the `processors` of a fileset are not converted: make them global, with a condition on `event.dataset`";
         converter.report.error(line, message);
     }
+    let is_ecs_8 = dataset == "system.auth" && release().is_none_or(|it| it >= (8, 4));
+    let ecs = if is_ecs_8 { "8.0.0" } else { "1.12.0" };
     let fields = json!({
-        "ecs": { "version": "1.12.0" },
+        "ecs": { "version": ecs },
         "event": { "module": module, "dataset": dataset },
         "fileset": { "name": name },
         "service": { "type": module },
@@ -76,16 +97,19 @@ fn input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<
     if dataset != "apache.access" {
         processors.push(json!({ "add_locale": {} }));
     }
+    let pipeline = first_pipeline(converter, module, line);
     let mut defaults = json!({
         "id": dataset,
         "paths": paths,
         "exclude_files": [".gz$"],
-        "pipeline": format!("filebeat-{VERSION}-{module}-{name}-pipeline"),
+        "pipeline": format!("filebeat-{VERSION}-{module}-{name}-{pipeline}"),
         "processors": processors,
     });
     if dataset == "nginx.error" {
         defaults["multiline"] =
             json!({ "pattern": r"^\d{4}/\d\d/\d\d ", "negate": true, "match": "after" });
+    } else if module == "system" {
+        defaults["multiline"] = json!({ "pattern": r"^\s", "match": "after" });
     }
     let defaults = read_at_line(&format!("{defaults:#}"), line).ok()?;
     let mut input = YamlNode::empty(line);
@@ -100,4 +124,18 @@ fn input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<
         }
     }
     Some(input)
+}
+
+/// The end of the ingest pipeline's name, which changed when `system` gained support for journald.
+fn first_pipeline(converter: &mut Converter, module: &str, line: usize) -> &'static str {
+    let release = release();
+    if module == "system" && matches!(release, None | Some((8, 16))) {
+        let message = "the ingest pipeline of `system` was renamed between Filebeat 8.15 and 8.17: set `FILEBEAT_VERSION`, and for 8.16 check `pipeline` in the result";
+        converter.report.inexact(line, message);
+    }
+    if module == "system" && release.is_none_or(|it| it >= (8, 17)) {
+        "entrypoint"
+    } else {
+        "pipeline"
+    }
 }

@@ -335,7 +335,15 @@ fn check_version(converter: &mut Converter, root: &YamlNode, settings: &YamlNode
         }
         _ => return,
     };
-    converter.report.warn(settings.line, message);
+    match super::release() {
+        _ if is_version_6(root) => converter.report.warn(settings.line, message),
+        Some((8.., _)) => {}
+        Some(_) => converter.report.inexact(settings.line, message),
+        None => {
+            let message = format!("{message}; for version 8 or later, set `FILEBEAT_VERSION`");
+            converter.report.inexact(settings.line, message);
+        }
+    }
 }
 
 /// Combines two expressions, because Elastic's manifests set `cloud.*` to variables that may be empty.
