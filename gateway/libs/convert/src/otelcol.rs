@@ -141,10 +141,35 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     let root = &root;
     converter.convert(FILE, root);
     unknown_schemes(&mut converter, root);
+    check_pipelines(&mut converter, root);
     let mut body = BlockBody::default();
     logging(root, &mut body);
     add(&mut converter, root, "", &mut body);
     (converter, body)
+}
+
+/// Reports missing pipelines and misspelled keys, which would otherwise omit components silently.
+fn check_pipelines(converter: &mut Converter, root: &YamlNode) {
+    let pipelines = root
+        .get("service")
+        .and_then(|service| service.get("pipelines"))
+        .map(YamlNode::entries)
+        .unwrap_or_default();
+    if pipelines.is_empty() {
+        let message = "`service.pipelines` is empty, so no data is received or exported";
+        converter
+            .report
+            .add(DiagnosticLevel::Warning, None, message);
+    }
+    for entry in pipelines.iter().flat_map(|it| it.value.entries()) {
+        let key = entry.key.as_str();
+        if !matches!(key, "receivers" | "processors" | "exporters") {
+            let message = format!(
+                "unknown pipeline key `{key}` is ignored: expected `receivers`, `processors` or `exporters`"
+            );
+            converter.report.inexact(entry.line, message);
+        }
+    }
 }
 
 /// Adds the components of a configuration, with a prefix on their labels.
@@ -624,6 +649,8 @@ fn logging(root: &YamlNode, body: &mut BlockBody) {
 fn unknown_schemes(converter: &mut Converter, node: &YamlNode) {
     match &node.content {
         NodeContent::Scalar { text, .. } => {
+            // `$$` is an escaped `$`, which starts no reference.
+            let text = text.replace("$$", "");
             let schemes = text
                 .split("${")
                 .skip(1)

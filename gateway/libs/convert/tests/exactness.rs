@@ -762,3 +762,68 @@ fn collector_settings_in_alternative_forms() {
     }
     assert!(!text.contains("percentage"));
 }
+
+fn collector_logs(filter: &str, logging: &str) -> String {
+    format!(
+        "receivers: {{otlp: }}\nprocessors: {{filter: {{logs: {{{filter}}}}}}}\nexporters: {{logging: {{{logging}}}}}\n\
+         service: {{pipelines: {{logs: {{receivers: [otlp], processors: [filter], exporters: [logging]}}}}}}"
+    )
+}
+
+#[test]
+fn collector_log_level_becomes_verbosity() {
+    for (settings, verbosity, is_reported) in [
+        ("logLevel: DEBUG", Some("detailed"), false),
+        ("loglevel: info", Some("normal"), false),
+        ("loglevel: warn", None, false),
+        ("loglevel: '${env:LEVEL}'", None, true),
+        ("loglevel: debug, verbosity: normal", Some("normal"), true),
+    ] {
+        let source = collector_logs("", settings);
+        let conversion = convert(Format::Otelcol, &source, &[], |_| true);
+        let text = conversion.accepted(false).unwrap();
+        let found = ["detailed", "normal"]
+            .into_iter()
+            .find(|level| text.contains(*level));
+        assert_eq!(found, verbosity, "{settings}");
+        let report = conversion.report(false);
+        assert_eq!(report.contains("loglevel"), is_reported, "{settings}");
+    }
+}
+
+#[test]
+fn collector_filter_lists_are_converted_or_reported() {
+    for (filter, expected) in [
+        (
+            "include: {severity_number: {match_undefined: false}}",
+            "not (severity_number >= SEVERITY_NUMBER_TRACE)",
+        ),
+        ("exclude: {bodies: ['$${file:a}']}", "\"${file:a}"),
+    ] {
+        let source = collector_logs(filter, "");
+        let conversion = convert(Format::Otelcol, &source, &[], |_| true);
+        let text = conversion.accepted(false).unwrap();
+        assert!(text.contains(expected), "no {expected} in {text}");
+    }
+    for (filter, cause) in [
+        ("exclude: {bodies: ['$$${file:a}']}", "is not supported"),
+        (
+            "exclude: {bodies: [a]}, log_record: ['true']",
+            "cannot be combined",
+        ),
+    ] {
+        check(Format::Otelcol, &collector_logs(filter, ""), cause);
+    }
+}
+
+#[test]
+fn collector_pipeline_mistakes_are_reported() {
+    let source = collector_logs("", "").replace("processors: [", "processor: [");
+    check_inexact(Format::Otelcol, &source, "unknown pipeline key `processor`");
+    let conversion = convert(Format::Otelcol, "receivers: {otlp: }", &[], |_| true);
+    assert!(
+        conversion
+            .report(false)
+            .contains("`service.pipelines` is empty")
+    );
+}

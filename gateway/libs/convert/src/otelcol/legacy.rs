@@ -32,6 +32,9 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
     for MapEntry { key, value, .. } in children(root, "exporters") {
         let kind = parts(key).0;
         value.relocate("logLevel", &["loglevel"]);
+        if matches!(kind, "debug" | "logging") {
+            upgrade_log_level(value);
+        }
         if let Some(queue) = value.get_mut("sending_queue") {
             queue.relocate("blocking", &["block_on_overflow"]);
         }
@@ -81,6 +84,21 @@ fn upgrade_server(server: &mut YamlNode) {
     server.relocate("cors_allowed_origins", &["cors", "allowed_origins"]);
     server.relocate("cors_allowed_headers", &["cors", "allowed_headers"]);
     server.relocate("tls_settings", &["tls"]);
+}
+
+/// Replaces `loglevel` with `verbosity`. A level that is not replaced is reported.
+fn upgrade_log_level(exporter: &mut YamlNode) {
+    let verbosity = match exporter.text_of("loglevel").to_ascii_lowercase().as_str() {
+        "debug" => "detailed",
+        "info" => "normal",
+        "warn" | "error" | "dpanic" | "panic" | "fatal" => "basic",
+        _ => return,
+    };
+    if exporter.get("verbosity").is_none()
+        && let Some(level) = exporter.take("loglevel")
+    {
+        exporter.overlay_at(&["verbosity"], YamlNode::of(level.line, verbosity));
+    }
 }
 
 /// The top-level topic applies to each signal that has none.

@@ -97,6 +97,13 @@ fn set_conditions(
         }
     }
     if !conditions.is_empty() {
+        if let Some(ottl) = lists.get(argument) {
+            let message = format!(
+                "`{argument}` cannot be combined with `include` or `exclude`; use two `filter` processors"
+            );
+            converter.report.error(ottl.line, message);
+            return;
+        }
         let nodes: Vec<_> = conditions
             .iter()
             .map(|text| YamlNode::of(lists.line, text))
@@ -165,7 +172,11 @@ fn all_attributes(
 }
 
 fn severity(converter: &mut Converter, settings: &YamlNode) -> Vec<String> {
-    let minimum = converter.constant(settings, "min").to_uppercase();
+    let minimum = match converter.constant(settings, "min") {
+        // Only `match_undefined` matches the severity 0.
+        "" => "TRACE".to_owned(),
+        level => level.to_uppercase(),
+    };
     let prefix = if minimum.parse::<u8>().is_ok() {
         ""
     } else {
