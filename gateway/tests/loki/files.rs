@@ -183,6 +183,7 @@ async fn multiline_blocks_survive_partial_writes() {
     let path = folder.path().join("app.log");
     let targets = format!("[{{ __path__ = \"{}\" }}]", path.display());
     let configuration = config(&address, &targets, "", "loki.process.blocks.receiver");
+    let configuration = configuration.replace("\"1s\"", "\"1h\"");
     let ports = free_port();
     let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
     for number in 0..20 {
@@ -190,12 +191,14 @@ async fn multiline_blocks_survive_partial_writes() {
         tokio::time::sleep(Duration::from_millis(30)).await;
         append(&path, "  and m");
         append(&path, "ore\n");
+        // Each block gets its own records. If two blocks share one, a kill can repeat part of a block.
+        until_taken(&gateway, 3 * (number + 1)).await;
         if number == 10 {
             gateway.kill().await;
             gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
         }
     }
-    // The last block is flushed after one idle second.
+    append(&path, "START of a block that stays pending\n");
     loki.until_lines(20).await;
     let found: BTreeSet<String> = lines(&loki).into_keys().collect();
     let block = |number| format!("START {number}\n  more\n  and more");

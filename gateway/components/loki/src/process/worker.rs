@@ -8,8 +8,9 @@
 //! A line is acknowledged once it is in the WAL, and stays there until the output is durable. A
 //! crash therefore loses no part of a stack trace, and an incomplete one delays only its own
 //! stream. Lines that are still held when the rest of their record is done are rewritten as a new
-//! record, in the same commit as the output. A crash never duplicates that output, but it may
-//! duplicate a block that shared a record with a block that was still pending.
+//! record, in the same commit as the output. The original is acknowledged just after that commit,
+//! and the new record follows any that were queued meanwhile. A crash can therefore repeat lines of a
+//! record that spans two blocks, or join its lines differently.
 
 use std::{collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
