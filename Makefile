@@ -135,7 +135,8 @@ SCRAPED := $(abspath $(CARGO_TARGET_DIR))/tools/scraped
 scrapers: tested
 	test -d $(SCRAPED) || micromamba create --quiet --yes --prefix $(SCRAPED) --channel conda-forge \
 	  etcd kubernetes-client kubernetes-server nginx redis-server
-	PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin gateway/tests/scrapers/run $(TESTED)
+	mvn -q -f gateway/tests/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory=$(abspath $(SCRAPED))/kafka
+	KAFKA_JARS=$(abspath $(SCRAPED))/kafka PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin gateway/tests/scrapers/run $(TESTED)
 
 .PHONY: chart-install
 KUBERNETES := $(CARGO_TARGET_DIR)/tools/kubernetes

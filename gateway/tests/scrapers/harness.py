@@ -21,7 +21,9 @@ def attributes(owner: Json) -> dict[str, str]:
 
 
 class Gateway:
-    def __init__(self, port: int, metrics: Json, logs: Json | None = None, extensions: Json | None = None) -> None:
+    def __init__(
+        self, port: int, metrics: Json, logs: Json | None = None, extensions: Json | None = None, overlay: Json | None = None,
+    ) -> None:
         self.port = port
         self.points: list[tuple[str, dict[str, str], float]] = []
         self.records: list[Json] = []
@@ -52,7 +54,7 @@ class Gateway:
             "extensions": extensions or {},
             "service": {"extensions": list(extensions or {}), "pipelines": pipelines},
         }
-        Path(f"{port}.yaml").write_text(json.dumps(config))
+        Path(f"{port}.yaml").write_text(json.dumps(config | (overlay or {})))
         self.process = self.start()
 
     def start(self) -> subprocess.Popen[bytes]:
@@ -65,12 +67,15 @@ class Gateway:
         self.process.kill()
         self.process.wait()
 
+    def queued(self) -> float:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics", timeout=10) as response:
+            return sum(map(float, re.findall(r"^corten_queue_items{.*} (\S+)$", response.read().decode(), re.MULTILINE)))
+
     def check_kill(self, *metrics: str) -> None:
         """Kills the gateway during an outage. All queued points must arrive, including some of each metric."""
         self.is_down = True
         time.sleep(10)
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics", timeout=10) as response:
-            queued = sum(map(float, re.findall(r"^corten_queue_items{.*} (\S+)$", response.read().decode(), re.MULTILINE)))
+        queued = self.queued()
         self.kill()
         killed_at, self.times, self.is_down = time.time_ns(), [], False
         self.process = self.start()
@@ -84,6 +89,12 @@ class Gateway:
     def store(self, request: Json) -> None:
         for entry in request.get("resourceLogs", []):
             self.records += entry["scopeLogs"][0]["logRecords"]
+        for entry in request.get("resourceProfiles", []):
+            scope = entry["scopeProfiles"][0]
+            for profile in scope["profiles"]:
+                name = request["dictionary"]["stringTable"][profile["sampleType"]["typeStrindex"]]
+                self.times.append((name, int(profile["timeUnixNano"])))
+                self.points.append((name, attributes(entry["resource"]) | attributes(scope["scope"]), len(profile["samples"])))
         for entry in request.get("resourceMetrics", []):
             for metric in entry["scopeMetrics"][0]["metrics"]:
                 for point in (metric.get("sum") or metric["gauge"])["dataPoints"]:

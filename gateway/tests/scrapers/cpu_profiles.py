@@ -1,0 +1,27 @@
+"""Checks `profiling`, followed by the `filter` and `transform` processors. Start it with `run`."""
+
+import sys
+
+from harness import Gateway
+from install_chart import PROCESSES, expect, start
+
+WORKLOAD = "import time\nwhile True: sum(range(10**6)); time.sleep(0.1)"
+ROLE = 'resource.attributes["process.environment_variable.ROLE"]'
+PROCESSORS = {
+    "filter": {"profile_conditions": [f'{ROLE} == "dropped"', 'scope.name == "other"']},
+    "transform": {"profile_statements": ['set(resource.attributes["team"], "shop")', 'set(scope.attributes["stage"], "edited")']},
+}
+CONFIG = {
+    "receivers": {"profiling": {"tracers": "native", "reporter_interval": "1s", "include_env_vars": "ROLE"}},
+    "processors": PROCESSORS,
+    "service": {"pipelines": {"profiles": {"receivers": ["profiling"], "processors": list(PROCESSORS), "exporters": ["otlphttp"]}}},
+}
+
+if __name__ == "__main__":
+    with PROCESSES:
+        for role in ("kept", "dropped"):
+            start(["env", f"ROLE={role}", sys.executable, "-c", WORKLOAD])
+        gateway = Gateway(12345, {}, overlay=CONFIG)
+        expect("a transformed profile keeps its samples", lambda: gateway.value("samples", "kept", "shop", "edited"))
+        gateway.check_kill("samples")
+        assert gateway.value("samples", "dropped") is None
