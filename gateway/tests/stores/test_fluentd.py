@@ -66,7 +66,8 @@ class FluentdTest(StoreTest):
         port, setting = free_port(), 'tenant_attribute = "tenant"'
         server = self.converted("forward", "@type file;path forwarded")
         self.gateway(
-            block('otelcol.receiver.fluenthttp "a"', f'endpoint = "127.0.0.1:{port}"', output(["logs"], "exporter.logfile.a", "exporter.fluentforward.a"))
+            block("tenancy")
+            + block('otelcol.receiver.fluenthttp "a"', f'endpoint = "127.0.0.1:{port}"', output(["logs"], "exporter.logfile.a", "exporter.fluentforward.a"))
             + block('otelcol.exporter.logfile "a"', 'path = "out/%{tenant}/log"', setting)
             + block('otelcol.exporter.fluentforward "a"', f'endpoints = ["127.0.0.1:{server}"]', setting)
         )
