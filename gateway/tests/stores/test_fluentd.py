@@ -8,7 +8,16 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import boto3
-from harness import ITEMS, KILL_EVERY, REQUEST_ITEMS, StoreTest, block, call, numbers, output
+from harness import (
+    ITEMS,
+    KILL_EVERY,
+    REQUEST_ITEMS,
+    StoreTest,
+    block,
+    call,
+    numbers,
+    output,
+)
 from processes import free_port
 
 DAILY = "<buffer tag,time>;timekey_use_utc true;flush_interval 0.1;</buffer>"
