@@ -21,6 +21,7 @@ import urllib.parse
 import urllib.request
 
 from engine import CannotStart, Engine
+from skip import skip
 from wire import exemplar, field, histogram, label, sample, snappy
 
 SERIES = 50
@@ -400,7 +401,7 @@ def check_containers(folder, log, remote, contained):
     try:
         engine = Engine(folder, log)
     except CannotStart as why:
-        print(f"discovery.docker was not tried against a Docker engine: {why}")
+        skip(f"discovery.docker was not tried against a Docker engine: {why}")
         return
     try:
         program = shutil.which("prometheus-node-exporter")
@@ -418,7 +419,7 @@ def check_containers(folder, log, remote, contained):
             raise SystemExit("the series of a container that is gone do not end")
         print(f"a container was found, its {series} series are in Prometheus, and ended with it")
     except CannotStart as why:
-        print(f"discovery.docker was not tried against a Docker engine, which runs no container: {why}")
+        skip(f"discovery.docker was not tried against a Docker engine, which runs no container: {why}")
     finally:
         engine.end()
 
