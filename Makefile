@@ -17,6 +17,7 @@
 # make stores        Elasticsearch, InfluxDB, Jaeger and the other destinations store every item through kills, also from a Beats client
 # make azure-gcp     the Azure and Google Cloud exporters against mocks, and Event Hubs and Pub/Sub through kills
 # make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
+# make clients       MongoDB servers, the AWS clients with moto, and tenancy with an OIDC provider; needs micromamba
 # make exporters     compares the embedded exporters with the originals; needs Go
 # make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
 # make lost-node     deletes the disks of gateways that use kafka_log, and kills brokers; also needs Prometheus
