@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, net::SocketAddr, str::FromStr};
 
 use chitchat::{ChitchatId, NodeState};
+use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::{Pins, RingKey, ShardWorkload};
 
@@ -187,23 +188,12 @@ impl FromStr for KeyChecksum {
 
 /// Formats a hash in hexadecimal.
 pub(crate) fn hex(hash: &[u8; 32]) -> String {
-    use fmt::Write;
-    hash.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    HEXLOWER_PERMISSIVE.encode(hash)
 }
 
 fn read_hex(text: &str) -> Option<[u8; 32]> {
-    let mut hash = [0; 32];
-    if text.len() != 2 * hash.len() || !text.is_ascii() {
-        return None;
-    }
-    for (at, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
-    }
-    Some(hash)
+    let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?;
+    bytes.try_into().ok()
 }
 
 // === impl State ===

@@ -5,6 +5,7 @@ use std::{fs, path::PathBuf};
 use aws_config::profile::{self, Profile, ProfileFileLoadError, ProfileSet};
 use aws_runtime::env_config::file::{Builder, EnvConfigFileKind, EnvConfigFiles};
 use futures::FutureExt;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::source::Variable;
 
@@ -85,15 +86,15 @@ fn has_any(profile: &Profile, keys: &[&str]) -> bool {
 
 /// Percent-encodes the characters that the SDK rejects in a profile name, such as spaces.
 pub(super) fn escape_name(name: &str) -> String {
-    let mut escaped = String::new();
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"_-/.@:+".contains(&byte) {
-            escaped.push(char::from(byte));
-        } else {
-            escaped += &format!("%{byte:02X}");
-        }
-    }
-    escaped
+    const REJECTED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'_')
+        .remove(b'-')
+        .remove(b'/')
+        .remove(b'.')
+        .remove(b'@')
+        .remove(b':')
+        .remove(b'+');
+    utf8_percent_encode(name, REJECTED).to_string()
 }
 
 /// Rewrites the forms that the SDK's parser rejects or misreads: a byte order mark, indented

@@ -1,11 +1,11 @@
 //! Decodes TDS values to strings.
 
-use std::fmt::Write as _;
-
+use data_encoding::HEXUPPER;
 use jiff::{
     SignedDuration, Span,
     civil::{Date, DateTime, date},
 };
+use uuid::Uuid;
 
 use super::tokens::TokenReader;
 
@@ -191,19 +191,7 @@ impl ColumnType {
                 let value = i128::from_le_bytes(all);
                 decimal(if bytes[0] == 0 { -value } else { value }, self.scale)
             }
-            (0x24, 16) => {
-                let [a, b, c, d, e, f, g, h, rest @ ..] = array::<16>(bytes);
-                let mut text = String::new();
-                for (index, byte) in [d, c, b, a, f, e, h, g].into_iter().chain(rest).enumerate() {
-                    let dash = if matches!(index, 4 | 6 | 8 | 10) {
-                        "-"
-                    } else {
-                        ""
-                    };
-                    let _ = write!(text, "{dash}{byte:02X}");
-                }
-                text
-            }
+            (0x24, 16) => format!("{:X}", Uuid::from_bytes_le(array(bytes))),
             (0x3a | 0x3d | 0x6f | 0x28..=0x2b, _) => self.time(bytes).unwrap_or_default(),
             (0xe7 | 0xef | 0x63 | 0xf1, _) => utf16(bytes),
             // One byte per character, unless the collation is UTF-8.
@@ -211,10 +199,7 @@ impl ColumnType {
                 Ok(text) => text.to_owned(),
                 Err(_) => bytes.iter().copied().map(char::from).collect(),
             },
-            _ => bytes.iter().fold("0x".to_owned(), |mut text, byte| {
-                let _ = write!(text, "{byte:02X}");
-                text
-            }),
+            _ => format!("0x{}", HEXUPPER.encode(bytes)),
         }
     }
 

@@ -260,31 +260,12 @@ impl CustomQuery {
 /// Parses a Go duration such as `-1h2m3.5s` to milliseconds.
 fn milliseconds(text: &str) -> Option<f64> {
     let text = text.trim();
-    let (sign, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (-1.0, rest),
-        None => (1.0, text.strip_prefix('+').unwrap_or(text)),
+    let (sign, magnitude) = match text.strip_prefix('-') {
+        Some(rest) if !rest.starts_with(['+', '-']) => (-1.0, rest),
+        _ => (1.0, text),
     };
-    if rest == "0" {
-        return Some(0.0);
-    }
-    let mut sum = 0.0;
-    while !rest.is_empty() {
-        let is_digit = |letter: char| letter.is_ascii_digit() || letter == '.';
-        let (number, unit) = rest.split_at(rest.find(|letter| !is_digit(letter))?);
-        let ends = unit.find(is_digit).unwrap_or(unit.len());
-        let factor = match &unit[..ends] {
-            "ns" => 1e-6,
-            "us" | "µs" | "μs" => 1e-3,
-            "ms" => 1.0,
-            "s" => 1e3,
-            "m" => 60e3,
-            "h" => 3600e3,
-            _ => return None,
-        };
-        sum += number.parse::<f64>().ok()? * factor;
-        rest = &unit[ends..];
-    }
-    (!text.is_empty()).then_some(sign * sum)
+    let duration = syntax::parse_duration(magnitude).ok()?;
+    Some(sign * duration.as_nanos() as f64 / 1e6)
 }
 
 /// Writes a histogram from arrays of bounds and counts, such as `{1,5}` and `{3,4}`, if all parts

@@ -1,8 +1,9 @@
 //! Formats object values and table indexes as strings.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::collections::BTreeMap;
 
 use async_snmp::Value;
+use data_encoding::HEXUPPER;
 
 /// Maximum number of sub-identifiers in an OID, which also bounds any index component.
 const PARTS_MAX: usize = 128;
@@ -173,14 +174,7 @@ fn octets(parts: &[u32]) -> Vec<u8> {
 
 /// Formats `bytes` according to `kind`.
 fn bytes_text(kind: ValueType, bytes: &[u8]) -> String {
-    let hexadecimal = |bytes: &[u8]| -> String {
-        let digits = bytes.iter();
-        digits.fold(String::new(), |mut text, byte| {
-            // Writing to a String cannot fail.
-            let _ = write!(text, "{byte:02X}");
-            text
-        })
-    };
+    let hexadecimal = |bytes: &[u8]| HEXUPPER.encode(bytes);
     let joined = |parts: Vec<String>, by: &str| parts.join(by);
     match kind {
         ValueType::DisplayString => String::from_utf8_lossy(bytes).into_owned(),
@@ -349,9 +343,7 @@ impl DisplayHintSpec {
         match self.format {
             b'd' => text.extend(number()?.to_string().bytes()),
             b'o' => text.extend(format!("{:o}", number()?).bytes()),
-            b'x' => bytes
-                .iter()
-                .for_each(|byte| text.extend(format!("{byte:02X}").bytes())),
+            b'x' => text.extend(HEXUPPER.encode(bytes).bytes()),
             b'a' | b't' => text.extend(bytes),
             _ => return None,
         }
