@@ -80,6 +80,7 @@ pub trait RequestSigner: Send + Sync {
     fn sign<'a>(
         &'a self,
         url: &'a Uri,
+        headers: &'a HeaderMap,
         body: &'a [u8],
     ) -> BoxFuture<'a, Result<HeaderMap, ClientAuthError>>;
 }

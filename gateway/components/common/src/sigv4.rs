@@ -249,7 +249,8 @@ impl Sigv4Signer {
         })
     }
 
-    /// Returns the headers that sign a `POST` of `body` to `url` at `now`.
+    /// Returns the headers that sign a `POST` of `body` to `url` at `now`. The signature covers the
+    /// `X-Amz-*` entries of `headers`.
     ///
     /// # Errors
     /// Fails if credentials cannot be obtained.
@@ -257,10 +258,11 @@ impl Sigv4Signer {
     pub async fn sign(
         &self,
         url: &Uri,
+        headers: &HeaderMap,
         body: &[u8],
         now: SystemTime,
     ) -> Result<HeaderMap, Sigv4Error> {
-        self.sign_for(&self.scope, url, body, now).await
+        self.sign_for(&self.scope, url, headers, body, now).await
     }
 
     /// Like [`Self::sign`], for another region and service.
@@ -272,12 +274,14 @@ impl Sigv4Signer {
         &self,
         scope: &CredentialScope,
         url: &Uri,
+        headers: &HeaderMap,
         body: &[u8],
         now: SystemTime,
     ) -> Result<HeaderMap, Sigv4Error> {
         let credentials = self.credentials(now).await?;
+        let covered = signature::amazon_headers(headers);
         scope
-            .sign(&credentials, ("POST", url, body), now)
+            .sign_with_headers(&credentials, ("POST", url, body), &covered, now)
             .map_err(|error| Sigv4Error::Signature(Box::new(error)))
     }
 

@@ -182,7 +182,8 @@ impl PostClient {
             auth.apply(&request.metadata, &mut headers)
                 .map_err(unready)?;
             if let Some(signer) = auth.signer() {
-                headers.extend(signer.sign(url, &body).await.map_err(unready)?);
+                let signature = signer.sign(url, &headers, &body).await;
+                headers.extend(signature.map_err(unready)?);
             }
         }
         if let Some(user) = user {

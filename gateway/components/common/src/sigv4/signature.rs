@@ -115,6 +115,16 @@ impl CredentialScope {
     }
 }
 
+/// Returns the `X-Amz-*` headers, which AWS requires a signature to cover. Other headers stay
+/// unsigned, because proxies can rewrite them.
+pub(super) fn amazon_headers(headers: &HeaderMap) -> Vec<(&str, &str)> {
+    headers
+        .iter()
+        .filter(|(name, _)| name.as_str().starts_with("x-amz-"))
+        .filter_map(|(name, value)| Some((name.as_str(), str::from_utf8(value.as_bytes()).ok()?)))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use http::header;

@@ -223,7 +223,10 @@ async fn check_sources(server: String) {
     let (now, url) = (SystemTime::now(), Uri::from_static("https://aps/write"));
     for (variables, block, expected) in cases {
         let signer = signer(variables, block).unwrap();
-        let headers = signer.sign(&url, b"", now).await.unwrap();
+        let headers = signer
+            .sign(&url, &HeaderMap::new(), b"", now)
+            .await
+            .unwrap();
         let authorization = headers[http::header::AUTHORIZATION].to_str().unwrap();
         let credential = format!("AWS4-HMAC-SHA256 Credential={expected}/");
         assert!(
@@ -232,7 +235,10 @@ async fn check_sources(server: String) {
         );
     }
     let circle = signer(&[], profile("circle")).unwrap();
-    let error = circle.sign(&url, b"", now).await.unwrap_err();
+    let error = circle
+        .sign(&url, &HeaderMap::new(), b"", now)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("loop"), "{error}");
 
     for (variables, block, why) in [

@@ -190,12 +190,13 @@ impl RequestSigner for Sigv4RequestSigner {
     fn sign<'a>(
         &'a self,
         url: &'a Uri,
+        headers: &'a HeaderMap,
         body: &'a [u8],
     ) -> BoxFuture<'a, Result<HeaderMap, ClientAuthError>> {
         Box::pin(async move {
             let scope = self.scope(url)?;
             self.signer
-                .sign_for(&scope, url, body, SystemTime::now())
+                .sign_for(&scope, url, headers, body, SystemTime::now())
                 .await
                 .map_err(ClientAuthError::Signature)
         })
@@ -223,7 +224,10 @@ mod tests {
             _ => None,
         });
         let url: Uri = url.parse().unwrap();
-        let headers = signing.unwrap().sign(&url, b"body").await?;
+        let headers = signing
+            .unwrap()
+            .sign(&url, &HeaderMap::new(), b"body")
+            .await?;
         let signature = headers[AUTHORIZATION].to_str().unwrap();
         let scope: Vec<&str> = signature.split('/').skip(2).take(2).collect();
         Ok(scope.join(" "))

@@ -335,7 +335,7 @@ impl OtlpHttpBackend {
         };
         self.form.describe(request.frame.codec, &mut headers);
         if let Some(signer) = self.auth.as_ref().and_then(|auth| auth.signer()) {
-            match signer.sign(&url, &request.frame.bytes).await {
+            match signer.sign(&url, &headers, &request.frame.bytes).await {
                 Ok(signature) => headers.extend(signature),
                 Err(error) => {
                     let message = error.to_string();

@@ -308,7 +308,7 @@ impl RemoteWriteBackend {
             headers.insert(TENANT_HEADER, value);
         }
         if let Some(identity) = &self.identity {
-            headers.extend(identity.headers(&self.url, body).await?);
+            headers.extend(identity.headers(&self.url, &self.headers, body).await?);
         }
         Ok(headers)
     }

@@ -221,11 +221,12 @@ impl CloudIdentity {
     pub(super) async fn headers(
         &self,
         url: &Uri,
+        configured: &HeaderMap,
         body: &[u8],
     ) -> Result<HeaderMap, ComponentError> {
         let now = SystemTime::now();
         let kept = match self {
-            Self::Aws(signer) => return Ok(signer.sign(url, body, now).await?),
+            Self::Aws(signer) => return Ok(signer.sign(url, configured, body, now).await?),
             Self::Azure(_, kept) | Self::Google(_, kept) => kept,
         };
         let mut kept = kept.lock().await;
@@ -288,6 +289,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn signature_covers_configured_amazon_headers() {
+        let block = common::testing::decode(
+            r#"access_key = "key"
+            secret_key = "secret"
+            region = "us-east-1""#,
+        );
+        let signer = Sigv4Signer::anywhere(&block.unwrap(), |_| None).unwrap();
+        let mut configured = HeaderMap::new();
+        configured.insert("x-amz-source-account", HeaderValue::from_static("1"));
+        configured.insert("x-team", HeaderValue::from_static("a"));
+        let url = Uri::from_static("http://mimir/push");
+        let identity = CloudIdentity::Aws(signer);
+        let headers = identity.headers(&url, &configured, b"").await.unwrap();
+        let authorization = headers[header::AUTHORIZATION].to_str().unwrap();
+        let expected = "SignedHeaders=host;x-amz-date;x-amz-source-account,";
+        assert!(authorization.contains(expected), "{authorization}");
+    }
+
+    #[tokio::test]
     async fn token_is_cached_for_half_its_lifetime() {
         let asked = Arc::new(AtomicUsize::new(0));
         let answer = move || {
@@ -307,7 +327,10 @@ mod tests {
         let identity = CloudIdentity::Google(bank.unwrap(), CachedHeaders::default());
         let url = Uri::from_static("http://mimir/push");
         for expected in ["Bearer t1", "Bearer t2", "Bearer t2"] {
-            let headers = identity.headers(&url, b"").await.unwrap();
+            let headers = identity
+                .headers(&url, &HeaderMap::new(), b"")
+                .await
+                .unwrap();
             assert_eq!(headers[header::AUTHORIZATION], expected);
         }
     }
