@@ -2,8 +2,8 @@
 //! results of custom queries.
 //!
 //! This module implements the TDS protocol, because `tiberius` accepts no TLS configuration. It
-//! rejects X.509 version 1 and `CA:TRUE` server certificates, and trusts the system's CAs even if
-//! `certificate` is set.
+//! rejects the self-signed `CA:TRUE` certificates that `openssl req -x509` creates, and trusts the
+//! system's CAs even if `certificate` is set.
 
 mod connection;
 mod packets;
