@@ -37,7 +37,11 @@ mod rpc;
 pub mod snmp;
 #[cfg_attr(
     not(all(feature = "mysql", feature = "postgres")),
-    allow(dead_code, reason = "each database uses a different subset")
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "each database uses a different subset"
+    )
 )]
 mod sql;
 pub mod squid;

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, fmt, path::PathBuf};
 
-use percent_encoding::percent_decode_str;
+use crate::dial::decoded;
 
 /// The default port.
 const PORT: &str = "6379";
@@ -82,7 +82,6 @@ impl RedisAddress {
         }
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (account, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         match account.split_once(':') {
             Some((user, password)) => {
                 address.user = decoded(user);
