@@ -671,6 +671,8 @@ mod tests {
         let mut hosts = vec![IpAddr::from(Ipv4Addr::LOCALHOST)];
         if std::net::TcpListener::bind("[::1]:0").is_ok() {
             hosts.push(Ipv6Addr::LOCALHOST.into());
+        } else {
+            test_skip::skip("the host has no IPv6 loopback address");
         }
         for endpoint in [":0", "0.0.0.0:0", "[::]:0"] {
             let address = ListenAddress::new("tcp", endpoint).unwrap();
