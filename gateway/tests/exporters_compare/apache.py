@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from expositions import free_port, tell, wait_for
-from program import compare, corten, original, started
+from program import compare_live, corten, original, started
 
 CONFIGURATION = """
 ServerRoot {folder}
@@ -64,7 +64,7 @@ def main(program: str, exporter: str, server: str = "/usr/sbin/apache2") -> int:
         wait_for(status)
         ours = stack.enter_context(corten(program, "apache", {"scrape_uri": status}))
         theirs = stack.enter_context(original(exporter, f"--scrape_uri={status}", listen="--telemetry.address=127.0.0.1:{port}"))
-        found, there = compare(ours, theirs)
+        found, there = compare_live(ours, theirs, KNOWN)
     return tell(found, KNOWN, there)
 
 

@@ -11,7 +11,6 @@ import http.server
 import json
 import os
 import re
-import shutil
 import socketserver
 import ssl
 import subprocess
@@ -334,30 +333,29 @@ def cases(folder: Path, names: int) -> dict[str, tuple[Module, str]]:
         "grpc_tls": ({"prober": "grpc", "grpc": {"tls": True, "tls_config": trusted}}, f"localhost:{health_tls}"),
         "grpc_closed": ({"prober": "grpc", "grpc": {}}, closed),
     }
-    if names:
-        found |= {
-            "dns": (name_server(), server),
-            "dns_tcp": (name_server(transport_protocol="tcp"), server),
-            "dns_any": (name_server(query_type=""), server),
-            "dns_soa": (name_server(query_type="SOA", query_name="zone.test"), f"127.0.0.2:{names}"),
-            "dns_none": (name_server(query_name="none.test"), server),
-            "dns_none_valid": (name_server(query_name="none.test", valid_rcodes=["NXDOMAIN"]), server),
-            "dns_closed": (name_server(transport_protocol="tcp"), closed),
-        }
-        records = {
-            "A": "a.test.\t7\tIN\tA\t127.0.0.9",
-            "TXT": 'a.test.\t7\tIN\tTXT\t"some \\"text\\"" "more"',
-            "MX": "a.test.\t7\tIN\tMX\t5 mail.test.",
-            "AAAA": "a.test.\t7\tIN\tAAAA\t::9",
-            "SRV": "a.test.\t7\tIN\tSRV\t1 2 80 web.test.",
-            "CAA": 'a.test.\t7\tIN\tCAA\t0 issue "ca.test"',
-            "NAPTR": 'a.test.\t7\tIN\tNAPTR\t1 2 "u" "sip" "!a!b!" .',
-        }
-        for kind, text in records.items():
-            for rule in ("matches", "all_match", "not_matches", "none_matches"):
-                rules = {f"fail_if_{rule}_regexp": [f"^{re.escape(text)}$".replace("\\\t", "\t")]}
-                module = name_server(query_type=kind, validate_answer_rrs=rules)
-                found[f"dns_{kind}_{rule}"] = (module, server)
+    found |= {
+        "dns": (name_server(), server),
+        "dns_tcp": (name_server(transport_protocol="tcp"), server),
+        "dns_any": (name_server(query_type=""), server),
+        "dns_soa": (name_server(query_type="SOA", query_name="zone.test"), f"127.0.0.2:{names}"),
+        "dns_none": (name_server(query_name="none.test"), server),
+        "dns_none_valid": (name_server(query_name="none.test", valid_rcodes=["NXDOMAIN"]), server),
+        "dns_closed": (name_server(transport_protocol="tcp"), closed),
+    }
+    records = {
+        "A": "a.test.\t7\tIN\tA\t127.0.0.9",
+        "TXT": 'a.test.\t7\tIN\tTXT\t"some \\"text\\"" "more"',
+        "MX": "a.test.\t7\tIN\tMX\t5 mail.test.",
+        "AAAA": "a.test.\t7\tIN\tAAAA\t::9",
+        "SRV": "a.test.\t7\tIN\tSRV\t1 2 80 web.test.",
+        "CAA": 'a.test.\t7\tIN\tCAA\t0 issue "ca.test"',
+        "NAPTR": 'a.test.\t7\tIN\tNAPTR\t1 2 "u" "sip" "!a!b!" .',
+    }
+    for kind, text in records.items():
+        for rule in ("matches", "all_match", "not_matches", "none_matches"):
+            rules = {f"fail_if_{rule}_regexp": [f"^{re.escape(text)}$".replace("\\\t", "\t")]}
+            module = name_server(query_type=kind, validate_answer_rrs=rules)
+            found[f"dns_{kind}_{rule}"] = (module, server)
     return found
 
 
@@ -365,23 +363,22 @@ def main(program: str, exporter: str) -> int:
     """Runs the comparison and prints the differences."""
     wrong, shown = [], Exposition()
     with tempfile.TemporaryDirectory() as text, ExitStack() as stack:
-        folder, names = Path(text), free_port() if shutil.which("dnsmasq") else 0
-        if names:
-            records = [
-                "--address=/none.test/",
-                "--host-record=a.test,127.0.0.9,::9,7",
-                '--txt-record=a.test,some "text",more',
-                "--mx-host=a.test,mail.test,5",
-                "--srv-host=a.test,web.test,80,1,2",
-                "--caa-record=a.test,0,issue,ca.test",
-                "--naptr-record=a.test,1,2,u,sip,!a!b!",
-                "--auth-zone=zone.test",
-                "--local-ttl=7",
-                "--auth-server=ns.test,127.0.0.2",
-                "--auth-soa=42,me.zone.test",
-            ]
-            flags = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces", f"--port={names}"]
-            stack.enter_context(started("dnsmasq", *flags, "--listen-address=127.0.0.1,127.0.0.2", *records))
+        folder, names = Path(text), free_port()
+        records = [
+            "--address=/none.test/",
+            "--host-record=a.test,127.0.0.9,::9,7",
+            '--txt-record=a.test,some "text",more',
+            "--mx-host=a.test,mail.test,5",
+            "--srv-host=a.test,web.test,80,1,2",
+            "--caa-record=a.test,0,issue,ca.test",
+            "--naptr-record=a.test,1,2,u,sip,!a!b!",
+            "--auth-zone=zone.test",
+            "--local-ttl=7",
+            "--auth-server=ns.test,127.0.0.2",
+            "--auth-soa=42,me.zone.test",
+        ]
+        flags = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces", f"--port={names}"]
+        stack.enter_context(started("dnsmasq", *flags, "--listen-address=127.0.0.1,127.0.0.2", *records))
         probed, config = cases(folder, names), folder / "modules.yml"
         config.write_text(json.dumps({"modules": {name: module for name, (module, _) in probed.items()}}))
         ours = stack.enter_context(corten(program, "blackbox", {"config_file": str(config)}, TARGET))

@@ -78,9 +78,14 @@ def wait_for(url: str, seconds: float = 60) -> None:
             time.sleep(0.1)
 
 
+def unexpected(found: list[str], known: tuple[str, ...]) -> list[str]:
+    """Returns the differences that match none of the known ones."""
+    return [line for line in found if not any(re.search(pattern, line) for pattern in known)]
+
+
 def tell(found: list[str], known: tuple[str, ...], theirs: Exposition) -> int:
     """Prints the unexpected differences and returns the exit status."""
-    found = [line for line in found if not any(re.search(pattern, line) for pattern in known)]
+    found = unexpected(found, known)
     print("\n".join(found) or f"nothing differs in {len(theirs.values)} series")
     return int(bool(found))
 

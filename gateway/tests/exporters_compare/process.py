@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from expositions import tell
-from program import compare, corten, original
+from program import compare_live, corten, original
 
 OWN = "work-to-[c]ompare"
 
@@ -29,20 +29,24 @@ MATCHER = """
 """
 
 WORKER = """
-import os, threading, time
+import os, subprocess, threading, time
 name = "{name}"
 open("/proc/self/comm", "w").write(name)
+named = threading.Barrier({threads} + 1)
 def work():
     open("/proc/thread-self/comm", "w").write(name + "-thread")
+    named.wait()
     while True:
         sum(range(10000))
         time.sleep(0.01)
 for _ in range({threads}):
     threading.Thread(target=work).start()
 if {children}:
-    os.spawnlp(os.P_NOWAIT, "sleep", "sleep", "60")
+    child = subprocess.Popen(["sleep", "300"])
 with open(os.devnull, "w") as held:
-    time.sleep(60)
+    named.wait()
+    print("ready", flush=True)
+    time.sleep(300)
 """
 
 # Known differences and their reasons.
@@ -67,7 +71,9 @@ def main(program: str, exporter: str, pattern: str = "") -> int:
     def work(name: str, threads: int, children: int) -> None:
         code = WORKER.format(name=name, threads=threads, children=children)
         # Use a new process group, so that its children can be stopped with it.
-        running.append(subprocess.Popen([sys.executable, "-c", code, "work-to-compare"], start_new_session=True))
+        worker = subprocess.Popen([sys.executable, "-c", code, "work-to-compare"], start_new_session=True, stdout=subprocess.PIPE)
+        running.append(worker)
+        assert worker.stdout and worker.stdout.readline(), f"the worker {name} did not start"
 
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         try:
@@ -86,7 +92,7 @@ def main(program: str, exporter: str, pattern: str = "") -> int:
             if not pattern:
                 work("late", 2, 1)
             time.sleep(2)
-            found, there = compare(ours, theirs, slack=0.2)
+            found, there = compare_live(ours, theirs, KNOWN, slack=0.2)
         finally:
             for process in running:
                 os.killpg(process.pid, signal.SIGTERM)

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from expositions import Exposition, differences, free_port, scrape
+from expositions import Exposition, differences, free_port, scrape, unexpected
 
 SERVED = "http://127.0.0.1:{port}/api/v0/component/prometheus.exporter.{exporter}.compared/metrics"
 
@@ -85,3 +85,13 @@ def compare(ours: Exporter, theirs: Exporter, slack: float = 0.02) -> tuple[list
     """Returns the differences between two exporters, and upstream's exposition."""
     before, there, after = scrape(ours.url), scrape(theirs.url), scrape(ours.url)
     return differences(there, before, after, slack), there
+
+
+def compare_live(ours: Exporter, theirs: Exporter, known: tuple[str, ...], slack: float = 0.02) -> tuple[list[str], Exposition]:
+    """Polls until all series agree at once, because a gauge of a live host can rise and fall between two scrapes."""
+    deadline = time.monotonic() + 30
+    while True:
+        found, there = compare(ours, theirs, slack)
+        if not unexpected(found, known) or time.monotonic() > deadline:
+            return found, there
+        time.sleep(0.5)

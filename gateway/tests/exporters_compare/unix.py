@@ -9,7 +9,7 @@ Exits with 0 if all differences are known.
 import sys
 
 from expositions import tell
-from program import compare, corten, original
+from program import compare_live, corten, original
 
 # Optional collectors that both have.
 MORE = ("buddyinfo", "cgroups", "interrupts", "ksmd", "meminfo_numa", "processes", "softirqs", "tcpstat")
@@ -45,7 +45,7 @@ def main(program: str, exporter: str) -> int:
     """Runs the comparison and prints the differences."""
     flags = (f"--collector.{name}" for name in MORE)
     with corten(program, "unix", {"enable_collectors": MORE}, GUESTS) as ours, original(exporter, *flags) as theirs:
-        found, there = compare(ours, theirs)
+        found, there = compare_live(ours, theirs, KNOWN)
     return tell(found, KNOWN, there)
 
 
