@@ -236,7 +236,8 @@ async fn archives_and_encodings_are_read() {
     let more = "encoding = \"windows-1252\"\ntail_from_end = true";
     let configuration = config(&address, &targets, more, "loki.write.out.receiver");
     let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    let opened = "loki_source_file_files_active_total{component_id=\"loki.source.file.in\"} 1\n";
+    assert!(gateway.says("/metrics", opened).await);
     append(&text, "\n");
     loki.until_lines(4).await;
     assert!(lines(&loki).contains_key("grüße"), "{:?}", lines(&loki));

@@ -290,6 +290,7 @@ async fn shutdown_drains_backlog_within_timeout() {
     }
     gateway.program.process.ask_to_end().unwrap();
     eventually(async || gateway.admin_get("/-/ready").await.0 == 503).await;
+    eventually(async || std::net::TcpStream::connect(&gateway.http).is_err()).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let ended = gateway.program.process.exited().unwrap();
     assert_eq!(ended, None, "it must wait for its backlog");

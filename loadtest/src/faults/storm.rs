@@ -144,18 +144,20 @@ async fn storm(
 ) -> Result<(), Error> {
     rig.wait(BEFORE).await?;
     let before = DESTINATIONS.map(|one| refused(rig, one));
+    // Fixed in advance, so that a late wakeup does not count retries that follow the delay.
+    let quiet_until = Instant::now() + IN_FLIGHT_TIME + QUIET;
     for protocol in DESTINATIONS {
         let fault = BackendFault::Refuse((kind.refusal)());
         rig.inject(protocol, fault).await?;
     }
     let start = Instant::now();
     rig.wait(IN_FLIGHT_TIME).await?;
-    let quiet_from = Instant::now();
+    let quiet = Instant::now()..quiet_until;
     if kind.quiet {
         rig.wait(QUIET).await?;
         for protocol in DESTINATIONS {
             let requests = rig.test_bed.backend(protocol)?.recent_requests();
-            let came = requests.iter().filter(|at| **at >= quiet_from).count();
+            let came = requests.iter().filter(|at| quiet.contains(*at)).count();
             outcome.require(came <= STRAGGLERS, || {
                 format!(
                     "{came} requests reached {protocol} during the delay of {}",
