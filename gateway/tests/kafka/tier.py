@@ -1,4 +1,4 @@
-"""Runs Kafka brokers and gateways on loopback, for the tests of the kafka_log block."""
+"""Runs Kafka brokers and gateways on loopback."""
 
 import contextlib
 import http.client
@@ -42,6 +42,7 @@ class Tier:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.sockets: dict[str, socket.socket] = {}
         self.brokers: list[str] = []
+        self.settings_by_broker: dict[int, str] = {}
 
     def port(self, name: str) -> int:
         """A port that stays bound, so that no outgoing connection takes it while its server is down."""
@@ -87,6 +88,7 @@ offsets.topic.num.partitions=3
 offsets.topic.replication.factor={count}
 group.initial.rebalance.delay.ms=0
 {settings}
+{self.settings_by_broker.get(node, "")}
 """)
             self.tool("kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(path), *format_options)
             self.start_broker(f"kafka{node}")
