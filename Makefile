@@ -20,6 +20,7 @@
 # make clients       MongoDB servers, the AWS clients with moto, and tenancy with an OIDC provider; needs micromamba
 # make exporters     compares the embedded exporters with the originals; needs Go
 # make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
+# make kafka-scenarios  the same brokers with ACLs, retention, missing topics, slow partitions and oversized records
 # make lost-node     deletes the disks of gateways that use kafka_log, and kills brokers; also needs Prometheus
 # make kubernetes    a Kubernetes API server with RBAC; needs Go and Debian's etcd-server.
 #                    CHART=DIR runs the examples of Grafana's k8s-monitoring or alloy chart instead; needs root
@@ -117,6 +118,10 @@ exporters: tested
 
 kafka: tested
 	gateway/tests/kafka/run $(TESTED)
+
+.PHONY: kafka-scenarios
+kafka-scenarios: tested
+	gateway/tests/kafka/run $(TESTED) scenarios
 
 lost-node: tested
 	gateway/tests/kafka/run-log lost_node $(TESTED)
