@@ -43,7 +43,7 @@
 #                    long fault scenarios that print their seed; see docs/contributing/failure-tests.md
 #
 # demo, test and the tests against real software use the dev profile, which builds in half the time, unless
-# PROFILE=release is set. All targets build through .ci/cargo, which compiles RocksDB once for both profiles.
+# PROFILE=release is set. All targets build through .ci/cargo, which compiles RocksDB once for each profile.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -64,7 +64,8 @@ FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm so
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
-demo: tested
+demo: tools
+	$(CARGO) build $(WORKSPACE) --bin corten
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
 
 test: tools
