@@ -33,6 +33,15 @@ pub enum RejectionCause {
     Origin,
     /// Its timestamp. The backend already has the item, or a newer one of the same series.
     Stale,
+    /// Its age. The backend rejects all samples that are this old, whatever their series.
+    Expired,
+}
+
+impl RejectionCause {
+    /// Whether the backend may reject a repeat of a stored sample for this cause.
+    pub fn is_timestamp(self) -> bool {
+        matches!(self, Self::Stale | Self::Expired)
+    }
 }
 
 /// A lower-case phrase of an error message, and its reason and meaning.
@@ -253,7 +262,7 @@ impl KnownRejection {
     /// Whether Prometheus rolled the request back because of a timestamp. Some versions return 500
     /// for that, on every retry.
     pub fn is_rollback(&self) -> bool {
-        self.rest == Refused && self.fault == Stale
+        self.rest == Refused && self.fault.is_timestamp()
     }
 }
 
