@@ -9,6 +9,7 @@
 mod account;
 mod forecast;
 mod history;
+mod parked;
 mod pause;
 mod rates;
 mod retryable_failure;
@@ -240,6 +241,13 @@ impl Ledger {
                     counter.add(items);
                 }
             }
+            drop(retiring);
+
+            // These are the only counts of parked items, so a crash should not lose them. If the
+            // write fails, the next commit includes them.
+            if crate::batch::QueueLocation::of(&name).is_parked() {
+                let _ = wal.sync_progress();
+            }
             Some(())
         };
         matches!(tokio::task::spawn_blocking(retire).await, Ok(Some(())))
@@ -437,6 +445,7 @@ impl Collector for Ledger {
             ConstGauge::new(is_halted).encode(family.encode_family(labels)?)?;
         }
         LedgerState::encode_survival(&queues, survival, &mut encoder)?;
+        self.shared.encode_parked(&mut encoder)?;
         self.shared.encode_dead_letters(&mut encoder)
     }
 }

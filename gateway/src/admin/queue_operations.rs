@@ -24,6 +24,8 @@ pub(super) struct QueueQuery {
     pub(super) component: Option<String>,
     pub(super) signal: Option<String>,
     pub(super) tenant: Option<String>,
+    /// Selects only parked data, or only other data.
+    parked: Option<bool>,
     /// For `skip`: the number of records. The default is 1.
     records: Option<u64>,
     /// For `move`: the target destination. For `retag`: the new tenant.
@@ -71,6 +73,7 @@ impl QueueQuery {
             component: self.component.clone(),
             signal: signal.transpose()?,
             tenant: self.tenant.clone(),
+            parked: self.parked,
         })
     }
 

@@ -24,6 +24,9 @@ pub enum QueueCommand {
         component: Option<String>,
         #[command(flatten)]
         filter: QueueFilter,
+        /// List only the data that is parked because the backend keeps failing on it
+        #[arg(long)]
+        parked: bool,
         /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
@@ -97,6 +100,10 @@ pub struct QueueChange {
 
     #[command(flatten)]
     pub filter: QueueFilter,
+
+    /// Select only the data that is parked because the backend keeps failing on it
+    #[arg(long)]
+    pub parked: bool,
 
     /// Make the change. Without this flag, the command prints the affected data and exits with 1
     #[arg(long)]

@@ -13,14 +13,18 @@ use super::{
 };
 use crate::cli::{DestinationOptions, QueueChange, QueueCommand, QueueFilter, QueueOptions};
 
+/// The query parameter that selects parked data.
+const PARKED: (&str, &str) = ("parked", "true");
+
 /// Runs a subcommand of `corten queue`.
 pub fn queue(options: &QueueOptions) -> ExitCode {
     let result = match &options.command {
         QueueCommand::List {
             component,
             filter,
+            parked,
             json,
-        } => list(component.as_deref(), filter, *json),
+        } => list(component.as_deref(), filter, *parked, *json),
         QueueCommand::Pause(destination) => switch("pause", "paused", destination),
         QueueCommand::Resume(destination) => switch("resume", "resumed", destination),
         QueueCommand::Skip { change, records } => apply(
@@ -71,8 +75,17 @@ pub(super) fn cell(value: &Value) -> String {
     }
 }
 
-fn list(component: Option<&str>, filter: &QueueFilter, json: bool) -> Result<(), CommandError> {
-    let path = format!("/api/v0/queues?{}", query(component, filter, &[]));
+fn list(
+    component: Option<&str>,
+    filter: &QueueFilter,
+    parked: bool,
+    json: bool,
+) -> Result<(), CommandError> {
+    let parked = parked.then_some(PARKED);
+    let path = format!(
+        "/api/v0/queues?{}",
+        query(component, filter, parked.as_slice())
+    );
     let response = wait(AdminClient::at(&filter.node.server).get(&path))?;
     if json {
         write_out(&format!("{response}\n"))
@@ -98,7 +111,11 @@ fn apply(
     argument: Option<(&str, &str)>,
 ) -> Result<(), CommandError> {
     let confirm = change.yes.then_some(("confirm", "true"));
-    let more: Vec<_> = argument.into_iter().chain(confirm).collect();
+    let more: Vec<_> = argument
+        .into_iter()
+        .chain(confirm)
+        .chain(change.parked.then_some(PARKED))
+        .collect();
     let query = query(Some(&change.component), &change.filter, &more);
     let admin = AdminClient::at(&change.filter.node.server).without_timeout();
     let response = wait(admin.post(&format!("/api/v0/queues/{route}?{query}")))?;

@@ -176,7 +176,10 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
     });
     let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(3, 1)).await;
-    assert_eq!(gateway.drained().await, [("replayed".to_owned(), 3)].into());
+    assert_eq!(
+        gateway.drained().await,
+        [("dead_lettered:replayed".to_owned(), 3)].into()
+    );
     gateway.send(&scrape(3, 2)).await;
     backend.until(6).await;
     assert_eq!(gateway.queue(LETTERS).0, 0);

@@ -126,7 +126,7 @@ impl MergeSettings {
     /// No merging: one request per batch.
     pub const NONE: Self = Self {
         items: 1,
-        items_max: 1,
+        items_max: 0,
         wait_milliseconds: 0,
     };
 }

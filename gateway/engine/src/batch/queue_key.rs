@@ -21,6 +21,8 @@ pub enum QueueLocation {
     Second,
     /// A queue that another node has handed off, with the ID of its source queue.
     Inherited(u64),
+    /// A queue for data that keeps failing, with its level. A deeper level has older data.
+    Parked(u64),
 }
 
 impl QueueLocation {
@@ -35,13 +37,33 @@ impl QueueLocation {
             let (origin, rest) = name.strip_prefix(INHERITED)?.split_once('/')?;
             Some((Self::Inherited(u64::from_str_radix(origin, 16).ok()?), rest))
         };
+        let parked = || {
+            let (level, rest) = name.strip_prefix(PARKED)?.split_once('/')?;
+            Some((Self::Parked(level.parse().ok()?), rest))
+        };
         let second = name.strip_prefix(SECOND).map(|rest| (Self::Second, rest));
-        second.or_else(inherited).unwrap_or((Self::First, name))
+        second
+            .or_else(inherited)
+            .or_else(parked)
+            .unwrap_or((Self::First, name))
     }
 
     /// Whether another node has handed off the queue.
     pub fn is_inherited(self) -> bool {
         matches!(self, Self::Inherited(_))
+    }
+
+    /// Whether the queue holds data that keeps failing.
+    pub fn is_parked(self) -> bool {
+        matches!(self, Self::Parked(_))
+    }
+
+    /// The level of a parked queue, or 0 for any other.
+    pub fn level(self) -> u64 {
+        match self {
+            Self::Parked(level) => level,
+            _ => 0,
+        }
     }
 
     /// Returns the queue with which this one swaps roles, or itself if there is none.
@@ -50,7 +72,7 @@ impl QueueLocation {
         match self {
             Self::First => Self::Second,
             Self::Second => Self::First,
-            Self::Inherited(_) => self,
+            Self::Inherited(_) | Self::Parked(_) => self,
         }
     }
 }
@@ -61,6 +83,9 @@ const SECOND: &str = "second-queue/";
 /// The name prefix of inherited queues. No component ID starts with it.
 const INHERITED: &str = "inherited-queue/";
 
+/// The name prefix of parked queues. No component ID starts with it.
+const PARKED: &str = "parked-queue/";
+
 impl QueueKey {
     /// Returns the name of a component's queue. Signals and tenants cannot contain a slash.
     pub fn queue_name(&self, component: &str, place: QueueLocation) -> String {
@@ -68,6 +93,7 @@ impl QueueKey {
             QueueLocation::First => String::new(),
             QueueLocation::Second => SECOND.to_owned(),
             QueueLocation::Inherited(origin) => format!("{INHERITED}{origin:016x}/"),
+            QueueLocation::Parked(level) => format!("{PARKED}{level}/"),
         };
         format!(
             "{prefix}{component}/{}/{}",

@@ -5,19 +5,24 @@
 //! request and then more. An outage therefore costs no memory, and a recovering backend is not
 //! flooded. If the failures continue, [probes](probe) check whether the data is the cause.
 //!
-//! Requests with rejected or poison items are [bisected](super::bisect) in parallel with the rest.
+//! Data that keeps failing is [parked](super::parking). Requests with rejected items are
+//! [bisected](super::bisect) in parallel with the rest.
 
 pub(super) mod concurrency;
 mod decision;
 mod dispatcher;
+mod expiry;
 pub(super) mod health;
+mod isolation;
 mod itemized;
 pub(super) mod link;
 mod log_times;
 pub(super) mod merged_request;
 pub(super) mod order;
+mod park;
 mod probe;
 mod request_builder;
+pub(super) mod request_limits;
 pub(super) mod request_sender;
 mod response;
 pub(super) mod retry;
@@ -64,6 +69,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The longest backoff of a parked queue, in which valid data may wait for the next probe.
+const PARKED_BACKOFF_MAX: Duration = Duration::from_secs(30);
+
 pub(crate) struct QueueConsumer {
     pub(super) ctx: ComponentContext,
     pub(super) queue: wal::Queue,
@@ -82,7 +90,8 @@ impl QueueConsumer {
         let stall_key = format!("{}#stalled", self.queue.name());
         tokio::select! {
             () = self.deliver(&stop).boxed() => {}
-            () = self.report_stalls(&stall_key) => {}
+            // One client's failing data does not make the destination unhealthy.
+            () = self.report_stalls(&stall_key), if self.context.level == 0 => {}
         }
         self.pauses.end(&self.ctx, &stall_key);
         self.ctx.services().ledger().goes_on(self.queue.name());
@@ -94,6 +103,11 @@ impl QueueConsumer {
         let mut records_at_last_failure = None;
         let health = &self.context.health;
         health.record_delay(self.slot.pair.end_at_open);
+        while let Some(Err(error)) = stop.run_until_cancelled(self.load_parked()).await {
+            stop.run_until_cancelled(sleep(self.report_read_error(error.into())))
+                .await;
+        }
+
         while !stop.is_cancelled() {
             let end = RequestDispatcher::run(self, &mut state, stop).await;
             if !matches!(end, DispatchEnd::Aborted) {
@@ -108,7 +122,7 @@ impl QueueConsumer {
                 }
                 DispatchEnd::Failed(failure) => {
                     if state.failing().0 == 0 {
-                        prober.restart(health.state().has_poison);
+                        prober = BackendProber::default();
                     }
                     let backoff = self.handle_failure(&mut state, &failure).await;
                     let records = Some(self.queue.pending_records());
@@ -133,6 +147,17 @@ impl QueueConsumer {
         self.queue.pending_records() == 0
             && self.context.suspects().is_empty()
             && self.context.link.split_bytes().is_none()
+            && !self.context.limits.sends_single_items()
+    }
+
+    /// Whether another queue has older data that must be delivered first.
+    fn must_wait(&self) -> bool {
+        self.slot.must_wait()
+            || self
+                .slot
+                .pair
+                .parked
+                .is_far_ahead(self.context.level, &self.queue)
     }
 
     /// Logs a read error and returns the delay before the next read.
@@ -157,7 +182,14 @@ impl QueueConsumer {
     async fn handle_failure(&self, state: &mut RetryState, failure: &RetryableFailure) -> Duration {
         state.failed(failure);
         let (services, (failures, failing_for)) = (self.ctx.services(), state.failing());
-        let backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
+        let mut backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
+        let is_parked = self.context.level > 0;
+        if is_parked {
+            self.slot.pair.parked.record_failure(self.context.level);
+            if failure.requested_delay().is_none() {
+                backoff = backoff.min(PARKED_BACKOFF_MAX);
+            }
+        }
         if failures > 1 {
             self.context.health.record_outage(self.queue.end());
         }
@@ -166,6 +198,7 @@ impl QueueConsumer {
         let tenant = Some(key.tenant.as_str()).filter(|tenant| !tenant.is_empty());
         tracing::warn!(
             component = %self.ctx.id(), signal = %key.signal, tenant, queued_items,
+            parked = is_parked.then_some(true),
             retry_in = %format!("{backoff:.1?}"),
             failing_for = %format!("{}s", failing_for.as_secs()),
             "data not delivered, will retry: {message}"
@@ -177,6 +210,7 @@ impl QueueConsumer {
         };
         services.ledger().set_back(self.queue.name(), reported);
         match &failure.fault {
+            Some(_) if is_parked => {}
             Some(fault) => self
                 .pauses
                 .begin(&self.ctx, self.queue.name(), fault.clone()),
@@ -185,7 +219,7 @@ impl QueueConsumer {
         backoff
     }
 
-    /// Waits for the backoff, with at most one probe. A successful probe or the start of a drain
+    /// Waits for the backoff, with at most one round of probes. A successful probe or a drain
     /// ends it early. So does new data, which can serve as a probe, if the queue `is_idle`.
     async fn back_off(
         &self,
@@ -198,14 +232,19 @@ impl QueueConsumer {
         let (deadline, records) = (Instant::now() + backoff, self.queue.pending_records());
         let shutdown = self.ctx.services().shutdown();
         let was_draining = shutdown.is_draining();
-        let had_poison = self.context.health.assume_outage();
-        let probes = failure.may_be_poison
+        if failure.may_depend_on_data {
+            self.context.health.assume_outage();
+        }
+
+        let probes = failure.may_depend_on_data
             && state.has_saved()
-            && (had_poison || BackendProber::is_warranted(failure, state));
-        let probes_first = probes && prober.goes_first(state);
-        if probes && !probes_first && self.try_probe(prober, state, Some(failure)).await {
+            && BackendProber::is_warranted(failure, state);
+        let may_send_early = failure.requested_delay().is_none();
+        let probes_first = probes && (!may_send_early || prober.goes_first(state));
+        if probes && !probes_first && self.try_probe(prober, state).await {
             return;
         }
+
         let new_data = async {
             while self.queue.pending_records() <= records {
                 sleep(POLL_INTERVAL).await;
@@ -214,25 +253,19 @@ impl QueueConsumer {
         tokio::select! {
             () = sleep_until(deadline) => {}
             () = shutdown.draining(), if !was_draining => {}
-            () = new_data, if probes && is_idle => prober.make_due(),
+            () = new_data, if probes && is_idle && may_send_early => prober.make_due(),
         }
         if probes_first {
-            self.try_probe(prober, state, None).await;
+            self.try_probe(prober, state).await;
         }
     }
 
     /// Sends a probe if one is due, and returns whether the backend accepted it.
-    async fn try_probe(
-        &self,
-        prober: &mut BackendProber,
-        state: &mut RetryState,
-        failure: Option<&RetryableFailure>,
-    ) -> bool {
+    async fn try_probe(&self, prober: &mut BackendProber, state: &mut RetryState) -> bool {
         if !prober.is_due(state) || self.is_paused(&self.ctx.services().ledger().halted()) {
             return false;
         }
-        let is_accepted = self.probe(prober, state, failure).boxed().await.is_some();
-        self.queue.retract_handed_out(state.reached()).await;
+        let is_accepted = self.probe(prober, state).boxed().await;
         if is_accepted {
             self.report_success(state);
         }
@@ -243,6 +276,7 @@ impl QueueConsumer {
     fn report_success(&self, state: &mut RetryState) {
         if let Some(outage) = state.succeeded() {
             tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
+            self.slot.pair.parked.record_recovery(self.context.level);
             self.ctx.services().ledger().goes_on(self.queue.name());
         }
         self.pauses.end(&self.ctx, self.queue.name());
@@ -270,7 +304,7 @@ impl QueueConsumer {
             };
             let (component, items) = (self.ctx.id(), progress.pending_items());
             tracing::error!(%component, items, reason, "data dropped");
-            progress.give_up(reason, None);
+            progress.give_up(reason);
             self.complete(&request, &mut progress).await;
             self.acknowledge(&request, &progress);
         }

@@ -282,7 +282,7 @@ impl DeliveryVerdict {
     /// sample as out of order.
     pub(super) fn reached_storage(&self) -> bool {
         match self {
-            Self::Refused(rejection) => rejection.fault == RejectionCause::Stale,
+            Self::Refused(rejection) => rejection.fault.is_timestamp(),
             verdict => matches!(verdict, Self::Delivered | Self::Partial { .. }),
         }
     }
@@ -299,15 +299,25 @@ impl DeliveryVerdict {
         }
     }
 
-    /// Whether this is a failure that the request's data may have caused. Rate limits, requested
-    /// delays and connection failures are not.
-    pub(super) fn may_be_poison(&self) -> bool {
+    /// Whether this is a failure that other data might not have. Rate limits and connection failures
+    /// are not.
+    pub(super) fn may_depend_on_data(&self) -> bool {
         match self {
-            _ if self.retry_after().is_some_and(|after| !after.is_zero()) => false,
             Self::Retry { cause, .. } => *cause == RetryCause::Unavailable,
             Self::Unanswered { .. } | Self::Failed { .. } | Self::Pause { .. } => true,
             _ => false,
         }
+    }
+
+    /// Whether the backend is over a rate limit or otherwise busy.
+    pub(super) fn is_busy(&self) -> bool {
+        matches!(
+            self,
+            Self::Retry {
+                cause: RetryCause::Busy,
+                ..
+            }
+        )
     }
 
     /// Whether no connection could be established.

@@ -19,6 +19,7 @@ mod handoff;
 mod intake;
 mod operations;
 mod pair;
+mod parking;
 mod partitioning;
 mod pauses;
 mod payload_format;

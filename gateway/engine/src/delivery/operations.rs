@@ -40,6 +40,8 @@ pub struct QueueSelector {
     pub signal: Option<Signal>,
     /// The tenant; the empty string selects data without a tenant.
     pub tenant: Option<String>,
+    /// Whether the data is parked because it keeps failing.
+    pub parked: Option<bool>,
 }
 
 /// A change to the selected queues.
@@ -154,6 +156,11 @@ impl QueueAdmin {
     /// The selected queues, sorted by destination, signal and tenant.
     pub fn list(&self, selector: &QueueSelector) -> Vec<QueueContents> {
         let queues = self.services.wal().queues().into_iter();
+        let queues = queues.filter(|stats| {
+            selector
+                .parked
+                .is_none_or(|parked| parked == QueueLocation::of(&stats.name).is_parked())
+        });
         let selected = queues.filter_map(|stats| {
             let (destination, key) = QueueKey::parse(&stats.name)?;
             let destination = destination.to_owned();
@@ -269,13 +276,21 @@ impl QueueAdmin {
         target: Option<&wal::Queue>,
         done: &mut QueueContents,
     ) -> Result<(), QueueOperationError> {
+        let mut records_left = match operation {
+            QueueOperation::Skip { records } => records.saturating_sub(done.stats.records),
+            _ => u64::MAX,
+        };
+
         let mut reader = queue.reader()?;
         while queue.pending_records() > 0 {
             let Ok(first) = tokio::time::timeout(READ_TIMEOUT, reader.next()).await else {
                 continue;
             };
             let (mut step, mut bytes, mut next) = (Vec::new(), 0, Some(first?));
-            while let Some(entry) = next.take_if(|entry| entry.position < done.end) {
+            while let Some(entry) =
+                next.take_if(|entry| entry.position < done.end && records_left > 0)
+            {
+                records_left -= 1;
                 bytes += entry.record.payload.len();
                 step.push(entry);
                 if step.len() < STEP_RECORDS && bytes < STEP_BYTES {
@@ -358,7 +373,12 @@ impl QueueAdmin {
         let mut queues: Vec<_> = names
             .filter_map(|name| self.services.wal().find_queue(&name))
             .collect();
-        queues.sort_by_cached_key(wal::Queue::oldest);
+        queues.sort_by_cached_key(|queue| {
+            (
+                std::cmp::Reverse(QueueLocation::of(queue.name()).level()),
+                queue.oldest(),
+            )
+        });
         queues
     }
 
@@ -398,7 +418,7 @@ fn head(
                 stats.records += 1;
                 stats.items += record.items;
                 stats.bytes += record.payload.len() as u64;
-                *end = wal::Position::from_sequence(position.sequence() + 1);
+                *end = wal::Position::from_sequence(position.sequence() + 1).max(*end);
             }
             next = after;
         }

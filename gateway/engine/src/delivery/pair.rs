@@ -10,7 +10,8 @@
 //! Both are ordinary WAL queues with their own cursors, so they need no extra crash recovery. They
 //! share one budget. Their roles are derived from their contents and are not stored.
 //!
-//! A pair also lists the queues that other nodes have [handed off](super::handoff).
+//! A pair also lists the queues that other nodes have [handed off](super::handoff), and the
+//! [parked queues](super::parking).
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -18,6 +19,7 @@ use std::{
 };
 
 use super::{
+    parking::{FIRST_LEVEL, ParkedQueues},
     payload_format::{OvertakePolicy, PayloadFormat},
     sender::OpenedQueues,
     settings::{CatchUp, QueueSettings},
@@ -60,6 +62,7 @@ pub(super) struct QueuePair {
     /// Records before this position were queued before a restart or a reload.
     pub(super) end_at_open: wal::Position,
     state: Mutex<PairState>,
+    pub(super) parked: ParkedQueues,
     /// Notified when the second queue is opened.
     opened: Arc<OpenedQueues>,
     /// Queues inherited from a removed endpoint. They are drained first if order matters.
@@ -159,6 +162,7 @@ impl QueuePair {
                 inherited: Vec::new(),
                 current,
             }),
+            parked: ParkedQueues::new(payload_format),
             opened,
             elders: Mutex::default(),
         })
@@ -185,9 +189,58 @@ impl QueuePair {
         Ok(())
     }
 
-    /// Closes an inherited queue that was removed from the WAL.
-    pub(super) fn close_inherited(&self, place: QueueLocation) {
-        self.lock().inherited.retain(|(known, _)| *known != place);
+    /// Opens the parked queue of a level. Blocks if it must be created.
+    pub(super) fn open_parked(&self, wal: &wal::Wal, level: u64) -> Result<wal::Queue, wal::Error> {
+        if let Some(queue) = self.parked.queue(level) {
+            return Ok(queue);
+        }
+        if level != FIRST_LEVEL {
+            self.open_parked(wal, FIRST_LEVEL)?;
+        }
+
+        // A limit that refuses would let parked data block the queue that it has to leave.
+        let limits = match self.limits.policy {
+            wal::Policy::DropOldest => self.limits,
+            wal::Policy::Refuse => wal::QueueLimits::default(),
+        };
+        let location = QueueLocation::Parked(level);
+        let queue = open_queue(wal, &self.component, &self.key, location, limits)?;
+
+        if self.parked.insert(level, queue.clone()) {
+            self.opened.push((self.component.clone(), self.key.clone()));
+        }
+        Ok(queue)
+    }
+
+    /// Whether the WAL has parked queues of this pair, which another instance may have created.
+    pub(super) fn has_parked_queues(&self, wal: &wal::Wal) -> bool {
+        let name = self
+            .key
+            .queue_name(&self.component, QueueLocation::Parked(FIRST_LEVEL));
+        wal.find_queue(&name).is_some()
+    }
+
+    /// Opens and indexes all parked queues. Blocks.
+    pub(super) fn load_parked(&self, wal: &wal::Wal) -> Result<(), wal::Error> {
+        for stats in wal.iter_queues().filter(|stats| stats.records > 0) {
+            let location = QueueLocation::of(&stats.name);
+            if location.is_parked() && stats.name == self.key.queue_name(&self.component, location)
+            {
+                self.open_parked(wal, location.level())?;
+            }
+        }
+        self.parked.index()
+    }
+
+    /// Closes an inherited or parked queue that was removed from the WAL.
+    pub(super) fn close(&self, location: QueueLocation) {
+        match location {
+            QueueLocation::Parked(level) => self.parked.remove(level),
+            _ => self
+                .lock()
+                .inherited
+                .retain(|(known, _)| *known != location),
+        }
     }
 
     /// The oldest record in the queues that were not filled by the same source as this one.
@@ -214,6 +267,12 @@ impl QueuePair {
             .all(|(_, queue)| queue.pending_records() == 0)
     }
 
+    /// Parked data may never be delivered, so a successor does not wait for it.
+    fn has_unparked_data(&self) -> bool {
+        let mut queues = self.queues().into_iter();
+        queues.any(|(location, queue)| !location.is_parked() && queue.pending_records() > 0)
+    }
+
     /// The queue that receives new data.
     pub(super) fn intake(&self) -> wal::Queue {
         let state = self.lock();
@@ -222,6 +281,8 @@ impl QueuePair {
 
     /// The open queues.
     pub(super) fn queues(&self) -> Vec<(QueueLocation, wal::Queue)> {
+        let parked = self.parked.queues().into_iter();
+        let parked = parked.map(|(level, queue)| (QueueLocation::Parked(level), queue));
         let state = self.lock();
         let first = (QueueLocation::First, state.first.clone());
         let second = state.second.clone();
@@ -230,6 +291,7 @@ impl QueuePair {
         std::iter::once(first)
             .chain(second)
             .chain(inherited)
+            .chain(parked)
             .collect()
     }
 
@@ -247,7 +309,7 @@ impl QueuePair {
     fn must_wait(&self, place: QueueLocation) -> bool {
         {
             let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
-            elders.retain(|elder| !elder.is_empty());
+            elders.retain(|elder| elder.has_unparked_data());
             if !elders.is_empty() {
                 return true;
             }
@@ -317,7 +379,7 @@ impl PairState {
         match place {
             QueueLocation::First => Some(&self.first),
             QueueLocation::Second => self.second.as_ref(),
-            QueueLocation::Inherited(_) => None,
+            QueueLocation::Inherited(_) | QueueLocation::Parked(_) => None,
         }
     }
 }

@@ -167,6 +167,20 @@ impl PayloadFormat {
         }
     }
 
+    /// Splits a request into parts of this many items in one pass. Empty if the format cannot.
+    pub(super) fn chunks(self, body: &Bytes, items: u64) -> Vec<Bytes> {
+        let Self::Otlp(signal) = self else {
+            return Vec::new();
+        };
+
+        let mut item = 0;
+        let parts = protos::split(signal, body, SplitGranularity::Item, |_| {
+            item += 1;
+            (item - 1) / items
+        });
+        parts.into_iter().map(|part| part.body).collect()
+    }
+
     /// The samples of a request, in item order. Empty for formats without series.
     pub(super) fn samples(self, body: &Bytes) -> Vec<Sample> {
         let mut samples = Vec::new();

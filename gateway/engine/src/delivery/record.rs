@@ -287,6 +287,20 @@ impl StoredRecord {
         codec != Codec::Identity && self.frame.codec == codec
     }
 
+    /// Encodes some of this record's items as a record with the same age and attributes.
+    pub(super) fn encode_part(&self, frame: &OtlpFrame, items: u64) -> wal::Record {
+        let attributes = RecordAttributes {
+            own: self.own,
+            ..RecordAttributes::new(frame, &self.metadata, self.merging)
+        };
+        wal::Record {
+            payload: frame.bytes.clone(),
+            attributes: attributes.encode_to_vec().into(),
+            items,
+            accepted_at: self.accepted_at,
+        }
+    }
+
     /// The uncompressed body.
     pub(super) fn plain(&self) -> Result<bytes::Bytes, CodecError> {
         match self.frame.codec {

@@ -21,7 +21,7 @@ use super::{
     bisect::rate_limiter::BisectionRateLimiter,
     consumer::{
         QueueConsumer, concurrency::AdaptiveConcurrency, health::BackendHealth, link::LinkWindow,
-        merged_request, request_sender::RequestSender,
+        merged_request, request_limits::RequestLimits, request_sender::RequestSender,
     },
     endpoints::QueueName,
     pair::{QueuePair, QueueSlot},
@@ -150,10 +150,12 @@ impl QueueSender {
     fn context(
         &self,
         key: &QueueKey,
+        queue: &wal::Queue,
         limit: &Arc<AdaptiveConcurrency>,
         permits: QueuePermits,
         bisection_limiter: &Arc<BisectionRateLimiter>,
     ) -> RequestSender {
+        let shared_log = self.ctx.services().shared_log().get();
         RequestSender {
             component: self.name(),
             payload_format: PayloadFormat::of(self.family, key.signal),
@@ -167,6 +169,9 @@ impl QueueSender {
             context_keys: self.settings.context_keys.clone(),
             link: LinkWindow::new(self.destination.timeout()),
             health: BackendHealth::default(),
+            level: batch::QueueLocation::of(queue.name()).level(),
+            is_replicated: shared_log.is_some_and(|log| log.replicates(queue.name())),
+            limits: RequestLimits::new(self.settings.queue.as_ref()),
         }
     }
 
@@ -198,14 +203,14 @@ impl QueueSender {
     /// Opens the queues of earlier runs, and those inherited from a removed endpoint.
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
         let (log, name) = (self.ctx.services().wal(), self.name());
-        let mut handed_off: Vec<(Owned, batch::QueueLocation)> = Vec::new();
+        let mut additional: Vec<(Owned, batch::QueueLocation)> = Vec::new();
         for stats in log.iter_queues() {
             let Some((owner, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
             let place = batch::QueueLocation::of(&stats.name);
-            if place.is_inherited() {
-                handed_off.push(((Arc::from(owner), key.clone()), place));
+            if place.is_inherited() || place.is_parked() {
+                additional.push(((Arc::from(owner), key.clone()), place));
             }
             if *owner == *name {
                 self.pair(&key).await?;
@@ -222,10 +227,12 @@ impl QueueSender {
                 own.go_behind(self.pair_of(owner, &key).await?);
             }
         }
-        for (owned, place) in handed_off {
+        for (owned, place) in additional {
             let pair = lock(&self.queues).get(&owned).cloned();
-            if let Some(pair) = pair {
-                pair.inherit(log, place)?;
+            match pair {
+                Some(pair) if place.is_parked() => drop(pair.open_parked(log, place.level())?),
+                Some(pair) => pair.inherit(log, place)?,
+                None => {}
             }
         }
         Ok(())

@@ -36,6 +36,8 @@ pub struct QueueSettings {
     pub catch_up: CatchUp,
     /// The uncompressed size above which records are not merged into a request.
     pub merge_bytes_max: u64,
+    /// The configured uncompressed size above which a single record is split.
+    pub request_bytes_max: Option<u64>,
 }
 
 /// The default maximum of a merged request, in uncompressed bytes. It is half of the 4 MiB that
@@ -54,6 +56,7 @@ impl Default for QueueSettings {
             merging: None,
             catch_up: CatchUp::default(),
             merge_bytes_max: MERGE_BYTES_MAX,
+            request_bytes_max: None,
         }
     }
 }

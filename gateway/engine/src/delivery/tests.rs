@@ -267,11 +267,10 @@ impl DeliveryFixture {
 
     fn stats(&self, tenant: &str) -> wal::QueueStats {
         let name = format!("otelcol.exporter.otlp.x/logs/{tenant}");
-        let second = format!("second-queue/{name}");
         let all = self.services.wal().queues();
         let mut found = all.into_iter().filter(|stats| {
             assert!(stats.balances(), "{stats:?}");
-            stats.name == name || stats.name == second
+            stats.name.ends_with(&name)
         });
         let mut stats = found.next().unwrap();
         found.for_each(|other| stats.add(&other));
@@ -424,6 +423,36 @@ async fn oversized_request_is_split_until_it_fits() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn configured_maximums_hold_on_the_first_attempt() {
+    for (items_max, request_bytes_max) in [(100, None), (0, Some(1100))] {
+        let backend = ScriptedBackend::answering([]);
+        let mut limited = settings();
+        limited.queue = Some(QueueSettings {
+            merging: Some(MergeSettings {
+                items_max,
+                ..MergeSettings::NONE
+            }),
+            request_bytes_max,
+            ..QueueSettings::default()
+        });
+        let mut rig = DeliveryFixture::new(&backend, limited);
+        rig.submit("", logs(1..=950), 950).await.unwrap();
+        rig.run();
+        rig.drained("").await;
+
+        assert_eq!(backend.taken(), Vec::from_iter(1..=950));
+        assert!(
+            backend
+                .attempts()
+                .iter()
+                .all(|(_, numbers)| numbers.len() <= 100)
+        );
+        assert_eq!(backend.attempts().len(), 10);
+        rig.end().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn delivered_parts_are_not_resent() {
     let large = DeliveryVerdict::TooLarge {
         message: String::new(),
@@ -473,10 +502,13 @@ async fn rejections_are_counted_by_reason() {
         .collect();
     let expected = [
         ("dead_lettered:invalid", 1),
+        ("dead_lettered:partial_success", 1),
         ("dead_lettered:too_large", 1),
-        ("partial_success", 1),
     ];
     assert_eq!(dropped, expected);
+
+    let kept = DeadLetters::new(rig.services.wal().clone()).items();
+    assert_eq!(kept[0].1, 5, "the partly rejected request is kept whole");
     rig.end().await;
 }
 
@@ -666,7 +698,19 @@ fn throttled_stream_does_not_delay_others() {
         rig.run();
         rig.submit("", logs([1, 2]), 2).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        rig.submit("", logs([3]), 1).await.unwrap();
+        let mut other_stream = ExportLogsServiceRequest::decode(logs([3])).unwrap();
+        let resource = other_stream.resource_logs[0]
+            .resource
+            .insert(Default::default());
+        resource
+            .attributes
+            .push(protos::otlp::common::v1::KeyValue {
+                key: "service.name".to_owned(),
+                ..Default::default()
+            });
+        rig.submit("", other_stream.encode_to_vec().into(), 1)
+            .await
+            .unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(backend.taken(), [3], "{:?}", backend.attempts());
         assert_eq!(rig.drained("").await.delivered, 3);

@@ -190,6 +190,7 @@ impl Ledger {
             QueueLocation::First,
             QueueLocation::Second,
             QueueLocation::Inherited(0),
+            QueueLocation::Parked(0),
         ]
         .into_iter()
         .find_map(|place| {

@@ -34,13 +34,16 @@ impl RetryableFailures {
     }
 }
 
-/// The inherited queues of a signal and tenant share one entry, so that it can be found by name.
+/// The inherited queues of a signal and tenant share one entry, so that it can be found by name, and
+/// so do the parked queues.
 fn failure_key(queue: &str) -> String {
-    let parsed = QueueLocation::of(queue)
-        .is_inherited()
-        .then(|| QueueKey::parse(queue));
-    match parsed.flatten() {
-        Some((owner, key)) => key.queue_name(owner, QueueLocation::Inherited(0)),
+    let shared = match QueueLocation::of(queue) {
+        QueueLocation::Inherited(_) => QueueLocation::Inherited(0),
+        QueueLocation::Parked(_) => QueueLocation::Parked(0),
+        QueueLocation::First | QueueLocation::Second => return queue.to_owned(),
+    };
+    match QueueKey::parse(queue) {
+        Some((owner, key)) => key.queue_name(owner, shared),
         None => queue.to_owned(),
     }
 }

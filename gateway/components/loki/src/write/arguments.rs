@@ -182,6 +182,7 @@ impl EndpointBlock {
                     wait_milliseconds: wait,
                 }),
                 merge_bytes_max: self.batch_size.0,
+                request_bytes_max: Some(self.batch_size.0),
                 catch_up: CatchUp::InOrder,
                 ..QueueSettings::default()
             }),

@@ -361,8 +361,13 @@ impl Component {
     async fn monitor(&self, stalled: watch::Sender<Vec<QueueContents>>) {
         let help = "Number of failed combinations of exporter, signal and tenant";
         let failed = component_metrics::gauge(&self.ctx, "corten_failover_failed_outputs", help);
+        // Data is parked only while its backend accepts other data.
+        let unparked = QueueSelector {
+            parked: Some(false),
+            ..QueueSelector::default()
+        };
         loop {
-            stalled.send_replace(self.observe(self.admin.list(&QueueSelector::default())));
+            stalled.send_replace(self.observe(self.admin.list(&unparked)));
             failed.set(self.failed_outputs() as i64);
             sleep(CHECK_INTERVAL_MAX.min(self.arguments.failure_timeout / 4)).await;
         }
@@ -396,6 +401,7 @@ impl Component {
             component: Some(queue.destination.clone()),
             signal: Some(queue.key.signal),
             tenant: Some(queue.key.tenant.to_string()),
+            parked: None,
         };
         let moved = self
             .admin

@@ -182,6 +182,13 @@ pub(crate) fn split_by_reason(signal: Signal, words: &str) -> Vec<(Option<&'stat
     found
 }
 
+/// Whether a message of Loki accounts for all rejected lines. The distributor lists all its errors,
+/// but an ingester's error replaces them and is about one stream. A long message may be truncated.
+pub(crate) fn names_every_line(message: &str) -> bool {
+    const COMPLETE_BYTES_MAX: usize = 4000;
+    message.len() <= COMPLETE_BYTES_MAX && !message.contains("entry too far behind")
+}
+
 /// Whether an ID has the wrong length or is zero.
 fn is_invalid_id(id: &[u8], bytes: usize) -> bool {
     id.len() != bytes || id.iter().all(|byte| *byte == 0)

@@ -106,6 +106,16 @@ impl ItemOrder {
         indexes.start + begins
     }
 
+    /// Whether `is_match(item, identity)` holds for any item in a range.
+    pub(crate) fn contains(
+        &self,
+        indexes: &Range<u64>,
+        is_match: impl Fn(u64, u64) -> bool,
+    ) -> bool {
+        let mut items = self.items[range(indexes)].iter();
+        items.any(|item| is_match(u64::from(*item), self.run(*item).identity))
+    }
+
     /// The index at which to split a range: the greatest boundary, and among equals the one nearest
     /// to the middle. Returns `None` if there is no boundary of at least `least`.
     pub(crate) fn middle(&self, indexes: &Range<u64>, least: SplitBoundary) -> Option<u64> {

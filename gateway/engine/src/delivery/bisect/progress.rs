@@ -6,6 +6,8 @@
 //! A rejected range is halved until only items remain that the backend rejects individually or
 //! names in its response. Where rejected items are dense, large ranges are split without being sent.
 
+mod parking;
+mod partition;
 mod verification;
 
 use std::{
@@ -18,19 +20,29 @@ use std::{
 
 use tokio::time::Instant;
 
+pub(crate) use self::parking::{ParkScope, REQUEUED};
 use self::verification::VerificationState;
 use super::{
     item_order::ItemOrder,
-    sub_request::{IsolationState, SendRoute, SendState, SubRequest},
+    sub_request::{SendRoute, SendState, SubRequest},
 };
-use crate::{delivery::Rejection, ledger::DEAD_LETTERED};
+use crate::{
+    delivery::{Rejection, consumer::retry::RetryableFailure},
+    ledger::DEAD_LETTERED,
+};
 
-/// The ledger reason of items that the backend rejected as duplicates or out of order after an
+/// The dead letter reason of items that the backend rejected as duplicates or out of order after an
 /// earlier attempt may have stored them.
 pub(crate) const REPLAYED: &str = "replayed";
 
 /// The dead letter reason of items that a partly rejected request may or may not have stored.
 pub(crate) const UNCONFIRMED: &str = "unconfirmed";
+
+/// The dead letter reason of a request of which the backend rejected a number of unnamed items.
+const PARTIAL_SUCCESS: &str = "partial_success";
+
+/// The error message of replayed items.
+pub(crate) const REPLAY_REJECTED: &str = "the backend rejected a retry as out of order";
 
 /// The density of rejected items is estimated from the last this many, because they come in runs.
 const DENSITY_SAMPLE: u64 = 8;
@@ -58,6 +70,19 @@ pub(crate) struct RequestProgress {
     pub(crate) cited: Option<Arc<Rejection>>,
     /// The backend's count of accepted requests when it first rejected this one.
     pub(crate) accepted_before_rejection: Option<u64>,
+    /// Whether the backend has throttled any of it.
+    pub(crate) was_throttled: bool,
+    /// The failures in the search for failing origins.
+    pub(crate) search_failures: u32,
+    /// The failure for which items are marked for parking.
+    pub(crate) park_cause: Option<RetryableFailure>,
+    /// How many more items the backend has recently rejected than accepted.
+    pub(crate) rejection_surplus: u64,
+    /// Whether another writer has overtaken it, so that it is split only between records.
+    pub(crate) is_overtaken: bool,
+    parking: Vec<(SubRequest, ParkScope)>,
+    /// Items that count as delivered, but are kept because the rejected ones may be among them.
+    copies: Vec<UndeliveredItems>,
     items: u64,
     /// The state of the request before its first attempt.
     initial: SendState,
@@ -107,13 +132,10 @@ impl RequestProgress {
         let order = self.order.clone()?;
         loop {
             // Suspects that have not been sent yet go first, because they may be valid by now.
-            let is_new = |sub: &SubRequest| {
-                sub.route == SendRoute::Suspect
-                    && sub.rejection.is_none()
-                    && sub.failures.total == 0
-            };
-            let new = self.pending.iter().position(is_new);
-            let new = new.filter(|_| in_flight.is_empty());
+            let is_suspect = |sub: &SubRequest| sub.route == SendRoute::Suspect;
+            let new = self.pending.iter().position(is_suspect);
+            let new = new
+                .filter(|index| in_flight.is_empty() && self.pending[*index].rejection.is_none());
             let index = new.or_else(|| self.next_unblocked(&order, in_flight))?;
             let mut sub = self.pending.remove(index)?;
             if sub.route == SendRoute::Main {
@@ -124,6 +146,7 @@ impl RequestProgress {
                 _ => self.resolved,
             };
             let is_likely_rejected = sub.rejection.is_some()
+                && !self.is_overtaken
                 && !sub.is_likely_accepted
                 && (sub.is_likely_rejected()
                     || sub.items() * self.rejected.max(1) * 3 > resolved * 2);
@@ -137,33 +160,20 @@ impl RequestProgress {
         }
     }
 
-    /// The pending sub-request that overtakes no earlier sample of its series and has failed least
-    /// often, so that valid data is found before the search descends into poison data.
+    /// The first pending sub-request that overtakes no earlier sample of its series.
     fn next_unblocked(&self, order: &ItemOrder, in_flight: &[SubRequest]) -> Option<usize> {
         let mut earlier: Vec<&SubRequest> = in_flight.iter().collect();
-        let mut best: Option<(u32, usize)> = None;
-        for (index, sub) in self.pending.iter().enumerate() {
-            if sub.isolation == IsolationState::Resting {
-                continue;
-            }
+        for (index, sub) in self.pending.iter().enumerate().take(LOOKAHEAD) {
             let conflicts = |other: &&SubRequest| {
                 let is_unrelated = other.group != sub.group || other.is_late || sub.is_late;
                 is_unrelated || order.share_series(&sub.range, &other.range)
             };
             if !order.is_by_series() || !earlier.iter().any(conflicts) {
-                let failures = sub.failures.total;
-                if best.is_none_or(|(fewest, _)| failures < fewest) {
-                    best = Some((failures, index));
-                }
-                if failures == 0 || earlier.len() >= LOOKAHEAD {
-                    break;
-                }
+                return Some(index);
             }
-            if sub.isolation == IsolationState::None {
-                earlier.push(sub);
-            }
+            earlier.push(sub);
         }
-        best.map(|(_, index)| index)
+        None
     }
 
     /// The sub-requests that are left.
@@ -199,20 +209,6 @@ impl RequestProgress {
     pub(crate) fn is_verifying(&self) -> bool {
         let mut others = self.pending().filter(|sub| sub.route != SendRoute::Suspect);
         others.clone().next().is_some() && others.all(|sub| sub.state.is_verifying())
-    }
-
-    /// Whether only single items are left that keep failing while the backend accepts other data.
-    pub(crate) fn is_proven_poison(&self, accepted: u64) -> bool {
-        self.pending().all(|sub| sub.is_proven_poison(accepted))
-    }
-
-    /// Makes the isolated items due for one more attempt.
-    pub(crate) fn start_round(&mut self) {
-        for sub in &mut self.pending {
-            if sub.isolation == IsolationState::Resting {
-                sub.isolation = IsolationState::Due;
-            }
-        }
     }
 
     pub(crate) fn pending_items(&self) -> u64 {
@@ -251,21 +247,30 @@ impl RequestProgress {
         }
     }
 
-    /// Removes one pending item, which a probe has delivered. The request must have an order.
-    pub(crate) fn remove_item(&mut self, item: u64) {
+    /// Removes one item for a probe, and returns whether it was pending. The request must have an
+    /// order.
+    pub(crate) fn remove_item(&mut self, item: u64) -> bool {
         let Some(order) = self.order.as_mut().map(Arc::make_mut) else {
-            return;
+            return false;
         };
-        let has_item = |sub: &&mut SubRequest| order.items(&sub.range).contains(&item);
-        if let Some(sub) = self.pending.iter_mut().find(has_item) {
-            sub.range.end = order.arrange(&sub.range, |other, _| other == item);
-        }
+        let is_item = |other, _| other == item;
+        let Some(sub) = self
+            .pending
+            .iter_mut()
+            .find(|sub| order.contains(&sub.range, is_item))
+        else {
+            return false;
+        };
+
+        sub.range.end = order.arrange(&sub.range, is_item);
         self.pending.retain(|sub| sub.items() > 0);
+        true
     }
 
     /// Records that the backend accepted a sub-request.
     pub(crate) fn delivered(&mut self, sub: &SubRequest) {
         self.update_density(sub, 0);
+        self.rejection_surplus = self.rejection_surplus.saturating_sub(sub.items());
         let Some(end) = sub.sibling_end else { return };
         let sibling = sub.range.end..end;
         for next in self.pending.iter_mut().filter(|next| next.range == sibling) {
@@ -280,9 +285,26 @@ impl RequestProgress {
         self.lose_range(end - items.min(end - start)..end, reason, None);
     }
 
+    /// Records that the backend rejected a number of a sub-request's items without naming them. The
+    /// ledger counts that number, and the dead letters hold all items.
+    pub(crate) fn reject_some(&mut self, sub: &SubRequest, items: u64, message: String) {
+        let boundary = sub.range.end - items.min(sub.items());
+        self.lose_range(
+            boundary..sub.range.end,
+            PARTIAL_SUCCESS,
+            Some(message.clone()),
+        );
+        self.copies.push(UndeliveredItems {
+            range: sub.range.start..boundary,
+            reason: PARTIAL_SUCCESS,
+            message: Some(message),
+        });
+    }
+
     /// Records that a whole sub-request is lost.
     pub(crate) fn lose(&mut self, sub: &SubRequest, reason: &'static str, message: Option<String>) {
         self.update_density(sub, sub.items());
+        self.rejection_surplus += sub.items();
         self.lose_range(sub.range.clone(), reason, message);
     }
 
@@ -351,10 +373,10 @@ impl RequestProgress {
         (self.resolved, self.rejected) = (0, 0);
     }
 
-    /// Loses everything that is pending; as dead letters, if there is an error message.
-    pub(crate) fn give_up(&mut self, reason: &'static str, message: Option<&str>) {
+    /// Drops everything that is pending.
+    pub(crate) fn give_up(&mut self, reason: &'static str) {
         for sub in std::mem::take(&mut self.pending) {
-            self.lose_range(sub.range, reason, message.map(str::to_owned));
+            self.lose_range(sub.range, reason, None);
         }
     }
 
@@ -368,7 +390,7 @@ impl RequestProgress {
         });
     }
 
-    /// Splits a sub-request that is too large at these indexes.
+    /// Splits a sub-request at these indexes.
     pub(crate) fn split(&mut self, sub: &SubRequest, at: &[u64]) {
         let mut start = sub.range.start;
         for end in at.iter().copied().chain([sub.range.end]) {
@@ -390,15 +412,20 @@ impl RequestProgress {
         &self.losses
     }
 
-    /// Makes dead letters of the items that would be counted as `replayed`.
-    pub(crate) fn keep_replayed(&mut self) {
+    /// The items to store as dead letters, each range with its error message.
+    pub(crate) fn dead_letters(&self) -> impl Iterator<Item = (&UndeliveredItems, &str)> {
+        let ranges = self.losses.iter().chain(&self.copies);
+        ranges.filter_map(|items| Some((items, items.message.as_deref()?)))
+    }
+
+    /// Makes the replayed items unconfirmed, because another writer may have overtaken them.
+    pub(crate) fn doubt_replayed(&mut self) {
         for loss in self
             .losses
             .iter_mut()
             .filter(|loss| loss.reason == REPLAYED)
         {
             loss.reason = UNCONFIRMED;
-            loss.message = Some("the backend rejected a retry as out of order".to_owned());
         }
     }
 
@@ -439,6 +466,11 @@ impl RequestProgress {
 impl UndeliveredItems {
     pub(crate) fn items(&self) -> u64 {
         self.range.end - self.range.start
+    }
+
+    /// Whether the backend is known to have rejected exactly these items.
+    pub(crate) fn is_rejected(&self) -> bool {
+        self.message.is_some() && ![UNCONFIRMED, REPLAYED, PARTIAL_SUCCESS].contains(&self.reason)
     }
 
     /// The reason under which the queue counts these items.

@@ -1,8 +1,7 @@
 //! Holds the requests that are bisected in parallel with a consumer's main path.
 //!
 //! Newer samples must not overtake samples that wait here, so requests with the same series wait
-//! too. That wait is limited when the backend has already stored the valid samples, and it ends
-//! when only poison data is left.
+//! too. That wait is limited when the backend has already stored the valid samples.
 
 use std::{
     collections::VecDeque,
@@ -20,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::delivery::consumer::{
     QueueConsumer,
     order::InFlightOrder,
-    retry::{RetryState, RetryableFailure},
+    retry::RetryState,
     task::{OutgoingRequest, RequestTask, TaskKind},
 };
 
@@ -39,18 +38,10 @@ const WAIT_SHARE: u32 = 5;
 /// How long an interrupted verification is kept for other requests to explain its rejection.
 const DEFERRAL_MAX: Duration = Duration::from_secs(30);
 
-/// The first and the longest delay between bisection rounds of a request that keeps failing.
-const PARK_MIN: Duration = Duration::from_secs(1);
-const PARK_MAX: Duration = Duration::from_secs(30);
-
-/// Failed rounds after which a request that blocks newer samples makes the consumer probe.
-const ROUNDS_BEFORE_PROBING: u32 = 2;
-
 pub(crate) struct BisectionQueue {
     waiting: VecDeque<OutgoingRequest>,
     /// Interrupted verifications, with the time of the interruption.
     deferred: VecDeque<(Instant, OutgoingRequest)>,
-    parked: Vec<ParkedRequest>,
     pub(crate) running: FuturesUnordered<RequestTask>,
     /// The running bisections, and whether each is only a verification.
     interrupts: Vec<(BisectionInterrupt, bool)>,
@@ -58,13 +49,6 @@ pub(crate) struct BisectionQueue {
     end: CancellationToken,
     budget: WaitBudget,
     bytes: u64,
-}
-
-/// A request that keeps failing, between two bisection rounds.
-struct ParkedRequest {
-    outgoing: OutgoingRequest,
-    failure: RetryableFailure,
-    since: Instant,
 }
 
 /// Ends a bisection before it is complete.
@@ -87,7 +71,6 @@ impl BisectionQueue {
         Self {
             waiting: VecDeque::new(),
             deferred: VecDeque::new(),
-            parked: Vec::new(),
             running: FuturesUnordered::new(),
             interrupts: Vec::new(),
             end: CancellationToken::new(),
@@ -115,18 +98,8 @@ impl BisectionQueue {
         self.bytes < BYTES_MAX
     }
 
-    /// Starts the bisections that the order of samples allows. `is_blocked` is whether the main
-    /// path waits for a request held here.
-    pub(crate) fn start(
-        &mut self,
-        consumer: &Arc<QueueConsumer>,
-        order: &InFlightOrder,
-        is_blocked: bool,
-    ) {
-        let (now, is_blocked) = (Instant::now(), is_blocked || !self.waiting.is_empty());
-        let is_due = |parked: &mut ParkedRequest| parked.due(is_blocked) <= now;
-        let due = self.parked.extract_if(.., is_due);
-        self.waiting.extend(due.map(|parked| parked.outgoing));
+    /// Starts the bisections that the order of samples allows.
+    pub(crate) fn start(&mut self, consumer: &Arc<QueueConsumer>, order: &InFlightOrder) {
         while self.running.len() < CONCURRENCY
             && let Some(next) = self.waiting.iter().position(|one| one.is_first(order))
             && let Some(outgoing) = self.waiting.remove(next)
@@ -145,71 +118,6 @@ impl BisectionQueue {
             .push((interrupt.clone(), is_verifying(&outgoing)));
         self.running
             .push(consumer.spawn(outgoing, TaskKind::Bisect(interrupt)));
-    }
-
-    /// Holds a request whose bisection round ended with failures, until its next round. Newer
-    /// samples stop waiting for it once it is proven to be poison.
-    ///
-    /// # Errors
-    /// Returns the failure if the request blocks the data that could prove that. The consumer must
-    /// then back off and probe.
-    pub(crate) fn park(
-        &mut self,
-        (mut outgoing, failure): (OutgoingRequest, RetryableFailure),
-        accepted: u64,
-        order: &mut InFlightOrder,
-        is_blocked: bool,
-    ) -> Result<(), RetryableFailure> {
-        outgoing.failed_rounds += 1;
-        if outgoing.progress.is_proven_poison(accepted) {
-            outgoing.leave(order);
-        }
-        let needs_probe = outgoing.holds_order
-            && outgoing.failed_rounds >= ROUNDS_BEFORE_PROBING
-            && (is_blocked || !self.waiting.is_empty());
-        let result = if needs_probe {
-            Err(failure.clone())
-        } else {
-            Ok(())
-        };
-        self.bytes += outgoing.request.stored_bytes();
-        self.parked.push(ParkedRequest {
-            outgoing,
-            failure,
-            since: Instant::now(),
-        });
-        result
-    }
-
-    /// When the next parked request is due.
-    pub(crate) fn next_round(&self, is_blocked: bool) -> Option<Instant> {
-        let is_blocked = is_blocked || !self.waiting.is_empty();
-        self.parked.iter().map(|one| one.due(is_blocked)).min()
-    }
-
-    /// Frees memory when parked requests fill the queue, by dead-lettering one that is proven to be
-    /// poison without its remaining retries.
-    ///
-    /// # Errors
-    /// Returns a failure if none is proven, in which case the consumer should back off.
-    pub(crate) fn make_room(
-        &mut self,
-        consumer: &Arc<QueueConsumer>,
-        accepted: u64,
-    ) -> Result<(), RetryableFailure> {
-        if self.has_room() || !self.running.is_empty() {
-            return Ok(());
-        }
-        let is_poison =
-            |parked: &ParkedRequest| parked.outgoing.progress.is_proven_poison(accepted);
-        let Some(index) = self.parked.iter().position(is_poison) else {
-            let first = self.parked.first();
-            return first.map_or(Ok(()), |parked| Err(parked.failure.clone()));
-        };
-        let parked = self.parked.remove(index);
-        let kind = TaskKind::DeadLetter(parked.failure.message);
-        self.running.push(consumer.spawn(parked.outgoing, kind));
-        Ok(())
     }
 
     /// Until when the main path waits, if it is waiting for a verification.
@@ -260,8 +168,7 @@ impl BisectionQueue {
             self.running
                 .push(consumer.spawn(outgoing, TaskKind::Conclude));
         }
-        let parked = self.parked.drain(..).map(|parked| parked.outgoing);
-        for outgoing in self.waiting.drain(..).chain(parked) {
+        for outgoing in self.waiting.drain(..) {
             self.bytes -= outgoing.request.stored_bytes();
             // A request that was never sent is rebuilt from scratch.
             if outgoing.progress.last.is_some() {
@@ -274,17 +181,6 @@ impl BisectionQueue {
 /// Whether a request is resent only to find out which of its samples were rejected.
 fn is_verifying(outgoing: &OutgoingRequest) -> bool {
     outgoing.request.payload_format.has_series() && outgoing.progress.is_verifying()
-}
-
-impl ParkedRequest {
-    fn due(&self, is_blocked: bool) -> Instant {
-        let doublings = self.outgoing.failed_rounds.saturating_sub(1).min(5);
-        if is_blocked && self.outgoing.holds_order {
-            self.since + PARK_MIN
-        } else {
-            self.since + (PARK_MIN * (1 << doublings)).min(PARK_MAX)
-        }
-    }
 }
 
 impl BisectionInterrupt {

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use super::item_order::SplitBoundary;
+use super::item_order::{ItemOrder, SplitBoundary};
 use crate::delivery::{Rejection, classify::rejections::RejectionCause};
 
 /// Items that are sent together.
@@ -29,8 +29,8 @@ pub(crate) struct SubRequest {
     pub(crate) retries: u32,
     /// Errors after which it was resent unchanged, so that the receiver could deduplicate it.
     pub(crate) unchanged_retries: u32,
-    pub(crate) failures: PoisonFailures,
-    pub(crate) isolation: IsolationState,
+    /// Failures of exactly these items that other data might not have had.
+    pub(crate) failures: u32,
 }
 
 /// What the backend may hold of a sub-request.
@@ -57,29 +57,6 @@ pub(crate) enum SendRoute {
     Bisect,
     /// A bisection, from the first attempt on, because its origins were rejected recently.
     Suspect,
-}
-
-/// Failures that the data itself may have caused.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PoisonFailures {
-    /// Failures of exactly these items.
-    pub(crate) own: u32,
-    /// The same, plus the failures of the sub-requests that it was split from.
-    pub(crate) total: u32,
-    /// The backend's count of accepted requests at the parent's last failure, or else at the first
-    /// own failure. A higher count proves that the backend has worked since.
-    pub(crate) accepted_before: Option<u64>,
-}
-
-/// Whether a sub-request is a single item that keeps failing. Later items do not wait for those.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum IsolationState {
-    #[default]
-    None,
-    /// The current bisection round has yet to retry it.
-    Due,
-    /// It is retried in the next round.
-    Resting,
 }
 
 impl SendState {
@@ -111,20 +88,6 @@ impl SendState {
     }
 }
 
-impl PoisonFailures {
-    /// Counts a failure, given the backend's current count of accepted requests.
-    pub(crate) fn record(&mut self, accepted: u64) {
-        self.own = self.own.saturating_add(1);
-        self.total = self.total.saturating_add(1);
-        self.accepted_before.get_or_insert(accepted);
-    }
-
-    /// Whether the backend has accepted other data since this data began to fail.
-    pub(crate) fn others_succeeded(self, accepted: u64) -> bool {
-        self.accepted_before.is_some_and(|before| accepted > before)
-    }
-}
-
 impl SubRequest {
     pub(super) fn new(range: Range<u64>, state: SendState) -> Self {
         Self {
@@ -142,10 +105,7 @@ impl SubRequest {
             has_rejected: false,
             is_likely_accepted: false,
             sibling_end: None,
-            failures: PoisonFailures {
-                own: 0,
-                ..self.failures
-            },
+            failures: 0,
             ..self.clone()
         }
     }
@@ -154,9 +114,22 @@ impl SubRequest {
         self.range.end - self.range.start
     }
 
-    /// Whether it is a single item that keeps failing while the backend accepts other data.
-    pub(crate) fn is_proven_poison(&self, accepted: u64) -> bool {
-        self.isolation != IsolationState::None && self.failures.others_succeeded(accepted)
+    /// A part whose items were rearranged, so that it may share a series with any other.
+    pub(super) fn rearranged_part(&self, range: Range<u64>) -> Self {
+        Self {
+            group: u64::MAX - range.start,
+            ..self.part(range)
+        }
+    }
+
+    /// The numbers of the items that an attempt sends, ascending. A backend accepts a repeat of a
+    /// series' newest sample and rejects all older ones.
+    pub(crate) fn items_to_send(&self, order: &ItemOrder) -> Vec<u64> {
+        if self.state.is_verifying() && !self.is_late && order.is_by_series() {
+            order.newest(&self.range)
+        } else {
+            order.items(&self.range)
+        }
     }
 
     /// Whether all of its items are probably rejected, so that they are sent one by one.
@@ -168,6 +141,13 @@ impl SubRequest {
     pub(super) fn is_rejected_for(&self, fault: RejectionCause) -> bool {
         let rejection = self.rejection.as_ref();
         rejection.is_some_and(|rejection| rejection.fault == fault)
+    }
+
+    /// Whether the rejection being searched for is about a timestamp.
+    pub(super) fn is_rejected_for_timestamp(&self) -> bool {
+        self.rejection
+            .as_ref()
+            .is_some_and(|rejection| rejection.fault.is_timestamp())
     }
 
     /// The finest boundary at which a split is useful. If a series' newest sample is rejected for

@@ -9,8 +9,6 @@
 //!   Verifying -- no response, 5xx --> VerifyingRetry
 //! ```
 
-use std::time::Duration;
-
 use crate::delivery::{
     DeliveryVerdict, Rejection,
     bisect::{
@@ -20,19 +18,6 @@ use crate::delivery::{
     },
     classify::rejections::{RejectionCause, ValidItemsOutcome},
 };
-
-/// The dead letter reason of items that the backend keeps failing on.
-pub(super) const POISON: &str = "failed";
-
-/// Failures after which a single item is isolated, and after which it becomes a dead letter.
-const POISON_FAILURES: (u32, u32) = (3, 6);
-
-/// The same for a backend that has recently failed requests and then accepted them unchanged.
-const POISON_FAILURES_IF_FLAKY: (u32, u32) = (12, 18);
-
-/// How long an item must have been retried before 503 or `UNAVAILABLE` makes it a dead letter. A
-/// backend returns these for part of the data while one of its shards restarts.
-const UNAVAILABLE_MIN: Duration = Duration::from_secs(3 * 60);
 
 /// Everything that a decision depends on, apart from the response.
 #[derive(Clone, Copy, Debug)]
@@ -47,26 +32,16 @@ pub(super) struct DecisionInput {
     /// rejections.
     pub(super) has_several_origins: bool,
     pub(super) finest_split: SplitBoundary,
-    /// Whether the failure is attributed to the link, so that the data is not suspected.
-    pub(super) is_link_failure: bool,
-    /// Failures that these items may have caused, including the current one.
-    pub(super) failures: u32,
-    /// The time since the first attempt of the request.
-    pub(super) age: Duration,
-    /// Whether the backend has accepted other data since these items began to fail.
-    pub(super) others_succeeded: bool,
-    pub(super) backend: BackendState,
-}
-
-/// What recent responses say about the backend as a whole.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BackendState {
-    /// It accepts data and fails particular requests.
-    pub(super) has_poison: bool,
-    /// It has recently failed a request and then accepted it unchanged.
-    pub(super) is_flaky: bool,
-    /// It has rejected all recent data without a recognised reason.
+    /// Whether the failure concerns only some data, which can be parked.
+    pub(super) is_partial_failure: bool,
+    /// Whether the backend has rejected all recent data without a recognised reason.
     pub(super) rejects_everything: bool,
+    /// Whether the backend adds a repeated item to the stored one, as it does for profiles.
+    pub(super) adds_duplicates: bool,
+    /// The timestamp up to which a rejection shows samples to have expired.
+    pub(super) cutoff: Option<i64>,
+    /// Whether another writer has overtaken the request.
+    pub(super) is_overtaken: bool,
 }
 
 /// What happens to a sub-request.
@@ -78,9 +53,15 @@ pub(super) enum SubRequestAction {
     ConfirmNewest,
     /// This many items are dropped with this reason, and the others are delivered.
     Drop(u64, &'static str),
+    /// This many unnamed items are rejected, so a copy of all is kept as a dead letter.
+    RejectSome(u64),
+    /// The samples up to this timestamp become dead letters, and the search continues.
+    Expire(i64),
+    /// Send each client's request on its own, and make a dead letter of one that is rejected.
+    SplitRecords,
     /// All items become dead letters with this reason.
     DeadLetter(&'static str),
-    /// All items are counted as `replayed`.
+    /// All items become `replayed` dead letters.
     Replayed,
     /// Resend it in smaller parts.
     Shrink,
@@ -92,9 +73,7 @@ pub(super) enum SubRequestAction {
     Narrow,
     /// Retry it off the main path, after a backoff.
     Throttle,
-    /// It is probably poison: halve it, or retry a single item at once.
-    SearchPoison,
-    /// It is a single item that keeps failing: retry it in the next bisection round.
+    /// Find the failing origins and park them.
     Isolate,
     /// Retry it after a backoff.
     Backoff,
@@ -116,7 +95,7 @@ pub(super) fn decide(
             (SubRequestAction::DeadLetter(UNCONFIRMED), state)
         }
         DeliveryVerdict::Partial { rejected, .. } => {
-            (SubRequestAction::Drop(*rejected, "partial_success"), state)
+            (SubRequestAction::RejectSome(*rejected), state)
         }
         DeliveryVerdict::Dropped { items, reason, .. } => {
             (SubRequestAction::Drop(*items, reason), state)
@@ -127,42 +106,25 @@ pub(super) fn decide(
         DeliveryVerdict::TooLarge { .. } => (SubRequestAction::Shrink, state),
         DeliveryVerdict::Itemized(outcomes) => decide(&outcomes.verdict, situation),
         DeliveryVerdict::Refused(rejection) => decide_rejection(rejection, situation),
-        DeliveryVerdict::Throttled { .. } => (SubRequestAction::Throttle, state.maybe_stored()),
         DeliveryVerdict::Unready { .. } => (SubRequestAction::Pause, state),
         DeliveryVerdict::Retry { .. } | DeliveryVerdict::Pause { .. } => {
             (decide_failure(verdict, situation), state)
         }
-        DeliveryVerdict::Unanswered { .. } | DeliveryVerdict::Failed { .. } => {
+        DeliveryVerdict::Unanswered { .. }
+        | DeliveryVerdict::Failed { .. }
+        | DeliveryVerdict::Throttled { .. } => {
             (decide_failure(verdict, situation), state.maybe_stored())
         }
     }
 }
 
-/// Decides about a failure that does not say whether the data or the backend is at fault.
+/// Decides about a retryable failure, which never makes a dead letter.
 fn decide_failure(verdict: &DeliveryVerdict, situation: &DecisionInput) -> SubRequestAction {
-    let DecisionInput {
-        failures, backend, ..
-    } = *situation;
-    let (isolate_after, give_up_after) = if backend.is_flaky {
-        POISON_FAILURES_IF_FLAKY
-    } else {
-        POISON_FAILURES
-    };
-    let keeps_failing = failures >= isolate_after;
-    let is_poison = verdict.may_be_poison()
-        && !situation.is_link_failure
-        && (backend.has_poison || keeps_failing && situation.others_succeeded);
     match verdict {
-        DeliveryVerdict::Pause { .. } if !is_poison => SubRequestAction::Pause,
-        _ if !is_poison => SubRequestAction::Backoff,
-        _ if situation.items > 1 || !keeps_failing => SubRequestAction::SearchPoison,
-        DeliveryVerdict::Retry { .. } if situation.age < UNAVAILABLE_MIN => {
-            SubRequestAction::Isolate
-        }
-        _ if failures >= give_up_after && situation.others_succeeded => {
-            SubRequestAction::DeadLetter(POISON)
-        }
-        _ => SubRequestAction::Isolate,
+        _ if situation.is_partial_failure => SubRequestAction::Isolate,
+        DeliveryVerdict::Pause { .. } => SubRequestAction::Pause,
+        DeliveryVerdict::Throttled { .. } => SubRequestAction::Throttle,
+        _ => SubRequestAction::Backoff,
     }
 }
 
@@ -171,10 +133,29 @@ fn decide_rejection(
     situation: &DecisionInput,
 ) -> (SubRequestAction, SendState) {
     let DecisionInput { state, items, .. } = *situation;
-    if rejection.rest == ValidItemsOutcome::Unknown && situation.backend.rejects_everything {
+    if rejection.rest == ValidItemsOutcome::Unknown && situation.rejects_everything {
         return (SubRequestAction::Pause, state);
     }
-    let is_duplicate = rejection.fault == RejectionCause::Stale && state.is_retry();
+    let is_rolled_back = rejection.rest == ValidItemsOutcome::Refused;
+    if situation.adds_duplicates && items > 1 && !is_rolled_back {
+        return (SubRequestAction::DeadLetter(UNCONFIRMED), state);
+    }
+
+    let stored_nothing = rejection.stored == Some(0);
+    match (situation.cutoff, rejection.rest) {
+        (Some(cutoff), ValidItemsOutcome::Refused) => {
+            return (SubRequestAction::Expire(cutoff), state);
+        }
+        (Some(cutoff), ValidItemsOutcome::Stored) if !stored_nothing => {
+            return (SubRequestAction::Expire(cutoff), state.partly_stored());
+        }
+        _ => {}
+    }
+    if situation.is_overtaken && is_rolled_back && state == SendState::Unsent {
+        return (SubRequestAction::SplitRecords, state);
+    }
+
+    let is_duplicate = rejection.fault.is_timestamp() && state.is_retry();
     let is_rest_stored = state.is_verifying() || rejection.rest == ValidItemsOutcome::Stored;
     if is_duplicate && is_rest_stored && !situation.is_late {
         let action = match state {
@@ -186,7 +167,7 @@ fn decide_rejection(
         };
         return (action, SendState::VerifyingRetry);
     }
-    let stored_nothing = rejection.stored == Some(0);
+
     let is_splittable = match situation.finest_split {
         SplitBoundary::Item => items > 1,
         _ => situation.has_several_origins && !stored_nothing,
@@ -232,15 +213,11 @@ mod tests {
         has_series: true,
         has_several_origins: true,
         finest_split: SplitBoundary::Item,
-        is_link_failure: false,
-        failures: 1,
-        age: Duration::ZERO,
-        others_succeeded: false,
-        backend: BackendState {
-            has_poison: false,
-            is_flaky: false,
-            rejects_everything: false,
-        },
+        is_partial_failure: false,
+        rejects_everything: false,
+        adds_duplicates: false,
+        cutoff: None,
+        is_overtaken: false,
     };
 
     const SINGLE: DecisionInput = DecisionInput {
@@ -293,7 +270,7 @@ mod tests {
             (&DeliveryVerdict::Delivered, verifying, ConfirmNewest, Verifying),
             (&DeliveryVerdict::Delivered, with(verifying, |s| s.is_late = true), Deliver, Verifying),
             (&DeliveryVerdict::Delivered, with(verifying, |s| s.has_series = false), Deliver, Verifying),
-            (&partial, NEW, Drop(3, "partial_success"), Unsent),
+            (&partial, NEW, RejectSome(3), Unsent),
             (&partial, verifying, DeadLetter("unconfirmed"), Verifying),
             (&dropped, NEW, Drop(2, "too_old"), Unsent),
             (&dropped, verifying, DeadLetter("unconfirmed"), Verifying),
@@ -310,7 +287,7 @@ mod tests {
         let prometheus = rejected(ValidItemsOutcome::Refused, RejectionCause::Stale);
         let unknown = rejected(ValidItemsOutcome::Unknown, RejectionCause::Item);
         let one_series = with(NEW, |s| s.has_several_origins = false);
-        let broken = with(SINGLE, |s| s.backend.rejects_everything = true);
+        let broken = with(SINGLE, |s| s.rejects_everything = true);
         check(&[
             (&mimir, NEW, Narrow, Verifying),
             (&mimir, SINGLE, DeadLetter("why"), Unsent),
@@ -326,6 +303,12 @@ mod tests {
             (&prometheus, NEW, Narrow, Unsent),
             (&prometheus, SINGLE, DeadLetter("why"), Unsent),
             (&prometheus, in_state(SINGLE, MaybeStored), Replayed, MaybeStored),
+            (&prometheus, with(NEW, |s| s.cutoff = Some(7)), Expire(7), Unsent),
+            (&mimir, with(NEW, |s| s.cutoff = Some(7)), Expire(7), Verifying),
+            (&prometheus, with(NEW, |s| s.is_overtaken = true), SplitRecords, Unsent),
+            (&prometheus, with(in_state(NEW, MaybeStored), |s| s.is_overtaken = true), Narrow, MaybeStored),
+            (&limit, with(NEW, |s| s.adds_duplicates = true), DeadLetter("unconfirmed"), Unsent),
+            (&limit, with(SINGLE, |s| s.adds_duplicates = true), DeadLetter("why"), Unsent),
             (&unknown, NEW, Narrow, MaybeStored),
             (&unknown, SINGLE, DeadLetter("why"), Unsent),
             (&unknown, broken, Pause, Unsent),
@@ -344,30 +327,19 @@ mod tests {
         let throttled = DeliveryVerdict::Throttled { after, message: message() };
         let unready = DeliveryVerdict::Unready { message: message() };
         let unavailable = DeliveryVerdict::retry(RetryCause::Unavailable, after, message());
-        let poisoned = |base| with(base, |s| s.backend.has_poison = true);
-        let failing = |failures, others_succeeded| {
-            with(SINGLE, |s| (s.failures, s.others_succeeded) = (failures, others_succeeded))
-        };
-        let flaky = |base| with(base, |s| s.backend.is_flaky = true);
+        let partial = with(SINGLE, |s| s.is_partial_failure = true);
         check(&[
-            (&refused, poisoned(failing(99, true)), Backoff, Unsent),
-            (&unready, poisoned(NEW), Pause, Unsent),
+            (&refused, SINGLE, Backoff, Unsent),
+            (&unready, NEW, Pause, Unsent),
             (&throttled, NEW, Throttle, MaybeStored),
             (&failed, NEW, Backoff, MaybeStored),
             (&failed, in_state(NEW, Verifying), Backoff, VerifyingRetry),
             (&forbidden, NEW, Pause, Unsent),
-            (&failed, failing(99, false), Backoff, MaybeStored),
-            (&forbidden, poisoned(NEW), SearchPoison, Unsent),
-            (&unanswered, poisoned(NEW), SearchPoison, MaybeStored),
-            (&unanswered, with(poisoned(NEW), |s| s.is_link_failure = true), Backoff, MaybeStored),
-            (&failed, poisoned(failing(2, true)), SearchPoison, MaybeStored),
-            (&failed, failing(3, true), Isolate, MaybeStored),
-            (&failed, poisoned(failing(99, false)), Isolate, MaybeStored),
-            (&failed, failing(6, true), DeadLetter("failed"), MaybeStored),
-            (&unavailable, failing(99, true), Isolate, Unsent),
-            (&unavailable, with(failing(6, true), |s| s.age = UNAVAILABLE_MIN), DeadLetter("failed"), Unsent),
-            (&failed, flaky(failing(6, true)), Backoff, MaybeStored),
-            (&failed, flaky(failing(18, true)), DeadLetter("failed"), MaybeStored),
+            (&forbidden, partial, Isolate, Unsent),
+            (&unavailable, partial, Isolate, Unsent),
+            (&unanswered, partial, Isolate, MaybeStored),
+            (&throttled, partial, Isolate, MaybeStored),
+            (&failed, partial, Isolate, MaybeStored),
         ]);
     }
 }

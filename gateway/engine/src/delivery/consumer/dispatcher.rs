@@ -100,13 +100,12 @@ impl<'a> RequestDispatcher<'a> {
                 }
             }
             let is_sending = this.end.is_none();
-            let must_wait = consumer.slot.must_wait();
+            let must_wait = consumer.must_wait();
             let may_read = is_sending && !must_wait && this.has_room();
             let verified_by = this.bisections.wait_deadline(is_sending && this.is_blocked);
             let wake_at = [
                 must_wait.then(|| Instant::now() + POLL_INTERVAL),
                 (is_serial && this.ready.is_some()).then(|| this.last_start + FAST_RESPONSE),
-                this.bisections.next_round(this.is_blocked),
             ];
             let wake_at = wake_at.into_iter().flatten().min().filter(|_| is_sending);
             tokio::select! {
@@ -177,7 +176,7 @@ impl<'a> RequestDispatcher<'a> {
             self.is_blocked = !self.order.is_free(&outgoing.keys);
             !self.is_blocked
         };
-        let Some((mut outgoing, permit)) = self.ready.take_if(may_start) else {
+        let Some((outgoing, permit)) = self.ready.take_if(may_start) else {
             return;
         };
         self.last_start = Instant::now();
@@ -192,16 +191,9 @@ impl<'a> RequestDispatcher<'a> {
     }
 
     fn start_bisections(&mut self) {
-        self.bisections
-            .start(self.consumer, &self.order, self.is_blocked);
+        self.bisections.start(self.consumer, &self.order);
         let is_idle = self.in_flight.is_empty() && self.ready.is_none();
         self.bisections.conclude_deferred(self.consumer, is_idle);
-        if !self.bisections.has_room() {
-            let accepted = self.consumer.context.health.accepted();
-            if let Err(failure) = self.bisections.make_room(self.consumer, accepted) {
-                self.fail(failure);
-            }
-        }
     }
 
     fn main_task_ended(&mut self, result: TaskResult, state: &mut RetryState) {
@@ -223,17 +215,14 @@ impl<'a> RequestDispatcher<'a> {
     /// Acknowledges a request that is done, or passes the rest of it on.
     fn task_ended(&mut self, result: TaskResult, state: &mut RetryState) {
         let TaskResult {
-            mut outgoing,
+            outgoing,
             unfinished,
         } = result;
         let first = outgoing.request.first_position();
         if outgoing.progress.reached_backend {
             state.record_reached(outgoing.request.last());
         }
-        let continues = matches!(
-            unfinished,
-            Some(UnfinishedReason::Bisect | UnfinishedReason::Parked(_))
-        );
+        let continues = matches!(unfinished, Some(UnfinishedReason::Bisect));
         if !continues || !self.consumer.context.payload_format.has_series() {
             outgoing.leave(&mut self.order);
         } else if !outgoing.has_regular_items() {
@@ -251,14 +240,6 @@ impl<'a> RequestDispatcher<'a> {
             }
             Some(UnfinishedReason::Bisect) => self.bisections.push(outgoing),
             Some(UnfinishedReason::Deferred) => self.bisections.defer(outgoing),
-            Some(UnfinishedReason::Parked(failure)) => {
-                let accepted = self.consumer.context.health.accepted();
-                let parked = (outgoing, failure);
-                let (order, is_blocked) = (&mut self.order, self.is_blocked);
-                if let Err(failure) = self.bisections.park(parked, accepted, order, is_blocked) {
-                    self.fail(failure);
-                }
-            }
         }
     }
 

@@ -8,13 +8,11 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::decision::BackendState;
+/// How long evidence of a partial failure is valid.
+const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5 * 60);
 
-/// How long evidence of poison data or of a flaky backend is valid.
-const MEMORY: Duration = Duration::from_secs(5 * 60);
-
-/// Failures without a success in between, after which an outage is more likely than poison data.
-const OUTAGE_FAILURES: u32 = 256;
+/// Failures without a success in between, after which an outage is more likely than failing data.
+const OUTAGE_FAILURES: u32 = 128;
 
 /// A backend rejects everything once it has rejected items of this many records, or this many
 /// items, without accepting anything in between.
@@ -29,9 +27,7 @@ pub(crate) struct BackendHealth(Mutex<HealthState>);
 struct HealthState {
     accepted: u64,
     completed: u64,
-    poison_seen: Option<Instant>,
-    flakiness_seen: Option<Instant>,
-    has_reordered: bool,
+    partial_failure: Option<PartialFailure>,
     /// The records before this position waited through a failure, a pause or a restart.
     delayed_end: wal::Position,
     /// The records before this position waited through repeated failures.
@@ -41,6 +37,17 @@ struct HealthState {
     rejected_records: HashSet<wal::Position>,
     rejected_items: u64,
     last_error: Option<String>,
+}
+
+/// Evidence that the backend accepts some data while it fails other data.
+#[derive(Debug)]
+struct PartialFailure {
+    seen: Instant,
+    /// The backend's count of accepted requests at that time.
+    accepted: u64,
+    /// The request and the origin of the probe that the backend accepted.
+    probed_request: wal::Position,
+    probed_origin: u64,
 }
 
 impl BackendHealth {
@@ -59,18 +66,28 @@ impl BackendHealth {
         self.lock().last_error.clone()
     }
 
-    pub(super) fn state(&self) -> BackendState {
+    /// Whether the backend has rejected all recent data without a recognised reason.
+    pub(super) fn rejects_everything(&self) -> bool {
         let state = self.lock();
-        let is_recent = |seen: Option<Instant>| seen.is_some_and(|seen| seen.elapsed() < MEMORY);
-        BackendState {
-            has_poison: is_recent(state.poison_seen) && state.failures < OUTAGE_FAILURES,
-            is_flaky: is_recent(state.flakiness_seen),
-            rejects_everything: state.rejected_records.len() >= REJECTED_RECORDS_MAX
-                || state.rejected_items >= REJECTED_ITEMS_MAX,
-        }
+        state.rejected_records.len() >= REJECTED_RECORDS_MAX
+            || state.rejected_items >= REJECTED_ITEMS_MAX
     }
 
-    /// Records an accepted request. If the same items had failed before, they were not poison.
+    /// Whether other data is likely to succeed although this request fails.
+    pub(super) fn is_partly_failing(&self, request: wal::Position) -> bool {
+        let state = self.lock();
+        state.partial_failure.as_ref().is_some_and(|evidence| {
+            request <= evidence.probed_request
+                || evidence.seen.elapsed() < EVIDENCE_LIFETIME && state.failures < OUTAGE_FAILURES
+        })
+    }
+
+    /// The origin of the probe that the backend accepted.
+    pub(super) fn probed_origin(&self) -> Option<u64> {
+        Some(self.lock().partial_failure.as_ref()?.probed_origin)
+    }
+
+    /// Records an accepted request. If the same items had failed before, they were not the cause.
     pub(super) fn record_accepted(&self, had_failed: bool) {
         let mut state = self.lock();
         state.accepted += 1;
@@ -78,7 +95,7 @@ impl BackendHealth {
         state.rejected_records.clear();
         state.last_error = None;
         if had_failed {
-            (state.poison_seen, state.flakiness_seen) = (None, Some(Instant::now()));
+            state.partial_failure = None;
         }
     }
 
@@ -100,14 +117,27 @@ impl BackendHealth {
         state.rejected_items += items;
     }
 
-    /// Records that the backend accepts other data than the data that is failing.
-    pub(super) fn suspect_poison(&self) {
-        self.lock().poison_seen = Some(Instant::now());
+    /// Records that the backend accepted a probe while other data was failing.
+    pub(super) fn record_probe(&self, probed_request: wal::Position, probed_origin: u64) {
+        self.record_accepted(false);
+        let mut state = self.lock();
+        state.partial_failure = Some(PartialFailure {
+            seen: Instant::now(),
+            accepted: state.accepted,
+            probed_request,
+            probed_origin,
+        });
     }
 
-    /// Records that the search for poison data let newer items overtake older ones.
-    pub(super) fn record_reordering(&self) {
-        self.lock().has_reordered = true;
+    /// Renews the evidence of a partial failure, if the backend has accepted data since.
+    pub(super) fn record_parked(&self) {
+        let state = &mut *self.lock();
+        if let Some(evidence) = &mut state.partial_failure
+            && evidence.accepted < state.accepted
+        {
+            evidence.seen = Instant::now();
+            evidence.accepted = state.accepted;
+        }
     }
 
     /// Records that the records before this position are waiting for an outage to end.
@@ -115,11 +145,10 @@ impl BackendHealth {
         self.lock().outage_end = end;
     }
 
-    /// Whether a retry that is rejected as out of order may never have been stored, because the
-    /// search for poison data or, during an outage, another writer has overtaken it.
+    /// Whether a retry that is rejected as out of order may never have been stored, because another
+    /// writer has overtaken it during an outage.
     pub(super) fn may_be_overtaken(&self, record: wal::Position) -> bool {
-        let state = self.lock();
-        state.has_reordered || record < state.outage_end
+        record < self.lock().outage_end
     }
 
     /// Records that the records before this position could not be sent when they arrived.
@@ -132,10 +161,9 @@ impl BackendHealth {
         record < self.lock().delayed_end
     }
 
-    /// Assumes an outage until a probe succeeds. Returns whether poison data was suspected.
-    pub(super) fn assume_outage(&self) -> bool {
-        let seen = self.lock().poison_seen.take();
-        seen.is_some_and(|seen| seen.elapsed() < MEMORY)
+    /// Assumes an outage until a probe succeeds.
+    pub(super) fn assume_outage(&self) {
+        self.lock().partial_failure = None;
     }
 
     fn lock(&self) -> MutexGuard<'_, HealthState> {

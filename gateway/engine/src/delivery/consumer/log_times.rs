@@ -1,12 +1,13 @@
-//! The timestamps of OTLP log records, which decide whether two requests may arrive in any order.
+//! The timestamps of log lines, which decide whether two requests may arrive in any order.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use protos::LogRecord;
+use protos::{LogRecord, Signal, loki};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::delivery::payload_format::LOGS_BEHIND_MAX;
+use super::merged_request::MergedRequest;
+use crate::delivery::payload_format::{LOGS_BEHIND_MAX, PayloadFormat};
 
 /// The oldest and newest timestamp of each resource in a request, in Unix nanoseconds.
 #[derive(Debug, Default)]
@@ -37,6 +38,28 @@ impl LogTimeRanges {
             })
         })
     }
+}
+
+/// The timestamps of a request's lines by item number, in Unix nanoseconds. Empty for other signals.
+pub(super) fn line_timestamps(request: &MergedRequest) -> Vec<u64> {
+    let mut timestamps = Vec::new();
+    if request.payload_format.signal() != Signal::Logs {
+        return timestamps;
+    }
+
+    for (record, span) in request.spans() {
+        let body = record.plain().unwrap_or_default();
+        if request.payload_format == PayloadFormat::Loki {
+            let lines = loki::streams(&body).flat_map(|stream| stream.entries());
+            timestamps.extend(lines.map(|line| line.timestamp_nanoseconds().max(0) as u64));
+        } else {
+            let scopes = protos::resources(&body).flat_map(|resource| resource.scopes());
+            let lines = scopes.flat_map(|scope| scope.entries()).map(LogRecord::new);
+            timestamps.extend(lines.map(|line| timestamp(line).unwrap_or(u64::MAX)));
+        }
+        timestamps.resize(span.end as usize, u64::MAX);
+    }
+    timestamps
 }
 
 /// A record without either timestamp gets the backend's current time, so it is never late.

@@ -5,7 +5,7 @@ use std::{
     collections::{HashMap, HashSet},
     num::NonZeroU64,
     ops::Range,
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
@@ -41,6 +41,8 @@ pub(crate) struct MergedRequest {
     latest: Option<i64>,
     /// Whether a record has a sample that is older than one of its series in an earlier record.
     has_late_samples: bool,
+    /// The items per part and the bodies of the parts, if it exceeds the maximum number of items.
+    chunks: OnceLock<(u64, Vec<Bytes>)>,
 }
 
 impl MergedRequest {
@@ -63,6 +65,7 @@ impl MergedRequest {
             newest: HashMap::new(),
             latest: None,
             has_late_samples: false,
+            chunks: OnceLock::new(),
         })
     }
 
@@ -233,9 +236,31 @@ impl MergedRequest {
     pub(crate) fn body(&self, items: &Range<u64>) -> Result<Bytes, CodecError> {
         if *items == (0..self.items) {
             self.plain()
+        } else if let Some(chunk) = self.chunk(items) {
+            Ok(chunk)
         } else {
             self.select(&items.clone().collect::<Vec<_>>())
         }
+    }
+
+    /// Splits the body into parts of this many items. Selecting each part on its own would take
+    /// quadratic time.
+    pub(super) fn prepare_chunks(&self, items: u64) -> Result<(), CodecError> {
+        let body = self.plain()?;
+        self.chunks
+            .get_or_init(|| (items, self.payload_format.chunks(&body, items)));
+        Ok(())
+    }
+
+    /// The prepared part that has exactly these items.
+    fn chunk(&self, items: &Range<u64>) -> Option<Bytes> {
+        let (size, chunks) = self.chunks.get()?;
+        let is_aligned =
+            items.start.is_multiple_of(*size) && items.end == self.items.min(items.start + size);
+        chunks
+            .get((items.start / size) as usize)
+            .filter(|_| is_aligned)
+            .cloned()
     }
 
     /// The uncompressed body of these items, which must be ascending.
@@ -360,6 +385,24 @@ impl MergedRequest {
     pub(crate) fn record_of(&self, item: u64) -> wal::Position {
         let index = self.spans().position(|(_, span)| span.contains(&item));
         self.entries[index.unwrap_or(0)].0
+    }
+
+    /// The number of the first item of the record at this position.
+    pub(super) fn first_item_of(&self, record: wal::Position) -> Option<u64> {
+        let index = self
+            .entries
+            .iter()
+            .position(|(position, _)| *position == record)?;
+        Some(self.entries[..index].iter().map(|(_, items)| items).sum())
+    }
+
+    /// The first item of a record that divides these ascending items, if they are in several records.
+    pub(super) fn record_boundary(&self, items: &[u64]) -> Option<u64> {
+        let spans = self
+            .spans()
+            .filter(|(_, span)| !within(items, span).is_empty());
+        let starts: Vec<u64> = spans.map(|(_, span)| span.start).collect();
+        (starts.len() > 1).then(|| starts[starts.len() / 2])
     }
 
     /// For each record, the number of lost items by reason.
@@ -520,6 +563,7 @@ mod tests {
                 newest: HashMap::new(),
                 latest: None,
                 has_late_samples: false,
+                chunks: OnceLock::new(),
             };
             let found = rest.map(|next| {
                 let keeps_order = request.keeps_time_order(&next);

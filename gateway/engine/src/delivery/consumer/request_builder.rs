@@ -1,8 +1,8 @@
 //! Reads records from the WAL and merges them into requests. A retried request keeps its bounds.
 
-use std::{num::NonZeroU64, time::Duration};
+use std::time::Duration;
 
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
 use crate::{
@@ -86,10 +86,11 @@ impl RequestBuilder {
             let merging = request.first().merging.or(consumer.settings.merging);
             let deadline = match (&saved, merging) {
                 (Some(_), _) => Instant::now() + READ_TIMEOUT,
-                (None, Some(merging)) => {
+                // Parked records have already waited for a batch.
+                (None, Some(merging)) if consumer.context.level == 0 => {
                     Instant::now() + Duration::from_millis(merging.wait_milliseconds)
                 }
-                (None, None) => self.due,
+                (None, _) => self.due,
             };
             self.partial = Some(PartialRequest {
                 recompresses: self.is_limited_by_latency(consumer, &request),
@@ -115,15 +116,11 @@ impl RequestBuilder {
             Some(saved) if saved.request_items() == request.items() => saved,
             // Records were evicted from it, so the saved ranges no longer apply.
             Some(saved) if saved.reached_backend => {
-                RequestProgress::new(request.items(), SendState::MaybeStored)
+                consumer.context.plan(&request, SendState::MaybeStored)
             }
             _ => {
                 let initial = state.initial_state(request.first_position());
-                let mut progress = RequestProgress::new(request.items(), initial);
-                let limit = consumer.context.split_bytes();
-                let limit = limit.filter(|limit| request.plain_bytes() > *limit);
-                progress.bytes_max = limit.and_then(NonZeroU64::new);
-                progress
+                consumer.context.plan(&request, initial)
             }
         };
         Ok((request, progress, permit))
@@ -146,6 +143,11 @@ impl RequestBuilder {
         if let Some((order, first)) = self.order.as_mut().zip(self.next.as_ref()) {
             let queue = consumer.queue.name();
             order.wait_for_turn(queue, &first.record).await;
+        }
+        if consumer.context.level > 0
+            && let Some(deadline) = consumer.slot.pair.parked.not_before(consumer.context.level)
+        {
+            sleep_until(deadline).await;
         }
         self.next.take().ok_or(wal::Error::Closed)
     }
@@ -220,7 +222,8 @@ impl QueueConsumer {
         let bytes_max = self
             .settings
             .merge_bytes_max
-            .min(self.context.merge_bytes());
+            .min(self.context.merge_bytes())
+            .min(self.context.limits.bytes_max().unwrap_or(u64::MAX));
         MergedRequest::new(self.context.payload_format, bytes_max, first)
             .map_err(ReadError::NewerVersion)
     }

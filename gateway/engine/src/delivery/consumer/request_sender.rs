@@ -16,6 +16,7 @@ use super::{
     health::BackendHealth,
     link::LinkWindow,
     merged_request::MergedRequest,
+    request_limits::RequestLimits,
     response::{AttemptResponse, NextStep},
     retry::RetryableFailure,
 };
@@ -45,9 +46,6 @@ const BISECTION_CONCURRENCY: u64 = 8;
 /// Pending items that justify one more concurrent sub-request.
 const ITEMS_PER_SUB_REQUEST: u64 = 64;
 
-/// Consecutive failures that end a round of the search for poison data.
-const ROUND_FAILURES_MAX: u32 = 64;
-
 /// Why a request has not completed.
 #[derive(Debug)]
 pub(super) enum UnfinishedReason {
@@ -55,8 +53,6 @@ pub(super) enum UnfinishedReason {
     Failed(RetryableFailure),
     /// The rest is for a bisection.
     Bisect,
-    /// The rest keeps failing while the backend seems to work, and waits for another round.
-    Parked(RetryableFailure),
     /// Its verification was interrupted for newer samples.
     Deferred,
 }
@@ -79,6 +75,11 @@ pub(crate) struct RequestSender {
     pub(crate) bisection_limiter: Arc<BisectionRateLimiter>,
     pub(crate) suspects: Mutex<RecentlyRejected>,
     pub(crate) health: BackendHealth,
+    pub(crate) limits: RequestLimits,
+    /// The queue's [level](crate::delivery::parking), which is 0 unless it is a parked queue.
+    pub(crate) level: u64,
+    /// Whether a shared log has a copy of the queue's records.
+    pub(crate) is_replicated: bool,
 }
 
 /// The parts of a request's progress that an attempt needs while the progress is being changed.
@@ -127,6 +128,9 @@ impl RequestSender {
     ) -> Result<(), UnfinishedReason> {
         while let Some(mut sub) = progress.next_main() {
             request.split_off_late_samples(progress, &mut sub);
+            if progress.search_failures > 0 {
+                drop(self.bisection_limiter.turn().await);
+            }
             let attempt = self
                 .attempt(request, &AttemptOptions::of(progress), &sub)
                 .await;
@@ -154,7 +158,7 @@ impl RequestSender {
         }
     }
 
-    /// Runs one bisection round: delivers the valid items and finds the rejected ones. It backs off
+    /// Delivers the valid items and finds the rejected ones. It backs off
     /// by itself, unless a failure concerns the whole queue. Items may be left if `end` is cancelled.
     pub(super) async fn bisect(
         &self,
@@ -164,10 +168,9 @@ impl RequestSender {
         end: &CancellationToken,
     ) -> Result<(), UnfinishedReason> {
         request.ensure_order(progress, None);
-        progress.start_round();
         let mut attempts = FuturesUnordered::new();
         let mut in_flight: Vec<SubRequest> = Vec::new();
-        let (mut failures, mut poison_failures) = (0, 0);
+        let mut failures = 0;
         let mut backoff: Option<Instant> = None;
         let mut unfinished = UnfinishedReason::Bisect;
         loop {
@@ -175,7 +178,6 @@ impl RequestSender {
             while !end.is_cancelled()
                 && !matches!(unfinished, UnfinishedReason::Failed(_))
                 && backoff.is_none()
-                && poison_failures < ROUND_FAILURES_MAX
                 && (attempts.len() as u64) < wanted.min(BISECTION_CONCURRENCY)
                 && let Some(sub) = progress.next_bisected(&in_flight)
             {
@@ -199,18 +201,12 @@ impl RequestSender {
             };
             in_flight.retain(|other| other.range != sub.range);
             match self.apply(attempt, request, progress, sub) {
-                NextStep::Advanced => (failures, poison_failures) = (0, 0),
+                NextStep::Advanced => failures = 0,
                 NextStep::Escalate(failure) => unfinished = UnfinishedReason::Failed(failure),
-                NextStep::Poison(failure) => {
-                    poison_failures += 1;
-                    if !matches!(unfinished, UnfinishedReason::Failed(_)) {
-                        unfinished = UnfinishedReason::Parked(failure);
-                    }
-                }
                 NextStep::Failed(failure) => {
                     failures += 1;
                     if let Some(reason) = retry.gives_up(progress.since) {
-                        progress.give_up(reason, None);
+                        progress.give_up(reason);
                     }
                     let delay = failure.backoff(retry, failures, shutdown.is_draining());
                     backoff = Some(Instant::now() + delay);
@@ -220,7 +216,6 @@ impl RequestSender {
         match unfinished {
             UnfinishedReason::Failed(_) => Err(unfinished),
             _ if progress.is_done() => Ok(()),
-            _ if end.is_cancelled() => Err(UnfinishedReason::Bisect),
             _ => Err(unfinished),
         }
     }
@@ -293,6 +288,22 @@ impl RequestSender {
         options: &AttemptOptions,
         sub: &SubRequest,
     ) -> Result<Result<RequestBody, Vec<u64>>, CodecError> {
+        if let Some(items_max) = self
+            .limits
+            .items_max(request)
+            .filter(|max| sub.items() > *max)
+        {
+            if options.order.is_none() && sub.items() == request.items() {
+                request.prepare_chunks(items_max)?;
+            }
+            return Ok(Err(sub
+                .range
+                .clone()
+                .step_by(items_max as usize)
+                .skip(1)
+                .collect()));
+        }
+
         let codec = self.body_codec();
         let id = self
             .uplink_is(Uplink::may_be_corten)
@@ -324,13 +335,7 @@ impl RequestSender {
             let frame = request.frame_of(&sub.range, codec).await?;
             return body(Vec::new(), frame, sub.items());
         };
-        // A backend accepts a repeat of a series' newest sample and rejects all older ones.
-        let items = if sub.state.is_verifying() && !sub.is_late && self.payload_format.has_series()
-        {
-            order.newest(&sub.range)
-        } else {
-            order.items(&sub.range)
-        };
+        let items = sub.items_to_send(order);
         let frame = request.frame_with(&items, codec).await?;
         let is_too_large = |bytes_max: NonZeroU64| frame.plain_length > bytes_max.get();
         if options.bytes_max.is_some_and(is_too_large)

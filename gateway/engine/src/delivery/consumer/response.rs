@@ -3,8 +3,8 @@
 use std::{collections::HashSet, num::NonZeroU64, sync::Arc, time::Duration};
 
 use super::{
-    decision::{DecisionInput, POISON, SubRequestAction, decide},
-    itemized, link,
+    decision::{DecisionInput, SubRequestAction, decide},
+    expiry, itemized, link,
     merged_request::MergedRequest,
     request_sender::RequestSender,
     retry::RetryableFailure,
@@ -12,14 +12,15 @@ use super::{
 use crate::delivery::{
     DeliveryVerdict, Rejection, Uplink,
     bisect::{
-        error_parser::split_by_reason,
+        error_parser::{names_every_line, split_by_reason},
         item_order::SplitBoundary,
-        progress::{REPLAYED, RequestProgress},
-        sub_request::{IsolationState, SendRoute, SubRequest},
+        progress::{REPLAY_REJECTED, REPLAYED, RequestProgress},
+        sub_request::{SendRoute, SubRequest},
     },
     classify::rejections::{RejectionCause, ValidItemsOutcome},
     dead_letter::words,
-    payload_format::late_samples,
+    parking::ITEM_LEVEL,
+    payload_format::{PayloadFormat, late_samples},
 };
 
 /// A sub-request is made smaller after this many retries, because one that exceeds the burst of a
@@ -33,6 +34,9 @@ const FAILURES_BEFORE_PROBING: u32 = 2;
 /// default backoff, they take about as long as the receiver keeps the request's ID.
 const UNCHANGED_RETRIES_MAX: u32 = 20;
 
+/// A delayed request counts as overtaken once this many more samples are rejected than accepted.
+const OVERTAKEN_SAMPLES: u64 = 64;
+
 /// The outcome of one attempt.
 pub(super) struct AttemptResponse {
     pub(super) verdict: DeliveryVerdict,
@@ -44,8 +48,6 @@ pub(super) struct AttemptResponse {
 /// How sending continues after a response.
 pub(super) enum NextStep {
     Advanced,
-    /// The search for poison data continues without a backoff.
-    Poison(RetryableFailure),
     /// The request backs off.
     Failed(RetryableFailure),
     /// The whole consumer backs off, even if the request is in a bisection.
@@ -60,6 +62,7 @@ impl RequestSender {
         progress: &mut RequestProgress,
         mut sub: SubRequest,
     ) -> NextStep {
+        let is_itemized = matches!(response.verdict, DeliveryVerdict::Itemized(_));
         if let DeliveryVerdict::Itemized(outcomes) = response.verdict {
             if itemized::apply(&outcomes, request, progress, &mut sub) > 0 {
                 self.health.record_accepted(false);
@@ -73,23 +76,31 @@ impl RequestSender {
         let is_oversized =
             response.timed_out && response.plain_bytes > link::BYTES_MIN && sub.items() > 1;
         let stays_whole = self.must_stay_whole(&response, &mut sub);
-        let is_link_failure = is_oversized || stays_whole;
-        let may_be_poison = verdict.may_be_poison() && !is_link_failure;
+        let may_depend_on_data =
+            !is_oversized && !stays_whole && self.may_depend_on_data(&response, &sub);
         let accepted = self.health.accepted();
         progress.reached_backend |= verdict.may_have_stored();
-        if may_be_poison {
-            sub.failures.record(accepted);
+        if may_depend_on_data {
+            sub.failures = sub.failures.saturating_add(1);
         } else if verdict.reached_storage() {
-            self.health.record_accepted(sub.failures.own > 0);
+            self.health.record_accepted(sub.failures > 0);
+            if self.level > 0 {
+                progress.search_failures = progress.search_failures.min(1);
+            }
         }
-        let situation = self.situation(verdict, is_link_failure, request, progress, &sub);
+
+        let is_partial_failure = match verdict {
+            DeliveryVerdict::Throttled { .. } => self.parks_throttled(progress, is_itemized),
+            _ => may_depend_on_data && self.health.is_partly_failing(request.first_position()),
+        };
+        let situation = self.situation(verdict, is_partial_failure, request, progress, &sub);
         let (action, state) = decide(verdict, &situation);
         sub.state = state;
         let message = verdict.message();
         let mut failure = RetryableFailure {
             after: verdict.retry_after(),
-            may_be_poison,
-            timed_out: response.timed_out,
+            may_depend_on_data,
+            is_rate_limit: verdict.is_busy() && accepted > 0,
             message: message.to_owned(),
             ..RetryableFailure::default()
         };
@@ -98,16 +109,17 @@ impl RequestSender {
             SubRequestAction::ConfirmNewest => progress.verified(sub),
             SubRequestAction::Drop(items, reason) => {
                 let items = items.min(sub.items());
-                if matches!(verdict, DeliveryVerdict::Partial { .. }) {
-                    tracing::warn!(%component, rejected = items, "backend rejected part of a request: {message}");
-                } else if !message.is_empty() {
+                if !message.is_empty() {
                     tracing::error!(%component, items, reason, "data dropped: {message}");
                 }
                 progress.drop_some(&sub, items, reason);
             }
+            SubRequestAction::RejectSome(items) => {
+                progress.reject_some(&sub, items, failure.message)
+            }
             SubRequestAction::DeadLetter(reason) => {
-                if reason == POISON {
-                    self.health.suspect_poison();
+                if situation.adds_duplicates {
+                    self.limits.limit_to_single_items();
                 }
                 if matches!(verdict, DeliveryVerdict::Refused(rejection) if rejection.rest == ValidItemsOutcome::Unknown)
                     && progress.accepted_before_rejection == Some(accepted)
@@ -120,49 +132,41 @@ impl RequestSender {
             }
             SubRequestAction::Replayed => {
                 tracing::debug!(%component, "backend rejected a possible duplicate: {message}");
-                progress.lose(&sub, REPLAYED, None);
+                progress.lose(&sub, REPLAYED, Some(REPLAY_REJECTED.to_owned()));
             }
             SubRequestAction::Shrink => {
                 let limit = progress.bytes_max.map_or(u64::MAX, NonZeroU64::get);
-                progress.bytes_max = NonZeroU64::new(smaller(limit.min(response.plain_bytes)));
+                let limit = smaller(limit.min(response.plain_bytes));
+                progress.bytes_max = NonZeroU64::new(limit);
+                self.limits.limit_bytes(limit);
                 progress.put_back(sub);
             }
             SubRequestAction::VerifyNewest => {
                 progress.put_back(sub);
                 progress.leave_main_path();
             }
-            SubRequestAction::Bisect | SubRequestAction::Narrow => {
+            SubRequestAction::Bisect
+            | SubRequestAction::Narrow
+            | SubRequestAction::Expire(_)
+            | SubRequestAction::SplitRecords => {
                 if let DeliveryVerdict::Refused(rejection) = response.verdict {
-                    let (rejection, is_first) =
-                        (Arc::new(rejection), !situation.state.is_verifying());
-                    if rejection.has_omitted_items {
-                        progress.report_omitted();
+                    if let Some(stored) =
+                        rejection.stored.filter(|_| !situation.state.is_verifying())
+                    {
+                        progress.report_rejected(sub.items().saturating_sub(stored));
                     }
-                    if action == SubRequestAction::Bisect {
-                        progress.bisect(sub, &rejection);
-                    } else {
-                        if let Some(stored) = rejection.stored.filter(|_| is_first) {
-                            progress.report_rejected(sub.items().saturating_sub(stored));
-                        }
-                        self.narrow(&rejection, request, progress, sub);
-                    }
+                    self.search_rejected(action, &Arc::new(rejection), request, progress, sub);
                 }
             }
-            SubRequestAction::SearchPoison | SubRequestAction::Isolate => {
+            SubRequestAction::Isolate => {
                 self.health.record_failure(message);
-                if !situation.backend.has_poison {
-                    self.health.suspect_poison();
-                }
-                if action == SubRequestAction::Isolate {
-                    self.health.record_reordering();
-                }
-                search_poison(action, accepted, request, progress, sub);
-                return NextStep::Poison(failure);
+                self.isolate(failure, is_itemized, request, progress, sub);
             }
             SubRequestAction::Throttle => {
                 self.health.record_failure(message);
                 // A smaller request fits into the stream's rate limit sooner.
                 shrink(progress, response.plain_bytes);
+                progress.was_throttled = true;
                 let route = sub.route;
                 put_back_for_retry(progress, sub);
                 progress.leave_main_path();
@@ -179,7 +183,7 @@ impl RequestSender {
                 {
                     shrink(progress, response.plain_bytes);
                 }
-                let needs_probe = may_be_poison && sub.failures.own >= FAILURES_BEFORE_PROBING;
+                let needs_probe = may_depend_on_data && sub.failures >= FAILURES_BEFORE_PROBING;
                 put_back_for_retry(progress, sub);
                 return if needs_probe {
                     NextStep::Escalate(failure)
@@ -193,7 +197,7 @@ impl RequestSender {
                 failure.is_unready = matches!(verdict, DeliveryVerdict::Unready { .. });
                 failure.fault = Some(if let DeliveryVerdict::Refused(rejection) = verdict {
                     progress.revoke_rejections(rejection.reason);
-                    failure.may_be_poison = true;
+                    failure.may_depend_on_data = true;
                     format!(
                         "backend rejects all data: {message}; delivery pauses until it accepts some"
                     )
@@ -209,6 +213,57 @@ impl RequestSender {
             }
         }
         NextStep::Advanced
+    }
+
+    /// Whether other data might succeed where this sub-request failed.
+    fn may_depend_on_data(&self, response: &AttemptResponse, sub: &SubRequest) -> bool {
+        match &response.verdict {
+            // A Corten receiver could not recognise a probe that it has stored when its record follows.
+            DeliveryVerdict::Unanswered { .. } if self.uplink_is(Uplink::is_corten) => false,
+            // One large item may exceed the burst of the rate limit.
+            verdict if verdict.is_busy() => {
+                sub.items() == 1
+                    && response.plain_bytes > link::BYTES_MIN
+                    && sub.retries >= FAILURES_BEFORE_PROBING
+            }
+            verdict => verdict.may_depend_on_data(),
+        }
+    }
+
+    /// Whether throttled items are parked. They are retried once before, and stay in a queue that is
+    /// replicated or is already meant for them.
+    fn parks_throttled(&self, progress: &RequestProgress, is_itemized: bool) -> bool {
+        progress.was_throttled
+            && !self.is_replicated
+            && (self.level == 0 || is_itemized && self.level < ITEM_LEVEL)
+    }
+
+    /// Continues the search for the rejected items of a sub-request.
+    fn search_rejected(
+        &self,
+        action: SubRequestAction,
+        rejection: &Arc<Rejection>,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+        sub: SubRequest,
+    ) {
+        if rejection.has_omitted_items {
+            progress.report_omitted();
+        }
+
+        match action {
+            SubRequestAction::Bisect => progress.bisect(sub, rejection),
+            SubRequestAction::Expire(cutoff) => {
+                expiry::apply_cutoff(cutoff, rejection, request, progress, sub)
+            }
+            SubRequestAction::SplitRecords => {
+                match request.record_boundary(&progress.items(&sub.range)) {
+                    Some(boundary) => progress.split_by(sub, |item, _| item >= boundary),
+                    None => progress.lose(&sub, rejection.reason, Some(rejection.message.clone())),
+                }
+            }
+            _ => self.narrow(rejection, request, progress, sub),
+        }
     }
 
     /// Whether a failed sub-request must be retried unchanged. A Corten receiver that has stored it
@@ -228,17 +283,30 @@ impl RequestSender {
     fn situation(
         &self,
         verdict: &DeliveryVerdict,
-        is_link_failure: bool,
+        is_partial_failure: bool,
         request: &MergedRequest,
         progress: &mut RequestProgress,
         sub: &SubRequest,
     ) -> DecisionInput {
-        let (accepted, mut backend) = (self.health.accepted(), self.health.state());
+        let mut rejects_everything = false;
+        let mut cutoff = None;
         let mut has_several_origins = false;
-        if matches!(verdict, DeliveryVerdict::Refused(_)) {
+        if let DeliveryVerdict::Refused(rejection) = verdict {
+            let accepted = self.health.accepted();
             // Rejections are about the data if the backend has accepted something since the first.
             let before = *progress.accepted_before_rejection.get_or_insert(accepted);
-            backend.rejects_everything &= before == accepted;
+            rejects_everything = before == accepted && self.health.rejects_everything();
+
+            if rejection.fault == RejectionCause::Expired {
+                cutoff = expiry::find_cutoff(request, progress, sub);
+            }
+            progress.is_overtaken |= progress.rejection_surplus >= OVERTAKEN_SAMPLES
+                && rejection.fault.is_timestamp()
+                && rejection.rest == ValidItemsOutcome::Refused
+                && !sub.state.is_retry()
+                && self.level == 0
+                && self.health.was_delayed(request.first_position());
+
             has_several_origins = sub.items() > 1 && {
                 let order = request.ensure_order(progress, Some(sub));
                 order.middle(&sub.range, SplitBoundary::Origin).is_some()
@@ -252,14 +320,11 @@ impl RequestSender {
             has_series: self.payload_format.has_series(),
             has_several_origins,
             finest_split: sub.finest_split(),
-            is_link_failure,
-            failures: sub.failures.own,
-            age: progress
-                .since
-                .map(|since| since.elapsed())
-                .unwrap_or_default(),
-            others_succeeded: sub.failures.others_succeeded(accepted),
-            backend,
+            is_partial_failure,
+            rejects_everything,
+            adds_duplicates: self.payload_format == PayloadFormat::OtlpProfiles,
+            cutoff,
+            is_overtaken: progress.is_overtaken,
         }
     }
 
@@ -276,11 +341,15 @@ impl RequestSender {
         let split_by_reason = split_by_reason(self.payload_format.signal(), &rejection.said);
         let is_single = split_by_reason.len() == 1;
         let mut has_named = false;
+        let mut is_explained = self.payload_format == PayloadFormat::Loki
+            && rejection.rest == ValidItemsOutcome::Stored
+            && names_every_line(&rejection.said);
         for (reason, text) in split_by_reason {
             let named = request.named(&text);
             let start =
                 Arc::make_mut(&mut order).arrange(&sub.range, |item, _| named.contains(&item));
             has_named |= start < sub.range.end;
+            is_explained &= start < sub.range.end;
             let message = if is_single {
                 rejection.message.clone()
             } else {
@@ -294,7 +363,8 @@ impl RequestSender {
             progress.cited = Some(rejection.clone());
         }
         progress.order = Some(order);
-        if sub.items() == 0 {
+        // Loki would reject a repeat of stored lines that are over an hour behind their stream.
+        if sub.items() == 0 || is_explained {
             return;
         }
         let is_first_rejection = sub.rejection.is_none();
@@ -326,28 +396,6 @@ impl RequestSender {
             progress.leave_main_path();
         }
     }
-}
-
-/// Halves a failing sub-request, or schedules the retry of a single item.
-fn search_poison(
-    action: SubRequestAction,
-    accepted: u64,
-    request: &MergedRequest,
-    progress: &mut RequestProgress,
-    mut sub: SubRequest,
-) {
-    let order = request.ensure_order(progress, Some(&sub));
-    if let Some(middle) = order.middle(&sub.range, SplitBoundary::Item) {
-        // Each half needs fresh evidence, in case the backend has gone down in the meantime.
-        sub.failures.accepted_before = Some(accepted);
-        progress.halve(&sub, middle);
-    } else {
-        if action == SubRequestAction::Isolate {
-            sub.isolation = IsolationState::Resting;
-        }
-        put_back_for_retry(progress, sub);
-    }
-    progress.leave_main_path();
 }
 
 fn put_back_for_retry(progress: &mut RequestProgress, mut sub: SubRequest) {

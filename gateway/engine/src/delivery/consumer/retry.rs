@@ -21,6 +21,10 @@ const UNREADY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The longest backoff while the process drains its queues for shutdown.
 const DRAIN_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
+/// The first backoff after a rate limit without a requested delay. The limit refills continuously, and
+/// its capacity is lost while the burst is full.
+const RATE_LIMIT_BACKOFF_MIN: Duration = Duration::from_millis(200);
+
 /// The shortest backoff, whatever the backend or the configuration specifies.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
@@ -37,8 +41,9 @@ pub(crate) struct RetryableFailure {
     /// Whether the request was not sent, because something is missing locally.
     pub(crate) is_unready: bool,
     /// Whether the data may be the cause.
-    pub(crate) may_be_poison: bool,
-    pub(crate) timed_out: bool,
+    pub(crate) may_depend_on_data: bool,
+    /// Whether a backend that has accepted data is over its rate limit.
+    pub(crate) is_rate_limit: bool,
     /// The backend's error message.
     pub(crate) message: String,
 }
@@ -51,8 +56,6 @@ pub(crate) struct RetryState {
     inherited: wal::Position,
     /// No request from this position on has reached the backend.
     reached: wal::Position,
-    /// The newest request from which the backend has accepted a probe.
-    probed: wal::Position,
     limit: Arc<AdaptiveConcurrency>,
     /// Consecutive failures, and when the first of them occurred.
     failures: u32,
@@ -66,10 +69,15 @@ impl RetryableFailure {
             after: self.after.max(later.after),
             fault: self.fault.or(later.fault),
             is_unready: self.is_unready && later.is_unready,
-            may_be_poison: self.may_be_poison && later.may_be_poison,
-            timed_out: self.timed_out || later.timed_out,
+            may_depend_on_data: self.may_depend_on_data && later.may_depend_on_data,
+            is_rate_limit: self.is_rate_limit && later.is_rate_limit,
             message: later.message,
         }
+    }
+
+    /// A delay of zero is ignored: all clients retrying at once would overload the backend.
+    pub(super) fn requested_delay(&self) -> Option<Duration> {
+        self.after.filter(|after| !after.is_zero())
     }
 
     /// The backoff after this many consecutive failures.
@@ -79,8 +87,7 @@ impl RetryableFailure {
         failures: u32,
         is_draining: bool,
     ) -> Duration {
-        // A delay of zero is ignored: all clients retrying at once would overload the backend.
-        if let Some(after) = self.after.filter(|after| !after.is_zero()) {
+        if let Some(after) = self.requested_delay() {
             let jitter = 1.0 + RETRY_AFTER_JITTER * super::jitter();
             return after.mul_f64(jitter).max(BACKOFF_MIN);
         }
@@ -90,6 +97,9 @@ impl RetryableFailure {
         } else if self.fault.is_some() {
             let doublings = failures.saturating_sub(1).min(5);
             (PAUSED_BACKOFF_MIN * (1 << doublings)).min(PAUSED_BACKOFF_MAX)
+        } else if self.is_rate_limit {
+            let doublings = failures.saturating_sub(1).min(16);
+            configured.min(RATE_LIMIT_BACKOFF_MIN * (1 << doublings))
         } else {
             configured
         };
@@ -108,7 +118,6 @@ impl RetryState {
             saved: BTreeMap::new(),
             inherited: handed_out,
             reached: handed_out,
-            probed: wal::Position::default(),
             limit,
             failures: 0,
             failing_since: None,
@@ -160,14 +169,11 @@ impl RetryState {
         self.reached = self.reached.max(end);
     }
 
-    /// Records that the backend accepted a probe from the request that starts at this record.
-    pub(super) fn record_probe(&mut self, first: wal::Position) {
-        self.probed = self.probed.max(first);
-    }
-
-    /// Whether this request has failed, and the backend has accepted a probe from a later one.
-    pub(super) fn is_overtaken(&self, first: wal::Position) -> bool {
-        first < self.probed && self.saved.contains_key(&first)
+    /// The first record of the saved request that includes this record, or else the record itself.
+    pub(super) fn request_start(&self, record: wal::Position) -> wal::Position {
+        let earlier = self.saved.range(..=record).next_back();
+        let including = earlier.filter(|(_, progress)| progress.last >= Some(record));
+        including.map_or(record, |(first, _)| *first)
     }
 
     /// The position from which on no request has reached the backend.

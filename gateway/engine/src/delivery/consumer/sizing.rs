@@ -1,12 +1,17 @@
 //! The size, number and codec of a queue's requests. They follow the destination's
 //! [`Uplink`] if that schedules the requests, and otherwise the queue's own window.
 
-use std::time::Duration;
+use std::{num::NonZeroU64, time::Duration};
 
-use super::{QueueConsumer, link::BYTES_MIN, request_sender::RequestSender};
+use super::{
+    QueueConsumer, link::BYTES_MIN, merged_request::MergedRequest, request_sender::RequestSender,
+};
 use crate::{
     batch::Codec,
-    delivery::{QueueSettings, QueueSize, Uplink},
+    delivery::{
+        QueueSettings, QueueSize, Uplink,
+        bisect::{progress::RequestProgress, sub_request::SendState},
+    },
 };
 
 /// The minimum interval between requests that are not full. At hundreds of small requests per
@@ -71,10 +76,17 @@ impl RequestSender {
             .map_or_else(|| self.link.merge_bytes(), |window| window / requests)
     }
 
-    /// The size above which a single record is split.
-    pub(super) fn split_bytes(&self) -> Option<u64> {
-        let limit = self.uplink_window().map(|window| window.saturating_mul(2));
-        limit.or_else(|| self.link.split_bytes())
+    /// The progress of a new request, with the size at which it is split.
+    pub(super) fn plan(&self, request: &MergedRequest, initial: SendState) -> RequestProgress {
+        let link_limit = self.uplink_window().map(|window| window.saturating_mul(2));
+        let link_limit = link_limit.or_else(|| self.link.split_bytes());
+        let limit = link_limit.into_iter().chain(self.limits.bytes_max()).min();
+
+        let mut progress = RequestProgress::new(request.items(), initial);
+        progress.bytes_max = limit
+            .filter(|limit| request.plain_bytes() > *limit)
+            .and_then(NonZeroU64::new);
+        progress
     }
 }
 

@@ -12,7 +12,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     QueueConsumer,
-    decision::POISON,
     merged_request::{MergedRequest, interrupted, within},
     order::{InFlightOrder, OrderKeys},
     request_sender::{RequestSender, UnfinishedReason},
@@ -22,7 +21,7 @@ use crate::{
     delivery::{
         DeadLetter, DeadLetters,
         bisect::{
-            progress::{RequestProgress, UNCONFIRMED, UndeliveredItems},
+            progress::{REQUEUED, RequestProgress, UndeliveredItems},
             queue::BisectionInterrupt,
         },
         classify::rejections::OUT_OF_ORDER,
@@ -46,10 +45,6 @@ pub(crate) struct OutgoingRequest {
     suspect_keys: Option<OrderKeys>,
     /// The version of the suspects for which the keys were computed.
     suspects_version: Option<u64>,
-    /// Whether later requests with the same keys wait for it.
-    pub(crate) holds_order: bool,
-    /// Bisection rounds that ended with failures.
-    pub(crate) failed_rounds: u32,
     /// Ends its latest bisection.
     pub(crate) interrupt: Option<BisectionInterrupt>,
 }
@@ -61,8 +56,6 @@ pub(crate) enum TaskKind {
     Bisect(BisectionInterrupt),
     /// Accounts for an interrupted verification with what is known.
     Conclude,
-    /// Dead-letters the rest of it with this error message.
-    DeadLetter(String),
 }
 
 pub(crate) struct TaskResult {
@@ -81,8 +74,6 @@ impl OutgoingRequest {
             progress,
             suspect_keys: None,
             suspects_version: None,
-            holds_order: false,
-            failed_rounds: 0,
             interrupt: None,
         }
     }
@@ -102,19 +93,17 @@ impl OutgoingRequest {
     }
 
     /// Makes later requests with the same keys wait for this one.
-    pub(super) fn enter(&mut self, order: &mut InFlightOrder) {
+    pub(super) fn enter(&self, order: &mut InFlightOrder) {
         for keys in std::iter::once(&self.keys).chain(&self.suspect_keys) {
             order.enter(self.request.first_position(), keys);
         }
-        self.holds_order = true;
     }
 
     /// Lets later requests with the same keys proceed.
-    pub(crate) fn leave(&mut self, order: &mut InFlightOrder) {
+    pub(super) fn leave(&self, order: &mut InFlightOrder) {
         for keys in std::iter::once(&self.keys).chain(&self.suspect_keys) {
             order.leave(keys);
         }
-        self.holds_order = false;
     }
 
     /// Separates the items of recently rejected origins from a new request, and updates the keys.
@@ -191,9 +180,33 @@ impl QueueConsumer {
         progress: &mut RequestProgress,
         kind: TaskKind,
     ) -> Result<(), UnfinishedReason> {
-        let sender = &self.context;
         progress.last = Some(request.last());
         progress.since.get_or_insert_with(Instant::now);
+
+        // Only a bisection is ordered behind earlier suspects, which must be parked first.
+        match kind {
+            TaskKind::Send(_) => self.divert_held_origins(request, progress, false),
+            TaskKind::Bisect(_) => self.divert_held_origins(request, progress, true),
+            TaskKind::Conclude => {}
+        }
+        let result = self.advance(request, progress, kind).await;
+        if !progress.parking().is_empty() {
+            let committed = self.commit_parked(request, progress).boxed().await;
+            committed.map_err(UnfinishedReason::Failed)?;
+        }
+        result?;
+
+        self.complete(request, progress).await;
+        Ok(())
+    }
+
+    async fn advance(
+        &self,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+        kind: TaskKind,
+    ) -> Result<(), UnfinishedReason> {
+        let sender = &self.context;
         match kind {
             TaskKind::Send(_permit) => {
                 let bytes = request.decompressed_bytes(sender.body_codec());
@@ -215,33 +228,37 @@ impl QueueConsumer {
                 }
             }
             TaskKind::Conclude => {
-                progress.abandon_verification(&sender.suspects());
+                progress.abandon_verification(&sender.suspects(), self.was_delayed(request));
                 if !progress.is_done() {
                     return Err(UnfinishedReason::Bisect);
                 }
             }
-            TaskKind::DeadLetter(message) => progress.give_up(POISON, Some(&message)),
         }
-        self.complete(request, progress).await;
         Ok(())
     }
 
     /// Finalises the losses of a request that has nothing pending, and stores its dead letters.
     pub(super) async fn complete(&self, request: &MergedRequest, progress: &mut RequestProgress) {
         let (health, first) = (&self.context.health, request.first_position());
-        let is_inherited = self.slot.place.is_inherited();
-        progress.finish_verification(
-            || request.samples(),
-            is_inherited || health.was_delayed(first),
-        );
+        progress.finish_verification(|| request.samples(), self.was_delayed(request));
         // A clean stop waits for responses, so the requests that it leaves behind did not succeed.
         let was_left =
             first < self.slot.pair.end_at_open && !self.ctx.services().wal().predates_crash(first);
-        if was_left || is_inherited || health.may_be_overtaken(first) {
-            progress.keep_replayed();
+        if was_left || self.has_moved_records() || health.may_be_overtaken(first) {
+            progress.doubt_replayed();
         }
         self.learn(request, progress);
         self.write_dead_letters(request, progress).await;
+    }
+
+    /// Whether the records have waited in another queue before.
+    fn has_moved_records(&self) -> bool {
+        self.slot.place.is_inherited() || self.slot.place.is_parked()
+    }
+
+    /// Whether another writer has had time to send newer samples than those of a request.
+    fn was_delayed(&self, request: &MergedRequest) -> bool {
+        self.has_moved_records() || self.context.health.was_delayed(request.first_position())
     }
 
     /// Remembers which origins the backend rejected.
@@ -250,8 +267,7 @@ impl QueueConsumer {
             self.context.suspects().cite(&rejection.said);
         }
         let Some(order) = &progress.order else { return };
-        let is_rejected =
-            |loss: &&UndeliveredItems| loss.message.is_some() && loss.reason != UNCONFIRMED;
+        let is_rejected = |loss: &&UndeliveredItems| loss.is_rejected();
         let rejected = progress.losses().iter().filter(is_rejected);
         let rejected = rejected.map(|loss| (&loss.range, loss.reason == OUT_OF_ORDER));
         let unknown = progress.losses().iter().filter(|loss| !is_rejected(loss));
@@ -265,7 +281,11 @@ impl QueueConsumer {
     /// Acknowledges the records of a completed request in the WAL.
     pub(super) fn acknowledge(&self, request: &MergedRequest, progress: &RequestProgress) {
         let sender = &self.context;
-        for loss in progress.losses() {
+        for loss in progress
+            .losses()
+            .iter()
+            .filter(|loss| loss.reason != REQUEUED)
+        {
             let bytes = request.plain_bytes() / request.items().max(1) * loss.items();
             sender
                 .destination
@@ -282,7 +302,7 @@ impl QueueConsumer {
             };
             self.queue.ack(*position, outcome);
         }
-        if let Some(order) = self.cluster_order() {
+        if let Some(order) = self.cluster_order().filter(|_| sender.level == 0) {
             order.record_completed(request.first().accepted_at);
         }
         sender.health.record_completed();
@@ -334,12 +354,10 @@ impl QueueConsumer {
         progress: &RequestProgress,
     ) -> Result<Vec<DeadLetter>, CodecError> {
         let mut groups: BTreeMap<(Option<u64>, &str, &str), Vec<u64>> = BTreeMap::new();
-        for loss in progress.losses() {
-            if let Some(message) = &loss.message {
-                let start = (loss.reason != UNCONFIRMED).then_some(loss.range.start);
-                let group = groups.entry((start, loss.reason, message)).or_default();
-                group.extend(progress.items(&loss.range));
-            }
+        for (loss, message) in progress.dead_letters() {
+            let start = loss.is_rejected().then_some(loss.range.start);
+            let group = groups.entry((start, loss.reason, message)).or_default();
+            group.extend(progress.items(&loss.range));
         }
         let mut letters = Vec::new();
         for ((_, reason, message), mut lost) in groups {
@@ -362,6 +380,9 @@ impl QueueConsumer {
                 });
             }
         }
+
+        // A replay sends them in this order, in which each series must be ascending.
+        letters.sort_by_key(|letter| (letter.origin, letter.first));
         Ok(letters)
     }
 }

@@ -44,6 +44,11 @@ pub(crate) struct RecordOrder {
 impl RecordOrder {
     /// Returns `None` if the order of the consumer's data does not matter.
     pub(crate) fn of(consumer: &QueueConsumer) -> Option<Self> {
+        // Parked records had their turn before they were parked.
+        if consumer.slot.place.is_parked() {
+            return None;
+        }
+
         let (services, queue) = (consumer.ctx.services(), &consumer.queue);
         let cluster = services.cluster().queue_order(queue.name());
         // A shared log orders its data itself, and keeps the backlog that a departed node reported.

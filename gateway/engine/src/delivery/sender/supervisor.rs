@@ -29,6 +29,7 @@ use crate::{
         bisect::rate_limiter::BisectionRateLimiter,
         consumer::{QueueConsumer, concurrency::AdaptiveConcurrency},
         pair::{QueuePair, QueueSlot},
+        parking::FIRST_LEVEL,
         permits::DestinationPermits,
     },
 };
@@ -171,7 +172,7 @@ impl<'a> ConsumerSupervisor<'a> {
                 () = rescan.notified() => sender.open_leftovers().await?,
                 () = stop.cancelled() => break,
                 () = sleep_until(next_round) => {
-                    let removed = self.remove_delivered_handoffs().await;
+                    let removed = self.remove_temporary_queues().await;
                     if removable.is_empty() {
                         removable = self.idle_queues();
                     }
@@ -257,8 +258,20 @@ impl<'a> ConsumerSupervisor<'a> {
                 },
             )
         });
+        // The failures of parked data must not lower the concurrency of other data.
+        let limit = if place.is_parked() {
+            &Arc::new(AdaptiveConcurrency::without_metric(self.settings.consumers))
+        } else {
+            &*limit
+        };
         let (queue, slot) = (parked.queue.clone(), QueueSlot { pair, place });
-        let context = sender.context(key, limit, self.permits.for_queue(), &self.bisection);
+        let context = sender.context(
+            key,
+            &queue,
+            limit,
+            self.permits.for_queue(),
+            &self.bisection,
+        );
         let consumer = sender.consumer(context, queue, slot, &self.settings, parked.is_sparse);
         let supervised = supervise(Arc::new(consumer), stop, may_park);
         self.tasks
@@ -276,22 +289,20 @@ impl<'a> ConsumerSupervisor<'a> {
         }
     }
 
-    /// Removes the empty queues that other nodes have handed off, and returns how many it removed.
-    async fn remove_delivered_handoffs(&mut self) -> usize {
+    /// Removes the temporary queues that are empty, and returns how many it removed.
+    async fn remove_temporary_queues(&mut self) -> usize {
         let (services, mut removed) = (self.sender.ctx.services(), 0);
         for running in self.running.values_mut() {
-            if removed >= REMOVALS_PER_ROUND
-                || !running.places.iter().any(|place| place.is_inherited())
-            {
+            if removed >= REMOVALS_PER_ROUND || !running.places.iter().copied().any(is_temporary) {
                 continue;
             }
             for (place, queue) in running.pair.queues() {
-                if !place.is_inherited() || queue.pending_records() > 0 {
+                if !is_temporary(place) || queue.pending_records() > 0 {
                     continue;
                 }
                 let _stopped = services.queues().lock_of(queue.name()).preempt().await;
                 if queue.is_removed() || services.ledger().retire_queue(queue.name()).await {
-                    running.pair.close_inherited(place);
+                    running.pair.close(place);
                     running.places.retain(|other| *other != place);
                     removed += 1;
                 }
@@ -362,6 +373,11 @@ impl<'a> ConsumerSupervisor<'a> {
         }
         has_leftovers
     }
+}
+
+/// Whether a queue is removed as soon as it is empty.
+fn is_temporary(location: QueueLocation) -> bool {
+    location.is_inherited() || location.level() > FIRST_LEVEL
 }
 
 /// Runs a consumer until `stop` is cancelled. It gives up the queue while an operator's command

@@ -559,7 +559,7 @@ async fn run(
     let letters = DeadLetters::new(life.services.wal().clone());
     let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
     let letters = kept.iter().flat_map(|kept| &kept.letters);
-    let letters = letters.filter(|letter| letter.reason != "unconfirmed");
+    let letters = letters.filter(|letter| !["unconfirmed", "replayed"].contains(&&*letter.reason));
     let dead = letters.flat_map(|letter| kind.numbers(&letter.plain().unwrap()));
     let (dead, stats, all) = (dead.collect(), life.stats(), backend.1.clone());
     life.end().await;

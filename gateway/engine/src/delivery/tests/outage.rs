@@ -469,7 +469,7 @@ async fn zero_retry_after_still_backs_off() {
 }
 
 #[test]
-fn poison_item_is_dead_lettered_and_the_others_delivered() {
+fn failing_item_is_parked_and_the_others_delivered() {
     clock::run(async {
         for breaks in [vec![3], vec![2, 3], (0..4).collect()] {
             let backend = Arc::new(ScriptedBackend {
@@ -485,12 +485,12 @@ fn poison_item_is_dead_lettered_and_the_others_delivered() {
                     .unwrap();
             }
             rig.run();
-            let stats = rig.drained("a").await;
-            let failed = stats.dropped.get("dead_lettered:failed").copied();
+            tokio::time::sleep(Duration::from_secs(120)).await;
+            let stats = rig.stats("a");
             let bad = breaks.len() as u64;
             assert_eq!(
-                (stats.delivered, failed),
-                (400 - bad, Some(bad)),
+                (stats.accepted, stats.delivered, stats.items),
+                (400, 400 - bad, bad),
                 "{stats:?}"
             );
             let mut taken = backend.taken();
@@ -523,7 +523,7 @@ async fn backend_that_fails_everything_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duplicate_after_a_lost_response_is_counted_as_replayed() {
+async fn duplicate_after_a_lost_response_is_kept_as_replayed() {
     // The classification that a metrics backend's message would get.
     let stale = |words: &str| {
         DeliveryVerdict::Refused(Rejection {
@@ -542,7 +542,7 @@ async fn duplicate_after_a_lost_response_is_counted_as_replayed() {
         message: "no answer".into(),
     };
     for (words, outcome) in [
-        ("out of order sample", "replayed"),
+        ("out of order sample", "dead_lettered:replayed"),
         ("label name too long", "dead_lettered:invalid"),
     ] {
         let backend = Arc::new(ScriptedBackend {

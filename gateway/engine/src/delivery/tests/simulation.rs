@@ -9,7 +9,9 @@ mod backend;
 mod fan_out;
 mod gateway;
 mod invariants;
+mod parking;
 mod plan;
+mod reference;
 mod scenarios;
 mod stage;
 
@@ -28,7 +30,7 @@ use tokio::time::{Instant, sleep};
 use self::{
     backend::{FailureMode, ModelBackend},
     gateway::SimulatedGateway,
-    plan::{FaultKind, Plan},
+    plan::{EXPIRED_BEFORE, FaultKind, Plan},
 };
 use super::clock;
 
@@ -48,6 +50,8 @@ struct Simulation {
     random: StdRng,
     plan: Plan,
     start: Instant,
+    /// The timestamp that the old backlog has reached.
+    backlog_time: i64,
     events: Vec<(Instant, String)>,
     backends: Vec<Arc<ModelBackend>>,
 }
@@ -70,6 +74,7 @@ impl Simulation {
             random,
             plan,
             start: Instant::now(),
+            backlog_time: 0,
             events: Vec::new(),
         }
     }
@@ -82,6 +87,7 @@ impl Simulation {
             .map(|one| one.settings.clone());
         let destinations = self.backends.iter().cloned().zip(settings).collect();
         let mut gateway = SimulatedGateway::start(self.plan.pipeline, destinations);
+        gateway.time = 100 * EXPIRED_BEFORE;
         for _ in 0..self.random.random_range(10..50) {
             self.step(&mut gateway).await;
             // Short pauses let the next fault hit requests in flight.
@@ -130,6 +136,18 @@ impl Simulation {
                 gateway.free_wal();
             }
             7..15 => self.toggle_outage(gateway, tenant).await,
+            15..25 if self.plan.has_bad_client => {
+                let ids = gateway.submit(tenant, 20..24, |_| true).await;
+                self.record(format!("tenant {tenant} submits poison: {ids:?}"));
+            }
+            25..35 if self.plan.has_old_backlog => {
+                std::mem::swap(&mut gateway.time, &mut self.backlog_time);
+                for _ in 0..3 {
+                    let ids = gateway.submit(tenant, 30..34, |_| false).await;
+                    self.record(format!("tenant {tenant} submits old samples: {ids:?}"));
+                }
+                std::mem::swap(&mut gateway.time, &mut self.backlog_time);
+            }
             _ => self.submit(gateway, tenant, self.plan.poison).await,
         }
     }
@@ -194,6 +212,11 @@ impl Simulation {
         let accepts = |backend: &Arc<ModelBackend>| backend.state().outage.is_none();
         let must_drain = self.backends.iter().all(accepts)
             && self.plan.poison == 0.0
+            && self
+                .plan
+                .destinations
+                .iter()
+                .all(|one| one.behaviour.rate_limit.is_none())
             && !self.plan.has_shortage();
         assert!(is_drained || !must_drain, "shutdown does not flush");
         gateway.stop_components().await;
@@ -216,20 +239,38 @@ impl Simulation {
         for backend in &self.backends {
             backend.state().outage = None;
         }
-        let deadline = Instant::now() + RECOVERY_MAX;
-        while !gateway.wait(MINUTE, SimulatedGateway::is_drained).await {
-            let queues = gateway.services.wal().queues();
-            assert!(
-                Instant::now() < deadline,
-                "the queues do not drain; {queues:?}"
-            );
-            // Only other data tells poison from an outage, so the clients keep sending.
-            if self.plan.poison > 0.0 {
-                for tenant in 0..self.plan.tenants {
-                    self.submit(gateway, tenant, 0.0).await;
-                }
+
+        // Poison holds back only its own series, as long as there is space to park it.
+        let has_limits = self
+            .plan
+            .destinations
+            .iter()
+            .any(|one| one.on_full().is_some());
+        if !has_limits && !self.plan.has_shortage() {
+            for index in 0..self.backends.len() {
+                gateway
+                    .wait(RECOVERY_MAX, |gateway| gateway.held_back(index).is_empty())
+                    .await;
+                assert_eq!(
+                    gateway.held_back(index),
+                    [].into(),
+                    "held back at destination {index}"
+                );
             }
         }
+
+        self.record("the backends accept the poison");
+        for backend in &self.backends {
+            backend.repair();
+        }
+        let is_drained = gateway
+            .wait(RECOVERY_MAX, SimulatedGateway::is_drained)
+            .await;
+        assert!(
+            is_drained,
+            "the queues do not drain; {:?}",
+            gateway.services.wal().queues()
+        );
     }
 }
 
@@ -288,10 +329,4 @@ fn acknowledged_data_is_accounted_for_under_random_faults() {
     });
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-}
-
-/// In this run, probes for two poison items use up all valid data, and a third fills the share.
-#[test]
-fn last_poison_item_does_not_keep_a_share_full() {
-    clock::run(async { Simulation::new(2421).run().await });
 }

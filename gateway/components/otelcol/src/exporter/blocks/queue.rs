@@ -171,6 +171,11 @@ impl SendingQueue {
             consumers: usize::try_from(self.num_consumers).unwrap_or(usize::MAX),
             block_on_overflow: self.waits_for_room(),
             merging: self.batch.as_ref().map(QueueBatch::merging),
+            request_bytes_max: self
+                .batch
+                .as_ref()
+                .filter(|batch| batch.max_size() > 0)
+                .and_then(QueueBatch::bytes_max),
             merge_bytes_max: self
                 .batch
                 .as_ref()

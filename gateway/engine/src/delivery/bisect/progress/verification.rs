@@ -6,7 +6,7 @@
 
 use std::{collections::HashSet, ops::Range, sync::Arc};
 
-use super::{REPLAYED, RequestProgress, UNCONFIRMED, UndeliveredItems};
+use super::{REPLAY_REJECTED, REPLAYED, REQUEUED, RequestProgress, UNCONFIRMED, UndeliveredItems};
 use crate::delivery::{
     Rejection,
     bisect::{
@@ -28,6 +28,8 @@ pub(super) struct VerificationState {
     reported: Option<u64>,
     /// Whether the exporter left items out, so that an older sample may never have been sent.
     has_omitted_items: bool,
+    /// Whether the backend rejected samples for their age, with a cutoff that is not known exactly.
+    has_expired_items: bool,
 }
 
 impl RequestProgress {
@@ -39,6 +41,11 @@ impl RequestProgress {
     /// Records that the exporter left some items out of a rejected request.
     pub(crate) fn report_omitted(&mut self) {
         self.verification.has_omitted_items = true;
+    }
+
+    /// Records that the backend rejected some samples for their age, and stored the others.
+    pub(crate) fn report_expired(&mut self) {
+        self.verification.has_expired_items = true;
     }
 
     /// Starts the search for the series that exceed a limit. Series that the backend accepted
@@ -79,7 +86,7 @@ impl RequestProgress {
 
     /// Ends the verification early, because newer samples are waiting. Items whose outcome is not
     /// known from other requests become unconfirmed.
-    pub(crate) fn abandon_verification(&mut self, known: &RecentlyRejected) {
+    pub(crate) fn abandon_verification(&mut self, known: &RecentlyRejected, was_delayed: bool) {
         let Some(order) = self.order.clone() else {
             return;
         };
@@ -97,6 +104,8 @@ impl RequestProgress {
                     let message = Some(rejection.message.clone());
                     self.lose_range(index..index + 1, rejection.reason, message);
                 } else if rejection.fault != RejectionCause::Origin
+                    || was_delayed
+                    || self.verification.has_expired_items
                     || self.verification.has_omitted_items
                     || !known.was_accepted(series)
                 {
@@ -150,10 +159,14 @@ impl RequestProgress {
             return reported > self.lost_items();
         }
         let is_incomplete = self.losses.iter().any(|loss| loss.reason == UNCONFIRMED);
-        let is_unexplained = |sub: &SubRequest| {
-            sub.has_rejected || is_incomplete && sub.is_rejected_for(RejectionCause::Stale)
-        };
-        if !self.has_dead_letters() || verified.iter().any(is_unexplained) {
+        let is_unexplained =
+            |sub: &SubRequest| sub.has_rejected || is_incomplete && sub.is_rejected_for_timestamp();
+        // The backend reports one error, which can hide that another writer overtook a delayed request.
+        if was_delayed
+            || self.verification.has_expired_items
+            || !self.has_dead_letters()
+            || verified.iter().any(is_unexplained)
+        {
             return true;
         }
         let sample = |item: u64| samples.get(item as usize);
@@ -175,14 +188,12 @@ impl RequestProgress {
         let oldest = oldest.filter_map(|item| Some(sample(item)?.time)).min();
         // Another writer was ahead of these samples, and may have been for the other series too.
         // Only a fresh sample that is no newer than any accepted one points to its client instead.
-        rejected.any(|rejected| {
-            was_delayed || accepted.contains(&rejected.series) || oldest < Some(rejected.time)
-        })
+        rejected.any(|rejected| accepted.contains(&rejected.series) || oldest < Some(rejected.time))
     }
 
     fn lose_unconfirmed(&mut self, sub: &SubRequest, range: Range<u64>) {
         if is_replay(sub) {
-            return self.lose_range(range, REPLAYED, None);
+            return self.lose_range(range, REPLAYED, Some(REPLAY_REJECTED.to_owned()));
         }
         let rejection = sub.rejection.as_ref();
         let message = rejection.map_or(PARTLY_REJECTED, |rejection| &rejection.message);
@@ -193,7 +204,11 @@ impl RequestProgress {
     fn book_reported_rejections(&mut self) {
         let reported = self.verification.reported.take().unwrap_or(0);
         let mut missing = reported.saturating_sub(self.lost_items());
-        let reason = self.losses.last().map_or("refused", |loss| loss.reason);
+        let reason = self
+            .losses
+            .iter()
+            .rfind(|loss| loss.is_rejected())
+            .map_or("refused", |loss| loss.reason);
         let mut indexes = (0..self.items).rev();
         while missing > 0
             && let Some(index) = indexes.next()
@@ -207,16 +222,19 @@ impl RequestProgress {
 
     /// Whether bisection has found anything that explains the rejection.
     fn has_dead_letters(&self) -> bool {
-        self.losses.iter().any(|loss| loss.message.is_some())
+        self.losses
+            .iter()
+            .any(|loss| loss.message.is_some() && loss.reason != REPLAYED)
     }
 
     fn lost_items(&self) -> u64 {
-        self.losses.iter().map(UndeliveredItems::items).sum()
+        let lost = self.losses.iter().filter(|loss| loss.reason != REQUEUED);
+        lost.map(UndeliveredItems::items).sum()
     }
 }
 
 /// Whether the rejection is explained by an earlier attempt having stored the samples.
 fn is_replay(sub: &SubRequest) -> bool {
     sub.state == SendState::VerifyingRetry
-        && (sub.rejection.is_none() || sub.is_rejected_for(RejectionCause::Stale))
+        && (sub.rejection.is_none() || sub.is_rejected_for_timestamp())
 }

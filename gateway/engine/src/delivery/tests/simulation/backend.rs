@@ -2,7 +2,7 @@
 //! limits.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -25,6 +25,10 @@ use crate::delivery::{
         remote_write::{ResponseClass, WriteResponse},
     },
 };
+
+const MIMIR_RATE_LIMIT: &str = "the request has been rejected because the tenant exceeded the \
+                                ingestion rate limit (err-mimir-tenant-max-ingestion-rate)";
+const NO_QUORUM: &str = "at least 2 live replicas required, could only find 1";
 
 /// A sample, line or span. Its ID is unique and is the only thing that a backend decodes.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +54,8 @@ pub(super) enum FailureMode {
     ConnectionRefused,
     ConnectionReset,
     Status(u16),
+    /// Requests with any of a quarter of the series get 500.
+    ShardDown,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +72,10 @@ pub(super) struct BackendBehaviour {
     /// The first series that is rejected permanently: by the series limit of Mimir, the stream limit
     /// of Loki or the ID check of Tempo. Prometheus has no such limit.
     pub(super) series_max: Option<u32>,
+    /// Samples with an earlier timestamp are too old.
+    pub(super) expired_before: i64,
+    /// Items per second, and the burst.
+    pub(super) rate_limit: Option<(f64, f64)>,
 }
 
 pub(super) struct ModelBackend {
@@ -83,6 +93,10 @@ pub(super) struct BackendState {
     pub(super) newest: HashMap<(usize, u32), i64>,
     /// When each item was first stored.
     pub(super) stored: BTreeMap<u32, Instant>,
+    /// Items that met an outage with a permanent status, or that another writer overtook.
+    pub(super) rejected_by_timing: BTreeSet<u32>,
+    /// The used part of the rate limit's burst, and when it was computed.
+    burst_used: (f64, Instant),
     /// The time, items and result of every request.
     pub(super) requests: Vec<(Instant, Vec<u32>, DeliveryVerdict)>,
 }
@@ -194,6 +208,8 @@ impl ModelBackend {
             outage: None,
             newest: HashMap::new(),
             stored: BTreeMap::new(),
+            rejected_by_timing: BTreeSet::new(),
+            burst_used: (0.0, Instant::now()),
             requests: Vec::new(),
         };
         Self {
@@ -209,8 +225,58 @@ impl ModelBackend {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A backend with the same permanent rules and no data.
+    pub(super) fn empty_copy(&self) -> Self {
+        let behaviour = BackendBehaviour {
+            lost_responses: 0.0,
+            rate_limit: None,
+            ..self.behaviour
+        };
+        let copy = Self::new(self.protocol, behaviour, self.seed);
+        copy.state().items.clone_from(&self.state().items);
+        copy
+    }
+
+    /// Ends the outage, and accepts the poison items from now on.
+    pub(super) fn repair(&self) {
+        let mut state = self.state();
+        state.outage = None;
+        for item in &mut state.items {
+            item.is_poison = false;
+        }
+    }
+
+    /// Charges a request to the rate limit, and returns the response if it exceeds that.
+    fn limit_rate(&self, state: &mut BackendState, items: usize) -> Option<DeliveryVerdict> {
+        let (rate, burst) = self.behaviour.rate_limit?;
+        let (used, since) = state.burst_used;
+        let used = (used - rate * since.elapsed().as_secs_f64()).max(0.0) + items as f64;
+        if used <= burst {
+            state.burst_used = (used, Instant::now());
+            return None;
+        }
+
+        let message = match self.protocol.signal() {
+            _ if items as f64 > burst => {
+                return Some(self.respond(413, "request body too large", items));
+            }
+            Signal::Metrics => MIMIR_RATE_LIMIT,
+            Signal::Logs => "ingestion rate limit exceeded for user a (limit: 4194304 bytes/sec)",
+            Signal::Traces => "RATE_LIMITED: ingestion rate limit exceeded while adding 42 bytes",
+        };
+        Some(self.respond(429, message, items))
+    }
+
     /// The status and message with which a limit rejects this item, if one does.
     pub(super) fn limit(&self, item: &SimulatedItem) -> Option<(u16, &'static str)> {
+        if item.time < self.behaviour.expired_before {
+            return Some(if self.behaviour.rolls_back {
+                (400, "out of bounds")
+            } else {
+                (400, "rejected (err-mimir-sample-timestamp-too-old)")
+            });
+        }
+
         let series_max = self.behaviour.series_max?;
         match self.protocol {
             _ if item.series < series_max => None,
@@ -221,12 +287,18 @@ impl ModelBackend {
         }
     }
 
-    fn receive(&self, ids: &[u32]) -> DeliveryVerdict {
+    pub(super) fn receive(&self, ids: &[u32]) -> DeliveryVerdict {
         let mut state = self.state();
         let items: Vec<SimulatedItem> = ids.iter().map(|id| state.items[*id as usize]).collect();
         let has_poison = items.iter().any(|item| item.is_poison);
+        let has_first_shard = items.iter().any(|item| item.series % 4 == 0);
+        if state.outage == Some(FailureMode::Status(400)) {
+            state.rejected_by_timing.extend(ids);
+        }
+
         match state
             .outage
+            .filter(|outage| *outage != FailureMode::ShardDown || has_first_shard)
             .or(has_poison.then_some(self.behaviour.on_poison))
         {
             Some(FailureMode::ConnectionRefused) => {
@@ -240,7 +312,11 @@ impl ModelBackend {
                 return DeliveryVerdict::unanswered("connection reset");
             }
             Some(FailureMode::Status(status)) => return self.respond(status, "no", items.len()),
+            Some(FailureMode::ShardDown) => return self.respond(500, NO_QUORUM, items.len()),
             None => {}
+        }
+        if let Some(verdict) = self.limit_rate(&mut state, items.len()) {
+            return verdict;
         }
         if self
             .behaviour
@@ -266,7 +342,9 @@ impl ModelBackend {
             if let Some(rejection) = self.limit(item).or(order_error) {
                 // Prometheus silently discards samples that are out of order within the request.
                 let stored = state.newest.get(&(item.tenant, item.series));
-                if !(rolls_back && window == 0) || stored.is_some_and(|stored| item.time < *stored)
+                if !(rolls_back && window == 0)
+                    || self.limit(item).is_some()
+                    || stored.is_some_and(|stored| item.time < *stored)
                 {
                     error.get_or_insert(rejection);
                 }
@@ -290,7 +368,13 @@ impl ModelBackend {
 
     /// Classifies a response as the protocol's exporter does.
     fn respond(&self, status: u16, body: &'static str, items: usize) -> DeliveryVerdict {
-        let (status, headers) = (StatusCode::from_u16(status).unwrap(), HeaderMap::new());
+        let status = StatusCode::from_u16(status).unwrap();
+        let mut headers = HeaderMap::new();
+        let is_mimir = self.protocol.signal() == Signal::Metrics && !self.behaviour.rolls_back;
+        if is_mimir && [MIMIR_RATE_LIMIT, NO_QUORUM].contains(&body) {
+            headers.insert(http::header::RETRY_AFTER, 2.into());
+        }
+
         if self.protocol != BackendProtocol::RemoteWrite {
             return classify::http(self.protocol.signal(), status, &headers, body.as_bytes());
         }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The ledger reasons for data that one destination of a fan-out misses.
-const MISS_REASONS: [&str; 2] = ["queue_full", "log_full"];
+pub(super) const MISS_REASONS: [&str; 2] = ["queue_full", "log_full"];
 
 pub(super) struct FanOut {
     pub(super) protocol: BackendProtocol,

@@ -15,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 use super::{
     backend::{BackendProtocol, ModelBackend, SimulatedItem},
     clock,
-    fan_out::{FanOut, SharedHistory, batch},
+    fan_out::{FanOut, MISS_REASONS, SharedHistory, batch},
     stage::{Holding, Stage},
 };
 use crate::{
-    batch::{MemoryBudget, QueueKey, Tenant},
+    batch::{MemoryBudget, QueueKey, QueueLocation, Tenant},
     delivery::{
         BlockedQueues, DeadLetterSelection, DeadLetters, DeliverySettings, Intake, QueueSender,
     },
@@ -46,6 +46,8 @@ pub(super) struct SimulatedGateway {
     pub(super) destinations: Vec<(Arc<ModelBackend>, DeliverySettings)>,
     /// The IDs of the items that were acknowledged to their client.
     pub(super) acknowledged: BTreeSet<u32>,
+    /// The acknowledged client requests, in order.
+    pub(super) requests: Vec<Vec<u32>>,
     pub(super) history: SharedHistory,
     pub(super) services: Services,
     pub(super) pauses: Arc<BlockedQueues>,
@@ -113,7 +115,7 @@ fn open(options: &wal::Options) -> Services {
 }
 
 fn name(destination: usize) -> String {
-    format!("exporter.d{destination}")
+    format!("otelcol.exporter.d{destination}")
 }
 
 impl SimulatedGateway {
@@ -134,6 +136,7 @@ impl SimulatedGateway {
             pipeline,
             destinations,
             acknowledged: BTreeSet::new(),
+            requests: Vec::new(),
             history: SharedHistory::default(),
             services: open(&options),
             pauses: Arc::default(),
@@ -298,6 +301,7 @@ impl SimulatedGateway {
         }
         let ids: Vec<u32> = items.iter().map(|item| item.id).collect();
         self.acknowledged.extend(&ids);
+        self.requests.push(ids.clone());
         Some(ids)
     }
 
@@ -305,27 +309,51 @@ impl SimulatedGateway {
     /// another node had sent newer samples.
     pub(super) fn overtake(&self, destination: usize, tenant: usize, series: u32) {
         let newer = (0..series).map(|series| ((tenant, series), self.time + 1));
-        self.destinations[destination]
-            .0
-            .state()
-            .newest
-            .extend(newer);
+        let state = &mut *self.destinations[destination].0.state();
+        state.newest.extend(newer);
+
+        let overtaken = state.items.iter().filter(|item| {
+            item.tenant == tenant && item.series < series && !state.stored.contains_key(&item.id)
+        });
+        state
+            .rejected_by_timing
+            .extend(overtaken.map(|item| item.id));
     }
 
     pub(super) fn totals(&self, destination: usize) -> QueueTotals {
         let mut totals = QueueTotals::default();
         for queue in self.services.wal().queues() {
             assert!(queue.balances(), "{queue:?}");
-            if QueueKey::parse(&queue.name).is_some_and(|(owner, _)| owner == name(destination)) {
-                totals.accepted += queue.accepted;
-                totals.delivered += queue.delivered;
-                totals.queued += queue.items;
-                for (reason, items) in queue.dropped {
+        }
+
+        let accounts = self.services.ledger().accounts().into_iter();
+        for account in accounts.filter(|account| account.component == name(destination)) {
+            totals.accepted += account.accepted;
+            totals.delivered += account.delivered;
+            totals.queued += account.owed.map_or(0, |backlog| backlog.items);
+            for (reason, items) in account.dead_lettered {
+                *totals
+                    .dropped
+                    .entry(format!("dead_lettered:{reason}"))
+                    .or_default() += items;
+            }
+            for (reason, items) in account.dropped {
+                if MISS_REASONS.contains(&&*reason) {
+                    totals.accepted -= items;
+                } else {
                     *totals.dropped.entry(reason).or_default() += items;
                 }
             }
         }
         totals
+    }
+
+    /// Whether a destination has ever parked data.
+    pub(super) fn has_parked(&self, destination: usize) -> bool {
+        let mut queues = self.services.wal().iter_queues();
+        queues.any(|queue| {
+            QueueLocation::of(&queue.name).is_parked() && queue.name.contains(&name(destination))
+        })
     }
 
     /// Whether the stateful stage and all destinations have empty queues.
@@ -362,6 +390,27 @@ impl SimulatedGateway {
             .copied()
             .filter(is_missing)
             .collect()
+    }
+
+    /// The missing items that the backend would accept now, and that follow no poison sample of their
+    /// own series.
+    pub(super) fn held_back(&self, destination: usize) -> BTreeSet<u32> {
+        let mut missing = self.missing(destination);
+        let state = self.destinations[destination].0.state();
+        let has_series = self.pipeline.protocol.signal() == protos::Signal::Metrics;
+
+        let mut failing_series = BTreeSet::new();
+        for item in &state.items {
+            if item.is_poison && has_series {
+                failing_series.insert((item.tenant, item.series));
+            }
+            if failing_series.contains(&(item.tenant, item.series))
+                || state.rejected_by_timing.contains(&item.id)
+            {
+                missing.remove(&item.id);
+            }
+        }
+        missing
     }
 
     /// Waits up to this long, on the paused clock, and returns whether the condition came true.

@@ -2,11 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{
-    backend::FailureMode,
-    gateway::SimulatedGateway,
-    plan::{FaultKind, Plan},
-};
+use super::{gateway::SimulatedGateway, plan::Plan, reference};
 use crate::delivery::OnFull;
 
 /// The longest time from the commit of an item until a healthy backend has stored it. It includes
@@ -32,8 +28,7 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
         "dropped without a rule; missed {missed:?}; {context}"
     );
     // Dead letters are dropped, and counted, if the WAL stays full.
-    let replayed = totals.dropped_for("replayed");
-    let explained = evicted + replayed + totals.dropped_for("dead_lettered");
+    let explained = evicted + totals.dropped_for("dead_lettered");
     let discarded = totals.dropped.values().sum::<u64>() - explained;
     assert!(
         plan.has_shortage() || discarded == 0,
@@ -47,12 +42,14 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
     );
 
     // The ledger equals what the backend stored, apart from items whose outcome it calls unknown.
-    // After a kill, a stateful stage forwards records again whose acknowledgement was lost.
+    // After a kill, a stateful stage forwards records again whose acknowledgement was lost, and an
+    // interrupted request parks its items again.
     let duplicates = totals.accepted - queued.len() as u64;
-    let may_duplicate = plan.has_kills && plan.pipeline.stage.is_some();
+    let may_duplicate =
+        plan.has_kills && plan.pipeline.stage.is_some() || gateway.has_parked(index);
     assert!(may_duplicate || duplicates == 0, "queued twice; {context}");
     // A dead letter may be stored too, by an attempt whose outcome was not recorded.
-    let uncertain = replayed + evicted + discarded + (&stored & &dead_letters).len() as u64;
+    let uncertain = evicted + discarded + (&stored & &dead_letters).len() as u64;
     let ledger = totals.delivered.saturating_sub(duplicates)..=totals.delivered + uncertain;
     assert!(
         ledger.contains(&(stored.len() as u64)),
@@ -60,20 +57,15 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
         stored.len()
     );
 
-    // These faults cost nothing. The others may turn valid items into dead letters.
-    let is_harmless = match destination.fault {
-        FaultKind::None | FaultKind::LostResponses => true,
-        FaultKind::Outages(FailureMode::ConnectionRefused | FailureMode::Status(429)) => true,
-        FaultKind::Outages(FailureMode::Status(400)) | FaultKind::Overtaken => false,
-        FaultKind::Outages(_) => plan.pipeline.protocol.signal() != protos::Signal::Metrics,
-    };
-    if is_harmless && (plan.poison == 0.0 || destination.fault == FaultKind::None) {
-        let valid = &(&gateway.missing(index) - &missed) & &dead_letters;
-        assert!(
-            valid.is_empty(),
-            "valid items are dead letters: {valid:?}; {context}"
-        );
-    }
+    // Whatever the faults, the backend has everything that a plain sender would have stored, and the
+    // valid items of requests that such a sender loses whole.
+    let backend = &gateway.destinations[index].0;
+    let expected = &reference::stored_items(backend, &gateway.requests) | &gateway.held_back(index);
+    let absent = &(&expected - &missed) - &stored;
+    assert!(
+        absent.len() as u64 <= evicted && absent.is_disjoint(&dead_letters),
+        "valid items are not stored: {absent:?}; {context}"
+    );
 
     // The lag of a healthy destination does not depend on the others.
     if plan.is_healthy(index) {

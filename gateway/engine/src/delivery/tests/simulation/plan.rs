@@ -23,6 +23,9 @@ pub(super) const AMBIGUOUS: [FailureMode; 5] = [
     FailureMode::ConnectionReset,
 ];
 
+/// Current data has later timestamps than this, and an old backlog starts at 0.
+pub(super) const EXPIRED_BEFORE: i64 = 6000;
+
 /// The kind of fault that one destination has during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultKind {
@@ -40,6 +43,10 @@ pub(super) struct Plan {
     pub(super) series: u32,
     /// The share of items that are poison.
     pub(super) poison: f64,
+    /// Whether one more client sends only poison.
+    pub(super) has_bad_client: bool,
+    /// Whether one more client sends a backlog of which the start has expired.
+    pub(super) has_old_backlog: bool,
     pub(super) has_kills: bool,
     /// Whether the disk is full after some restarts.
     pub(super) has_full_disk: bool,
@@ -71,17 +78,17 @@ impl Plan {
                 .then(|| one_of(random, &[2 << 10, 8 << 10])),
         };
         let (has_kills, has_poison) = (random.random_bool(0.3), random.random_bool(0.25));
-        // After an attempt with an unknown outcome, rejected samples count as `replayed`.
-        let may_overtake =
-            pipeline.protocol.signal() == protos::Signal::Metrics && !has_kills && !has_poison;
+        let has_series = pipeline.protocol.signal() == protos::Signal::Metrics;
         let destinations = (0..random.random_range(1..=3))
-            .map(|_| DestinationPlan::new(random, may_overtake))
+            .map(|_| DestinationPlan::new(random, has_series))
             .collect();
         Self {
             pipeline,
             tenants: random.random_range(1..=3),
             series: random.random_range(1..=8),
             poison: if has_poison { 0.02 } else { 0.0 },
+            has_bad_client: has_poison && random.random_bool(0.5),
+            has_old_backlog: has_series && random.random_bool(0.25),
             has_kills,
             has_full_disk: random.random_bool(0.1),
             destinations,
@@ -98,23 +105,25 @@ impl Plan {
         let destination = &self.destinations[destination];
         destination.fault == FaultKind::None
             && destination.behaviour.series_max.is_none()
+            && destination.behaviour.rate_limit.is_none()
+            && !self.has_old_backlog
             && self.poison == 0.0
     }
 }
 
 impl DestinationPlan {
-    fn new(random: &mut StdRng, may_overtake: bool) -> Self {
-        let fault = match random.random_range(0..8) {
+    fn new(random: &mut StdRng, has_series: bool) -> Self {
+        let fault = match random.random_range(0..9) {
             0 | 1 => FaultKind::None,
             2 => FaultKind::LostResponses,
-            3 | 4 if may_overtake => FaultKind::Overtaken,
+            3 | 4 if has_series => FaultKind::Overtaken,
             3 => FaultKind::Outages(FailureMode::ConnectionRefused),
             4 => FaultKind::Outages(FailureMode::Status(one_of(random, &[400, 429]))),
             5 => FaultKind::Outages(FailureMode::ConnectionRefused),
+            6 => FaultKind::Outages(FailureMode::ShardDown),
             _ => FaultKind::Outages(one_of(random, &AMBIGUOUS)),
         };
-        // Mimir reports only its first error, so a limit would hide that it was overtaken.
-        let has_limit = random.random_bool(0.15) && fault != FaultKind::Overtaken;
+        let has_limit = random.random_bool(0.15);
         let behaviour = BackendBehaviour {
             rolls_back: random.random_bool(0.5),
             on_poison: one_of(random, &AMBIGUOUS),
@@ -126,6 +135,8 @@ impl DestinationPlan {
             latency: Duration::from_millis(random.random_range(1..80)),
             items_max: random.random_bool(0.15).then(|| random.random_range(4..20)),
             series_max: has_limit.then(|| random.random_range(3..8)),
+            expired_before: if has_series { EXPIRED_BEFORE } else { 0 },
+            rate_limit: random.random_bool(0.15).then_some((5.0, 20.0)),
         };
         let mut settings = settings();
         settings.retry.initial = Duration::from_millis(random.random_range(30..2000));

@@ -9,26 +9,28 @@ use super::{
     backend::{BackendBehaviour, BackendProtocol, FailureMode, ModelBackend},
     clock,
     gateway::{Pipeline, SimulatedGateway},
-    plan::AMBIGUOUS,
 };
 use crate::{
     batch::MergeSettings,
-    delivery::{QueueSettings, QueueSize, tests::settings},
+    delivery::{QueueSettings, tests::settings},
 };
 
-const METRICS: [BackendProtocol; 2] = [BackendProtocol::RemoteWrite, BackendProtocol::OtlpMetrics];
+pub(super) const METRICS: [BackendProtocol; 2] =
+    [BackendProtocol::RemoteWrite, BackendProtocol::OtlpMetrics];
 
-const MIMIR: BackendBehaviour = BackendBehaviour {
+pub(super) const MIMIR: BackendBehaviour = BackendBehaviour {
     rolls_back: false,
     on_poison: FailureMode::Status(500),
     lost_responses: 0.0,
     latency: Duration::from_millis(40),
     items_max: None,
     series_max: None,
+    expired_before: 0,
+    rate_limit: None,
 };
 
 /// A gateway with one destination, which sends each batch as a request unless it `merges`.
-fn start(
+pub(super) fn start(
     protocol: BackendProtocol,
     behaviour: BackendBehaviour,
     merges: bool,
@@ -49,7 +51,7 @@ fn start(
     )
 }
 
-async fn drain(gateway: &SimulatedGateway) {
+pub(super) async fn drain(gateway: &SimulatedGateway) {
     let is_drained = gateway
         .wait(5 * MINUTE, |gateway| gateway.totals(0).queued == 0)
         .await;
@@ -83,79 +85,6 @@ fn metric_backlog_is_stored_in_order() {
                 gateway.stop().await;
             }
         }
-    });
-}
-
-/// Queues 12 poison requests of one series, and then five series with one poison sample each.
-async fn submit_poison_in_every_series(gateway: &mut SimulatedGateway) {
-    for _ in 0..12 {
-        gateway.submit(0, [9], |_| true).await;
-    }
-    for batch in 0..12 {
-        gateway.submit(0, 0..5, |series| series == batch).await;
-    }
-}
-
-#[test]
-fn samples_pass_a_run_of_poison_whatever_the_backoff_jitter() {
-    clock::run(async {
-        // The jitter depends on the simulated time, so it differs in each round.
-        for _ in 0..10 {
-            let on_poison = FailureMode::Status(503);
-            let behaviour = BackendBehaviour { on_poison, ..MIMIR };
-            let (mut gateway, _) = start(BackendProtocol::RemoteWrite, behaviour, false);
-            submit_poison_in_every_series(&mut gateway).await;
-            let has_all = gateway
-                .wait(MINUTE, |gateway| gateway.missing(0).is_empty())
-                .await;
-            assert!(has_all, "{:?}", gateway.missing(0));
-            gateway.stop().await;
-        }
-    });
-}
-
-#[test]
-fn poison_requests_block_nothing_else() {
-    clock::run(async {
-        for protocol in BackendProtocol::ALL {
-            for (number, on_poison) in AMBIGUOUS.into_iter().enumerate() {
-                let behaviour = BackendBehaviour { on_poison, ..MIMIR };
-                let (mut gateway, _) = start(protocol, behaviour, number % 2 == 0);
-                submit_poison_in_every_series(&mut gateway).await;
-                let context = format!("{protocol:?} {on_poison:?}");
-                let has_all = gateway
-                    .wait(2 * MINUTE, |gateway| gateway.missing(0).is_empty())
-                    .await;
-                assert!(
-                    has_all,
-                    "{context}: {:?} {:?}",
-                    gateway.missing(0),
-                    gateway.totals(0)
-                );
-                // Poison becomes a dead letter only while the backend accepts other data.
-                for _ in 0..30 {
-                    gateway.submit(0, 0..5, |_| false).await;
-                    sleep(Duration::from_secs(1)).await;
-                }
-                drain(&gateway).await;
-                assert_eq!(gateway.dead_letters(0).await.len(), 17, "{context}");
-                gateway.stop().await;
-            }
-        }
-    });
-}
-
-#[test]
-fn poison_sample_does_not_block_its_own_series() {
-    clock::run(async {
-        let (mut gateway, _) = start(BackendProtocol::RemoteWrite, MIMIR, false);
-        for batch in 0..10 {
-            gateway.submit(0, [0], |_| batch == 0).await;
-        }
-        drain(&gateway).await;
-        assert_eq!(gateway.missing(0).len(), 0);
-        assert_eq!(gateway.dead_letters(0).await, [0].into());
-        gateway.stop().await;
     });
 }
 
@@ -396,50 +325,6 @@ fn overtaken_samples_become_dead_letters_if_a_reload_interrupts_their_verificati
         gateway.start_components();
         drain(&gateway).await;
         assert_eq!(gateway.dead_letters(0).await, (0..8).collect());
-        gateway.stop().await;
-    });
-}
-
-#[test]
-fn poison_item_does_not_keep_a_bounded_queue_full() {
-    clock::run(async {
-        for protocol in BackendProtocol::ALL {
-            let (mut gateway, _) = start(protocol, MIMIR, true);
-            gateway.stop_components().await;
-            gateway.destinations[0].1.queue.as_mut().unwrap().size = QueueSize::Requests(1);
-            gateway.start_components();
-            gateway.submit(0, 0..8, |series| series >= 4).await;
-            assert!(
-                gateway
-                    .wait(15 * MINUTE, SimulatedGateway::is_drained)
-                    .await,
-                "{protocol:?}"
-            );
-            assert_eq!(gateway.dead_letters(0).await, (4..8).collect());
-            assert_eq!(gateway.totals(0).delivered, 4);
-            gateway.stop().await;
-        }
-    });
-}
-
-#[test]
-fn poison_item_does_not_block_a_queue_that_holds_only_invalid_items() {
-    clock::run(async {
-        let behaviour = BackendBehaviour {
-            series_max: Some(1),
-            ..MIMIR
-        };
-        let (mut gateway, _) = start(BackendProtocol::RemoteWrite, behaviour, false);
-        gateway.submit(0, 0..2, |_| false).await;
-        drain(&gateway).await;
-        gateway.submit(0, 0..2, |series| series == 1).await;
-        gateway.submit(0, [1], |_| false).await;
-        assert!(
-            gateway
-                .wait(30 * MINUTE, SimulatedGateway::is_drained)
-                .await
-        );
-        assert_eq!(gateway.dead_letters(0).await, [1, 3, 4].into());
         gateway.stop().await;
     });
 }

@@ -1,0 +1,83 @@
+//! The maximum size of a queue's requests: as configured, and as learned from the backend.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{link::BYTES_MIN, merged_request::MergedRequest};
+use crate::{batch::MergeSettings, delivery::QueueSettings};
+
+/// How long a learned limit applies. The operator may have raised the backend's limit by then.
+const LEARNED_LIFETIME: Duration = Duration::from_secs(5 * 60);
+
+#[derive(Debug)]
+pub(crate) struct RequestLimits {
+    merging: Option<MergeSettings>,
+    configured_bytes: Option<u64>,
+    learned: Mutex<LearnedLimits>,
+}
+
+#[derive(Debug, Default)]
+struct LearnedLimits {
+    bytes: Option<(u64, Instant)>,
+    single_items: Option<Instant>,
+}
+
+impl RequestLimits {
+    pub(crate) fn new(settings: Option<&QueueSettings>) -> Self {
+        Self {
+            merging: settings.and_then(|settings| settings.merging),
+            configured_bytes: settings.and_then(|settings| settings.request_bytes_max),
+            learned: Mutex::default(),
+        }
+    }
+
+    /// The maximum uncompressed size.
+    pub(super) fn bytes_max(&self) -> Option<u64> {
+        let learned = self
+            .lock()
+            .bytes
+            .filter(|(_, since)| since.elapsed() < LEARNED_LIFETIME);
+        learned
+            .map(|(bytes, _)| bytes)
+            .into_iter()
+            .chain(self.configured_bytes)
+            .min()
+    }
+
+    /// The maximum number of items in each part of this request.
+    pub(super) fn items_max(&self, request: &MergedRequest) -> Option<u64> {
+        if self.sends_single_items() {
+            return Some(1);
+        }
+
+        let settings = request.first().merging.into_iter().chain(self.merging);
+        settings
+            .map(|merging| merging.items_max)
+            .filter(|max| *max > 0)
+            .min()
+    }
+
+    pub(super) fn sends_single_items(&self) -> bool {
+        self.lock()
+            .single_items
+            .is_some_and(|since| since.elapsed() < LEARNED_LIFETIME)
+    }
+
+    /// Limits the size after the backend found a request too large.
+    pub(super) fn limit_bytes(&self, bytes: u64) {
+        self.lock().bytes = Some((bytes.max(BYTES_MIN), Instant::now()));
+    }
+
+    /// Sends each item on its own, so that a rejection leaves no doubt about the others.
+    pub(super) fn limit_to_single_items(&self) {
+        self.lock().single_items = Some(Instant::now());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LearnedLimits> {
+        self.learned.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,233 @@
+//! The queues for data that keeps failing while the backend accepts other data.
+//!
+//! ```text
+//!   intake ──► level 0 ──► backend
+//!                 └─ failing data ──► level 1 ──► backend
+//!                                        └─ still failing when the rest recovers ──► level 2 ...
+//! ```
+//!
+//! Each level is an ordinary queue with its own consumer and backoff. One rule keeps the order: while
+//! a deeper level *holds* an origin (a series, stream or resource), newer items of that origin are
+//! appended to it instead of being sent. Which origins a level holds is derived from its records, so
+//! a crash needs no recovery beyond that of the WAL.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, SystemTime},
+};
+
+use protos::Signal;
+use tokio::time::Instant;
+
+use super::{payload_format::PayloadFormat, record};
+
+/// The first level. Its queue exists whenever a deeper one does, so one lookup finds parked data.
+pub(super) const FIRST_LEVEL: u64 = 1;
+
+/// The first level that holds no log streams. A line that fails on its own goes there, so that the
+/// later lines of its stream can pass it.
+pub(super) const ITEM_LEVEL: u64 = 2;
+
+/// How far a backlog may get ahead of parked samples that are deliverable. Prometheus and Mimir
+/// reject a sample that is an hour behind the newest of any series.
+const BACKLOG_LEAD_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// The bytes that are read at a time to index a level.
+const INDEX_CHUNK_BYTES: usize = 1 << 20;
+
+/// The parked queues of one signal and tenant.
+#[derive(Debug)]
+pub(super) struct ParkedQueues {
+    format: PayloadFormat,
+    levels: Mutex<BTreeMap<u64, ParkedLevel>>,
+}
+
+#[derive(Debug)]
+struct ParkedLevel {
+    queue: wal::Queue,
+    /// For each order key, a position after its last record.
+    origin_ends: HashMap<u64, wal::Position>,
+    /// The records before this position are in `origin_ends`.
+    indexed_end: wal::Position,
+    /// The end of the delay that the backend requested for the first data of this level.
+    not_before: Option<Instant>,
+    /// Whether its last attempt failed, and no outage has ended since.
+    is_failing: bool,
+}
+
+impl ParkedLevel {
+    fn add_origins(&mut self, origins: impl IntoIterator<Item = u64>, end: wal::Position) {
+        let first_pending = self.queue.first_pending();
+        for origin in origins {
+            if self.origin_ends.len() == self.origin_ends.capacity() {
+                self.origin_ends.retain(|_, end| *end > first_pending);
+                self.origin_ends.reserve(self.origin_ends.len());
+            }
+            let known_end = self.origin_ends.entry(origin).or_default();
+            *known_end = end.max(*known_end);
+        }
+    }
+}
+
+impl ParkedQueues {
+    pub(super) fn new(format: PayloadFormat) -> Self {
+        let levels = Mutex::default();
+        Self { format, levels }
+    }
+
+    /// Adds the queue of a level, unless that level is open. Returns whether it did.
+    pub(super) fn insert(&self, level: u64, queue: wal::Queue) -> bool {
+        let mut levels = self.lock();
+        let is_new = !levels.contains_key(&level);
+        levels.entry(level).or_insert_with(|| ParkedLevel {
+            queue,
+            origin_ends: HashMap::new(),
+            indexed_end: wal::Position::default(),
+            not_before: None,
+            is_failing: false,
+        });
+        is_new
+    }
+
+    pub(super) fn remove(&self, level: u64) {
+        self.lock().remove(&level);
+    }
+
+    pub(super) fn queue(&self, level: u64) -> Option<wal::Queue> {
+        self.lock().get(&level).map(|parked| parked.queue.clone())
+    }
+
+    pub(super) fn queues(&self) -> Vec<(u64, wal::Queue)> {
+        let levels = self.lock();
+        let queue = |(level, parked): (&u64, &ParkedLevel)| (*level, parked.queue.clone());
+        levels.iter().map(queue).collect()
+    }
+
+    /// Whether newer items must wait behind the items of their origin in this level.
+    fn keeps_order(&self, level: u64) -> bool {
+        match self.format {
+            PayloadFormat::Loki | PayloadFormat::Otlp(Signal::Logs) => level < ITEM_LEVEL,
+            format => format.has_series(),
+        }
+    }
+
+    /// Whether a level below this one may hold any origin.
+    pub(super) fn holds_any(&self, below: u64) -> bool {
+        let levels = self.lock();
+        let mut deeper = levels.range(below + 1..);
+        deeper.any(|(level, parked)| self.keeps_order(*level) && parked.queue.pending_records() > 0)
+    }
+
+    /// For each of these origins that a level below this one holds, the level with its newest data.
+    pub(super) fn holders(&self, below: u64, origins: &[u64]) -> HashMap<u64, u64> {
+        let mut holders = HashMap::new();
+        for (level, parked) in self.lock().range(below + 1..) {
+            let first_pending = parked.queue.first_pending();
+            for origin in origins {
+                if parked.origin_ends.get(origin) > Some(&first_pending) {
+                    holders.entry(*origin).or_insert(*level);
+                }
+            }
+        }
+        holders
+    }
+
+    /// Records that items of these origins were committed to a level.
+    pub(super) fn hold(&self, level: u64, origins: impl IntoIterator<Item = u64>) {
+        if self.keeps_order(level)
+            && let Some(parked) = self.lock().get_mut(&level)
+        {
+            parked.add_origins(origins, parked.queue.end());
+        }
+    }
+
+    /// Reads the origins of the records that an earlier run has parked. Blocks.
+    pub(super) fn index(&self) -> Result<(), wal::Error> {
+        for (level, queue) in self.queues() {
+            let end = queue.end();
+            let indexed_end = || self.lock().get(&level).map(|parked| parked.indexed_end);
+
+            while self.keeps_order(level)
+                && queue.pending_records() > 0
+                && let Some(from) = indexed_end().filter(|from| *from < end)
+            {
+                let (records, next) = queue.peek_with_positions(from, INDEX_CHUNK_BYTES)?;
+                for (position, record) in records {
+                    let origins = self.read_origins(&record);
+                    let record_end = wal::Position::from_sequence(position.sequence() + 1);
+                    if let Some(parked) = self.lock().get_mut(&level) {
+                        parked.add_origins(origins, record_end);
+                    }
+                }
+                if let Some(parked) = self.lock().get_mut(&level) {
+                    parked.indexed_end = parked.indexed_end.max(next.unwrap_or(end));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// An unreadable record has no origins; it will not be sent.
+    fn read_origins(&self, record: &wal::Record) -> Vec<u64> {
+        let stored = record::decode(record).ok();
+        let body = stored.and_then(|stored| stored.plain().ok());
+        let runs = body.map(|body| self.format.runs(&body)).unwrap_or_default();
+        runs.iter()
+            .map(|run| self.format.order_key(run.identity))
+            .collect()
+    }
+
+    /// Delays the first attempt of an empty level. One with data has a backoff of its own.
+    pub(super) fn delay(&self, level: u64, delay: Duration) {
+        if let Some(parked) = self.lock().get_mut(&level)
+            && parked.queue.pending_records() == 0
+        {
+            parked.not_before = Some(Instant::now() + delay);
+        }
+    }
+
+    /// When the consumer of a level may make its next attempt, if it was delayed.
+    pub(super) fn not_before(&self, level: u64) -> Option<Instant> {
+        self.lock().get(&level)?.not_before
+    }
+
+    pub(super) fn record_failure(&self, level: u64) {
+        if let Some(parked) = self.lock().get_mut(&level) {
+            parked.is_failing = true;
+        }
+    }
+
+    /// Records that a level delivers again, in which case the deeper ones may do so too.
+    pub(super) fn record_recovery(&self, level: u64) {
+        for (_, parked) in self.lock().range_mut(level..) {
+            parked.is_failing = false;
+        }
+    }
+
+    /// Whether sending the backlog of a level's queue could make deliverable samples in a deeper
+    /// level too old for the backend. Current data never waits.
+    pub(super) fn is_far_ahead(&self, level: u64, queue: &wal::Queue) -> bool {
+        if !self.format.has_series() {
+            return false;
+        }
+
+        let levels = self.lock();
+        let deliverable = levels
+            .range(level + 1..)
+            .filter(|(_, parked)| !parked.is_failing && parked.queue.pending_records() > 0);
+        let oldest_parked = deliverable
+            .filter_map(|(_, parked)| parked.queue.oldest())
+            .min();
+        oldest_parked.is_some_and(|oldest_parked| {
+            queue.oldest().is_some_and(|oldest| {
+                oldest_parked + BACKLOG_LEAD_MAX < oldest
+                    && oldest + BACKLOG_LEAD_MAX < SystemTime::now()
+            })
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, ParkedLevel>> {
+        self.levels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

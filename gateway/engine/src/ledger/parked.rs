@@ -1,0 +1,41 @@
+//! Exposes how much of the queued data is parked.
+
+use std::{collections::BTreeMap, fmt};
+
+use prometheus_client::{
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{MetricType, gauge::ConstGauge},
+};
+
+use super::{LedgerState, QueueLabels};
+use crate::batch::{QueueKey, QueueLocation};
+
+impl LedgerState {
+    pub(super) fn encode_parked(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let mut parked_items: BTreeMap<QueueLabels, u64> = BTreeMap::new();
+        for stats in self.log.get().into_iter().flat_map(wal::Wal::iter_queues) {
+            if QueueLocation::of(&stats.name).is_parked()
+                && let Some((component, key)) = QueueKey::parse(&stats.name)
+            {
+                let labels = QueueLabels {
+                    component: component.to_owned(),
+                    signal: key.signal.as_str(),
+                    tenant: self.tenants.of(&key.tenant).to_string(),
+                };
+                *parked_items.entry(labels).or_default() += stats.items;
+            }
+        }
+
+        let mut family = encoder.encode_descriptor(
+            "corten_queue_parked_items",
+            "Number of queued items that are retried separately, because the backend keeps failing \
+             on them while it accepts other data",
+            None,
+            MetricType::Gauge,
+        )?;
+        for (labels, items) in parked_items {
+            ConstGauge::new(items as f64).encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
+    }
+}
