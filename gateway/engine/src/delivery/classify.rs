@@ -3,13 +3,20 @@
 //! OTLP lets a client drop data on 500, 408, `UNKNOWN` or `INTERNAL`. A gateway has acknowledged
 //! that data, and such errors are usually transient, so they are retried until the backend is seen
 //! to accept other data. Errors about the client (credentials, path, method, encoding) pause the
-//! destination. Only errors about the data are rejections; [`rejections`] specifies what happened to the
-//! other items of the request.
+//! destination. Only errors about the data are rejections. The errors of known backends are looked up
+//! in their models first; any other error never implies that data was stored.
 
+mod cortex;
 pub mod exemplars;
+mod loki;
+mod mimir;
+mod model;
+mod prometheus;
 pub mod pyroscope;
 pub mod rejections;
 pub mod remote_write;
+mod tempo;
+mod thanos;
 
 use std::time::{Duration, SystemTime};
 
@@ -19,9 +26,8 @@ use tonic::Code;
 
 use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::words};
 use crate::batch::Signal;
-use rejections::{
-    KnownRejection, RejectionCause, ValidItemsOutcome, look_up, without_label_values,
-};
+use model::{ErrorMeaning, find_error};
+use rejections::without_label_values;
 
 /// The longest delay that a backend can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -43,31 +49,6 @@ const TOO_LARGE_WORDS: [&str; 6] = [
 /// How much of a body is searched for an HTML tag.
 const PAGE_BYTES: usize = 4096;
 
-/// Phrases with which Tempo and Mimir report a request that exceeds the burst of their rate limit.
-/// They ask for a retry, which cannot succeed.
-const ABOVE_BURST_WORDS: [&str; 2] = ["exceeds ingestion limit", "ingestion burst size limit"];
-
-/// Phrases for a burst of zero, which results from an incomplete tenant override. No request is
-/// small enough, so it is retried until the limit is fixed.
-const NO_BURST_WORDS: [&str; 2] = ["burst: 0 bytes", "burst size limit, set to 0,"];
-
-/// Loki's phrase for a stream over its rate limit. Loki has stored part of that stream and all
-/// others.
-const STREAM_RATE_WORDS: &str = "Per stream rate limit exceeded";
-
-/// Loki's default status for lines that it discards because an operator has blocked ingestion.
-const BLOCKED: u16 = 260;
-
-/// The phrase for blocked ingestion, under any status.
-const BLOCKED_WORDS: &str = "ingestion blocked for user";
-
-/// Part of that message if only some streams are blocked.
-const BLOCKED_POLICY_WORDS: &str = "(policy: ";
-
-/// The phrase with which Tempo up to version 2 reports its limit of live traces. That passes within
-/// seconds, although OTLP defines the code as permanent.
-const LIVE_TRACES_WORDS: &str = "LIVE_TRACES_EXCEEDED";
-
 /// The phrase with which Grafana's backends report a missing tenant. Tempo uses a retryable code
 /// for it.
 const NO_TENANT_WORDS: &str = "no org id";
@@ -82,8 +63,9 @@ const CANCELED: u16 = 499;
 
 /// Classifies the error status or the response message of a gRPC call.
 pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) -> DeliveryVerdict {
+    let signal: Signal = signal.into();
     let status = match result {
-        Ok(message) => return success(PartialSuccess::decode(message).unwrap_or_default()),
+        Ok(message) => return success(signal, PartialSuccess::decode(message).unwrap_or_default()),
         Err(status) => status,
     };
     let message = format!(
@@ -94,19 +76,22 @@ pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) ->
     let words = words(&without_label_values(status.message()));
     let details = status::Status::decode(status.details()).unwrap_or_default();
     let after = details.delay().map(|delay| delay.min(RETRY_AFTER_MAX));
-    let said = status.message();
-    let signal: Signal = signal.into();
-    let known = recognise(signal, said);
+    let error = status.message();
+
+    let known =
+        to_http_status(status.code()).and_then(|status| find_error(signal, Some(status), error));
+    if let Some((_, meaning)) = known {
+        return meaning.to_verdict(after, message, error);
+    }
+
     match status.code() {
         _ if words.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
-        Code::ResourceExhausted if is_above_burst(&words) => DeliveryVerdict::TooLarge { message },
         Code::ResourceExhausted | Code::OutOfRange if after.is_none() && is_size(&words) => {
             DeliveryVerdict::TooLarge { message }
         }
-        Code::FailedPrecondition if words.contains(LIVE_TRACES_WORDS) => {
-            DeliveryVerdict::retry(RetryCause::Busy, after, message)
+        Code::Unknown | Code::Internal | Code::Unavailable if is_internal_size_error(error) => {
+            DeliveryVerdict::TooLarge { message }
         }
-        Code::ResourceExhausted if is_limit(&known) => refused("refused", message, said, known),
         // OTLP defines RESOURCE_EXHAUSTED without RetryInfo as permanent, but Tempo can be
         // configured to omit RetryInfo from rate limit errors.
         Code::OutOfRange | Code::ResourceExhausted => {
@@ -116,46 +101,37 @@ pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) ->
         Code::Cancelled | Code::DeadlineExceeded | Code::Aborted | Code::DataLoss => {
             DeliveryVerdict::Unanswered { after, message }
         }
-        Code::Unknown | Code::Internal if signal == Signal::Profiles => {
-            pyroscope::server_error(after, message)
-        }
         Code::Unknown | Code::Internal => DeliveryVerdict::Failed { after, message },
         Code::Unauthenticated | Code::PermissionDenied | Code::NotFound | Code::Unimplemented => {
             DeliveryVerdict::Pause { message }
         }
-        Code::InvalidArgument => refused("invalid", message, said, known),
+        Code::InvalidArgument => unknown_rejection("invalid", message, error),
         Code::AlreadyExists | Code::FailedPrecondition | Code::Ok => {
-            refused("refused", message, said, known)
+            unknown_rejection("refused", message, error)
         }
     }
 }
 
-fn recognise(signal: Signal, message: &str) -> KnownRejection {
-    match signal.otlp() {
-        Some(signal) => look_up(signal, message),
-        None => pyroscope::recognise(message),
+/// The HTTP status under which the models list the errors with this gRPC code.
+fn to_http_status(code: Code) -> Option<u16> {
+    match code {
+        Code::InvalidArgument | Code::FailedPrecondition => Some(400),
+        Code::AlreadyExists => Some(409),
+        Code::ResourceExhausted => Some(429),
+        Code::Unknown | Code::Internal => Some(500),
+        Code::Unavailable => Some(503),
+        _ => None,
     }
 }
 
-/// Whether a retryable status reports a series or stream limit. The backend has stored the other
-/// items, and repeats the error while the limit is exceeded.
-fn is_limit(known: &KnownRejection) -> bool {
-    known.rest == ValidItemsOutcome::Stored && known.fault == RejectionCause::Origin
-}
-
-fn refused(
-    reason: &'static str,
-    message: String,
-    said: &str,
-    known: KnownRejection,
-) -> DeliveryVerdict {
-    let refused = Rejection {
+/// A rejection that no model lists.
+fn unknown_rejection(reason: &'static str, message: String, error: &str) -> DeliveryVerdict {
+    DeliveryVerdict::Refused(Rejection {
         reason,
         message,
-        said: said.to_owned(),
+        said: error.to_owned(),
         ..Rejection::default()
-    };
-    DeliveryVerdict::Refused(refused.known(known))
+    })
 }
 
 /// Classifies the response to an OTLP/HTTP request.
@@ -166,47 +142,54 @@ pub fn http(
     body: &[u8],
 ) -> DeliveryVerdict {
     let signal: Signal = signal.into();
-    if status.is_success() && status.as_u16() != BLOCKED {
+    if status.is_success()
+        && status.as_u16() != loki::BLOCKED
+        && !is_deduplicated(signal, status, body)
+    {
         return http_success(signal, headers, body);
     }
-    let said = http_error_message(headers, body);
-    let message = match words(&said).as_str() {
+
+    let error = http_error_message(headers, body);
+    let meaning = find_error(signal, Some(status.as_u16()), &error).map(|(_, meaning)| meaning);
+    http_failure(status, headers, body, &error, meaning)
+}
+
+/// Whether a successful status reports that the request came from the standby of an HA pair.
+fn is_deduplicated(signal: Signal, status: StatusCode, body: &[u8]) -> bool {
+    status == StatusCode::ACCEPTED
+        && find_error(signal, Some(202), &String::from_utf8_lossy(body))
+            .is_some_and(|(_, meaning)| meaning == ErrorMeaning::Deduplicated)
+}
+
+/// Classifies an HTTP error by its meaning in a model, or else by its status.
+fn http_failure(
+    status: StatusCode,
+    headers: &HeaderMap,
+    body: &[u8],
+    error: &str,
+    meaning: Option<ErrorMeaning>,
+) -> DeliveryVerdict {
+    let message = match words(error).as_str() {
         "" => format!("HTTP status {status}"),
         words => format!("HTTP status {status}: {words}"),
     };
-    let (words, known) = (
-        words(&without_label_values(&said)),
-        recognise(signal, &said),
-    );
     let after = retry_after(headers, SystemTime::now());
-    let is_blocked = status.as_u16() == BLOCKED || words.contains(BLOCKED_WORDS);
+    // A proxy's error page is not a response of the backend, whatever it contains.
+    if let Some(meaning) = meaning.filter(|_| !is_page(headers, body)) {
+        return meaning.to_verdict(after, message, error);
+    }
+
+    let words = words(&without_label_values(error));
     match status.as_u16() {
         _ if words.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
-        _ if is_blocked && words.contains(BLOCKED_POLICY_WORDS) => {
-            refused("blocked_ingestion", message, &said, known)
-        }
-        _ if is_blocked => DeliveryVerdict::Dropped {
-            // All items.
-            items: u64::MAX,
-            reason: "blocked_ingestion",
-            message,
-        },
-        429 if is_above_burst(&words) || is_above_rate(&words) => {
-            DeliveryVerdict::TooLarge { message }
-        }
-        500 if words.contains(LIVE_TRACES_WORDS) => {
-            DeliveryVerdict::retry(RetryCause::Busy, after, message)
-        }
+        loki::BLOCKED => ErrorMeaning::Blocked.to_verdict(after, message, error),
         413 => DeliveryVerdict::TooLarge { message },
         400 if is_size(&words) => DeliveryVerdict::TooLarge { message },
-        429 | 529 if is_limit(&known) => refused("refused", message, &said, known),
         429 if after.is_none() && is_size(&words) => DeliveryVerdict::TooLarge { message },
-        429 if words.contains(STREAM_RATE_WORDS) => DeliveryVerdict::Throttled { after, message },
+        500 | 503 if is_internal_size_error(error) => DeliveryVerdict::TooLarge { message },
         408 | 425 | 429 => DeliveryVerdict::retry(RetryCause::Busy, after, message),
         503 => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
         502 | 504 | CANCELED => DeliveryVerdict::Unanswered { after, message },
-        500 if known.is_rollback() => refused("refused", message, &said, known),
-        500 if signal == Signal::Profiles => pyroscope::server_error(after, message),
         500 | 506..=599 => DeliveryVerdict::Failed { after, message },
         // Following a redirect would send data and credentials to an address that is not
         // configured.
@@ -214,8 +197,8 @@ pub fn http(
             DeliveryVerdict::Pause { message }
         }
         _ if is_proxy_error(headers, body) => DeliveryVerdict::Pause { message },
-        400 => refused("invalid", message, &said, known),
-        _ => refused("refused", message, &said, known),
+        400 => unknown_rejection("invalid", message, error),
+        _ => unknown_rejection("refused", message, error),
     }
 }
 
@@ -238,7 +221,7 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVer
         },
         _ => None,
     };
-    success(partial.unwrap_or_default())
+    success(signal, partial.unwrap_or_default())
 }
 
 /// Whether a response is a web page, such as a login page that returns 200 for every request. The
@@ -249,14 +232,24 @@ fn is_page(headers: &HeaderMap, body: &[u8]) -> bool {
     content_type(headers).starts_with("text/html") && (has(b"<html") || has(b"<!doctype"))
 }
 
-fn success(partial: PartialSuccess) -> DeliveryVerdict {
+fn success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict {
     let message = words(&partial.message);
     match u64::try_from(partial.rejected) {
         Ok(rejected) if rejected > 0 => DeliveryVerdict::Partial { rejected, message },
-        _ => {
-            if !message.is_empty() {
-                tracing::warn!("backend accepted all data with a warning: {message}");
+        _ if message.is_empty() => DeliveryVerdict::Delivered,
+        // Mimir does not count the points of every error, but it has rejected at least one.
+        _ if matches!(
+            find_error(signal, None, &partial.message),
+            Some((_, ErrorMeaning::Rejected(..)))
+        ) =>
+        {
+            DeliveryVerdict::Partial {
+                rejected: 1,
+                message,
             }
+        }
+        _ => {
+            tracing::warn!("backend accepted all data with a warning: {message}");
             DeliveryVerdict::Delivered
         }
     }
@@ -286,22 +279,10 @@ fn content_type(headers: &HeaderMap) -> &str {
         .trim()
 }
 
-fn is_above_burst(words: &str) -> bool {
-    let has = |text: &&str| words.contains(text);
-    ABOVE_BURST_WORDS.iter().any(has) && !NO_BURST_WORDS.iter().any(has)
-}
-
-/// Whether Loki reports a request that is larger than the tenant's limit per second. Loki does not
-/// report the burst, and a smaller request succeeds sooner.
-fn is_above_rate(words: &str) -> bool {
-    let number = |before: &str| -> Option<u64> {
-        let (_, after) = words.split_once(before)?;
-        let digits = after.split(|digit: char| !digit.is_ascii_digit()).next()?;
-        digits.parse().ok()
-    };
-    words.contains("ingestion rate limit exceeded for user")
-        && number("attempting to ingest '").is_some_and(|lines| lines > 1)
-        && number("(limit: ").is_some_and(|limit| number("lines totaling '") > Some(limit))
+/// Whether a request was too large for a gRPC call between the components of a backend.
+fn is_internal_size_error(error: &str) -> bool {
+    let error = without_label_values(error);
+    error.contains("message larger than max") || error.contains("decompression larger than max")
 }
 
 fn is_size(words: &str) -> bool {
@@ -331,7 +312,7 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 mod tests {
     use bytes::Bytes;
 
-    use super::*;
+    use super::{rejections::ValidItemsOutcome, *};
     use crate::delivery::dead_letter::WORDS_BYTES_MAX;
 
     fn name(verdict: &DeliveryVerdict) -> &'static str {
@@ -709,7 +690,11 @@ mod tests {
 
     #[test]
     fn quoted_label_value_does_not_pause_drop_or_split() {
-        for value in [NO_TENANT_WORDS, BLOCKED_WORDS, TOO_LARGE_WORDS[0]] {
+        for value in [
+            NO_TENANT_WORDS,
+            "ingestion blocked for user",
+            TOO_LARGE_WORDS[0],
+        ] {
             let body = format!(r#"entry for stream '{{error="{value}"}}' has timestamp too old"#);
             let verdict = super::http(
                 Signal::Logs,

@@ -121,9 +121,6 @@ impl Destination for LokiBackend {
     }
 }
 
-/// The phrase in Loki's 500 response when a request is too large for its internal gRPC calls.
-const TOO_LARGE: &str = "message larger than max";
-
 /// Classifies a response, adding Loki's specifics to the rules for OTLP logs.
 fn classify_response(
     status: StatusCode,
@@ -142,9 +139,6 @@ fn classify_response(
             reason: "rate_limited",
             message,
         },
-        (500, DeliveryVerdict::Failed { message, .. }) if message.contains(TOO_LARGE) => {
-            DeliveryVerdict::TooLarge { message }
-        }
         (_, verdict) => verdict,
     }
 }

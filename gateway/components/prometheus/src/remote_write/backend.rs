@@ -18,7 +18,7 @@ use engine::{
         DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
         classify::{
             exemplars::newest_samples,
-            rejections::ValidItemsOutcome,
+            rejections::{DEDUPLICATED, ValidItemsOutcome},
             remote_write::{ResponseClass, WriteResponse},
         },
     },
@@ -74,6 +74,8 @@ pub(super) struct RemoteWriteBackend {
 struct EncodedRequest {
     version: Version,
     body: Bytes,
+    /// The series from which a 2.0 body was translated.
+    untranslated: Option<Bytes>,
     written: Written,
     /// The newest timestamp, in Unix milliseconds.
     latest: Option<i64>,
@@ -135,7 +137,7 @@ impl RemoteWriteBackend {
             let verdict = match (self.exchange(&made, &request).await, version) {
                 (ResponseClass::Known(verdict), _) => verdict,
                 (ResponseClass::ExemplarRejected { message }, _) => {
-                    tracing::debug!(url = %self.url, "the endpoint rejected an exemplar: {message}");
+                    tracing::debug!(url = %self.url, "the endpoint rejected an exemplar or metadata: {message}");
                     self.confirm_samples(&made, &request).await
                 }
                 (ResponseClass::UnknownMessage { message }, Version::V1) => {
@@ -157,7 +159,7 @@ impl RemoteWriteBackend {
         }
     }
 
-    /// Finds out whether an error about an exemplar hid rejected samples of a 1.0 request.
+    /// Finds out whether an error about an exemplar or metadata hid rejected samples.
     #[boxed]
     async fn confirm_samples(
         &self,
@@ -165,8 +167,15 @@ impl RemoteWriteBackend {
         request: &ExportRequest,
     ) -> DeliveryVerdict {
         let body = sent.body.clone();
+        let untranslated = sent.untranslated.clone();
         let encode = move || {
-            let (plain, written) = newest_samples(&Codec::Snappy.decompress(&body, u64::MAX)?);
+            let (plain, written) = match untranslated {
+                Some(series) => {
+                    let (newest, written) = newest_samples(&series);
+                    (Translator::new().translate(&newest), written)
+                }
+                None => newest_samples(&Codec::Snappy.decompress(&body, u64::MAX)?),
+            };
             Ok::<_, CodecError>((Codec::Snappy.compress(&plain), written))
         };
         let Ok(Ok((body, written))) = offload(sent.body.len(), encode).await else {
@@ -174,6 +183,7 @@ impl RemoteWriteBackend {
         };
         let newest = EncodedRequest {
             body,
+            untranslated: None,
             written,
             ..*sent
         };
@@ -315,9 +325,12 @@ impl RemoteWriteBackend {
 
     fn count(&self, made: &EncodedRequest, verdict: &DeliveryVerdict) {
         match verdict {
-            DeliveryVerdict::Delivered | DeliveryVerdict::Partial { .. }
-                if made.written != Written::default() =>
-            {
+            DeliveryVerdict::Delivered
+            | DeliveryVerdict::Partial { .. }
+            | DeliveryVerdict::Dropped {
+                reason: DEDUPLICATED,
+                ..
+            } if made.written != Written::default() => {
                 self.meters.sent.add(made.written);
                 self.meters.bytes.inc_by(made.body.len() as u64);
                 raise(&self.meters.highest_sent, made.latest);
@@ -396,6 +409,7 @@ fn unchanged(frame: &OtlpFrame, index: &SeriesIndex, since: Option<i64>) -> Opti
     is_ready.then(|| EncodedRequest {
         version: Version::V1,
         body: frame.bytes.clone(),
+        untranslated: None,
         written: index.written,
         latest: index.latest,
         too_old: 0,
@@ -456,6 +470,7 @@ fn make(
     Ok(EncodedRequest {
         version,
         body,
+        untranslated: (version == Version::V2).then_some(plain),
         written,
         latest,
         too_old,

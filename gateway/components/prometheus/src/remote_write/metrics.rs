@@ -6,7 +6,10 @@ use std::{
 };
 
 use common::component_metrics::{self, ComponentLabels};
-use engine::{graph::ComponentContext, telemetry::MetricsRegistry};
+use engine::{
+    delivery::classify::rejections::DEDUPLICATED, graph::ComponentContext,
+    telemetry::MetricsRegistry,
+};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
@@ -223,7 +226,11 @@ impl EndpointMetrics {
             for (reason, items) in &queue.dropped {
                 match reason.as_str() {
                     // These are dropped on purpose, or the endpoint probably has them.
-                    "too_old" | CUSTOM_BUCKETS | super::backlog_rules::RELABELLED | "replayed" => {}
+                    "too_old"
+                    | CUSTOM_BUCKETS
+                    | super::backlog_rules::RELABELLED
+                    | DEDUPLICATED
+                    | "replayed" => {}
                     ours if ours.starts_with("budget_") => {
                         *given_up.entry(ours).or_default() += items
                     }

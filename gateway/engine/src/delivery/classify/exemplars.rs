@@ -1,22 +1,11 @@
-//! Handles a remote write response that reports a rejected exemplar.
+//! Handles a remote write response that reports a rejected exemplar or rejected metadata.
 //!
 //! The endpoint has stored the valid samples, but it reports only its first error, which may hide
-//! rejected samples. A second request without exemplars reveals them.
+//! rejected samples. A second request with only samples reveals them.
 
 use std::collections::HashMap;
 
 use protos::prometheus::{Parts, SeriesWriter, Written, series};
-
-/// Whether an error message is about an exemplar.
-pub(super) fn is_about_exemplars(words: &str) -> bool {
-    let words = words.to_ascii_lowercase();
-    if let Some((_, id)) = words.split_once("err-mimir-") {
-        return id.starts_with("exemplar");
-    }
-    // The message may quote a series, whose name or labels can contain anything.
-    let mut tokens = words.split(|c: char| !(c.is_alphanumeric() || "_\"'/".contains(c)));
-    tokens.any(|token| matches!(token, "exemplar" | "exemplars")) && !words.contains("sample")
-}
 
 /// Returns the newest sample of each series in a request, without exemplars. An endpoint accepts a
 /// repeat of those, and rejects a repeat of any older sample.
@@ -48,24 +37,6 @@ mod tests {
     use protos::prometheus::LabelSet;
 
     use super::*;
-
-    #[test]
-    fn exemplar_errors_are_told_from_sample_errors() {
-        assert!(is_about_exemplars("out of order exemplar"));
-        assert!(is_about_exemplars(
-            "no labels (err-mimir-exemplar-labels-missing)"
-        ));
-        for series_error in [
-            "series: 'exemplar' (err-mimir-label-value-too-long)",
-            "label name too long for metric: prometheus_tsdb_exemplar_max",
-            "duplicate label name: up{kind=\"exemplar\"}",
-        ] {
-            assert!(!is_about_exemplars(series_error), "{series_error}");
-        }
-        assert!(!is_about_exemplars(
-            "out of order sample, duplicate exemplar"
-        ));
-    }
 
     #[test]
     fn only_the_newest_sample_of_each_series_is_kept() {

@@ -1,45 +1,119 @@
-//! Recognises Pyroscope's errors by their messages.
+//! Pyroscope's write errors: `pkg/validation`, `pkg/distributor` and `pkg/ingester/otlp`.
+//!
+//! Pyroscope attempts every profile of a request, and never deduplicates. Depending on the API and
+//! the version, it returns the same error with 400, 422 or 500.
 
 use std::time::Duration;
 
-use super::rejections::{KnownRejection, RejectionCause, ValidItemsOutcome};
-use crate::delivery::{DeliveryVerdict, RetryCause};
+use super::{
+    model::{
+        BackendModel,
+        ErrorMeaning::{Busy, Interrupted, Rejected},
+        find_error, rule,
+    },
+    rejections::{
+        RejectionCause::Item,
+        ValidItemsOutcome::{Refused, Stored},
+    },
+};
+use crate::{batch::Signal, delivery::DeliveryVerdict};
 
-/// Fragments of Pyroscope's permanent errors, and their `reason` labels. Status codes alone are
-/// ambiguous.
-const REASONS: [(&str, &str); 10] = [
-    ("outside of ingestion window", "not_in_ingestion_window"),
-    ("payload size exceeds limit", "profile_size_limit"),
-    ("exceeds the size limit", "profile_size_limit"),
-    ("exceeds the samples count limit", "samples_limit"),
-    ("exceeds the sample labels limit", "sample_labels_limit"),
-    ("label names; limit", "max_label_names_per_series"),
-    ("label name too long", "label_name_too_long"),
-    ("label value too long", "label_value_too_long"),
-    ("duplicate label name", "duplicate_label_names"),
-    ("invalid labels", "invalid_labels"),
-];
+pub(super) static MODEL: BackendModel = BackendModel {
+    counts_stored_samples: false,
+    rules: &[
+        rule(&[429, 500], Busy, &["resource_exhausted: "]),
+        rule(&[500], Interrupted, &["push series with index"]).when(has_retryable_failure),
+        // These two are found before any profile is stored.
+        rule(
+            &[400, 422, 500],
+            Rejected("profile_size_limit", Refused, Item),
+            &["batched profile payload size exceeds limit"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("malformed_profile", Refused, Item),
+            &[
+                "failed to convert otel profile",
+                "missing profile metadata dictionary",
+                "missing resource profiles",
+            ],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("not_in_ingestion_window", Stored, Item),
+            &["outside of ingestion window"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("profile_size_limit", Stored, Item),
+            &[
+                "uncompressed profile payload size exceeds limit",
+                "exceeds the size limit (max_profile_size",
+            ],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("samples_limit", Stored, Item),
+            &["exceeds the samples count limit"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("sample_labels_limit", Stored, Item),
+            &["exceeds the sample labels limit"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("max_label_names_per_series", Stored, Item),
+            &["label names; limit"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("label_name_too_long", Stored, Item),
+            &["has label name too long"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("label_value_too_long", Stored, Item),
+            &["has label value too long"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("duplicate_label_names", Stored, Item),
+            &["has duplicate label name"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("invalid_labels", Stored, Item),
+            &["invalid labels '"],
+        ),
+        rule(
+            &[400, 422, 500],
+            Rejected("missing_labels", Stored, Item),
+            &["at least one label pair is required per profile"],
+        ),
+        // All other validation errors concern the structure of one profile.
+        rule(
+            &[400, 422, 500],
+            Rejected("malformed_profile", Stored, Item),
+            &["failed: invalid_argument: "],
+        )
+        .when(|message| message.contains(FAILURE)),
+    ],
+};
 
-/// Looks up an error. Pyroscope stops at the first invalid profile without naming it, so all others
-/// must be resent, as after a rollback. Unlike a run of unknown rejections, a run of known ones does
-/// not pause the queue, which an expired backlog would block indefinitely.
-pub(super) fn recognise(message: &str) -> KnownRejection {
-    let known = REASONS.iter().find(|(words, _)| message.contains(words));
-    known.map_or_else(KnownRejection::default, |&(_, reason)| KnownRejection {
-        reason: Some(reason),
-        rest: ValidItemsOutcome::Refused,
-        fault: RejectionCause::Item,
-    })
+/// Starts the error of each failed profile.
+const FAILURE: &str = "push series with index";
+
+/// Whether several profiles failed, and not all of them because they are invalid.
+fn has_retryable_failure(message: &str) -> bool {
+    let failures = message.matches(FAILURE).count();
+    failures > 1 && failures > message.matches("failed: invalid_argument").count()
 }
 
 /// Classifies a status that Pyroscope returns alike for outages, invalid profiles and rate limits.
 pub fn server_error(after: Option<Duration>, message: String) -> DeliveryVerdict {
-    let known = recognise(&message);
-    match known.reason {
-        Some(reason) => super::refused(reason, message, "", known),
-        None if message.contains("resource_exhausted") => {
-            DeliveryVerdict::retry(RetryCause::Busy, after, message)
-        }
+    match find_error(Signal::Profiles, Some(500), &message) {
+        Some((_, meaning)) => meaning.to_verdict(after, message.clone(), &message),
         None => DeliveryVerdict::Failed { after, message },
     }
 }

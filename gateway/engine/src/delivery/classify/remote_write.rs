@@ -4,20 +4,19 @@
 //! client (credentials, path, message type), as for OTLP. After a 400, the error message tells what
 //! happened to the rest of the request (see [`super::rejections`]).
 
-use std::time::SystemTime;
-
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
-use protos::{Signal, prometheus::Version};
+use protos::prometheus::Version;
 
 use super::{
-    CANCELED, ERROR_BYTES_MAX,
-    exemplars::is_about_exemplars,
-    is_above_burst, is_limit, is_page, is_proxy_error, is_size,
-    rejections::{KnownRejection, RejectionCause, ValidItemsOutcome, look_up},
-    retry_after,
+    ERROR_BYTES_MAX, http_failure, is_deduplicated, is_page,
+    model::{BackendModel, ErrorMeaning, find_error},
+    rejections::ValidItemsOutcome,
 };
-use crate::delivery::{DeliveryVerdict, Rejection, RetryCause, dead_letter::words};
+use crate::{
+    batch::Signal,
+    delivery::{DeliveryVerdict, Rejection},
+};
 
 /// The headers in which a 2.0 endpoint reports how many samples it wrote.
 const WRITTEN: [&str; 2] = [
@@ -50,7 +49,8 @@ pub struct WriteResponse {
 pub enum ResponseClass {
     /// An outcome for the data.
     Known(DeliveryVerdict),
-    /// A 1.0 endpoint rejected an exemplar, and possibly samples too. See [`super::exemplars`].
+    /// The endpoint rejected an exemplar or metadata, and possibly samples too. See
+    /// [`super::exemplars`].
     ExemplarRejected {
         /// The error message.
         message: String,
@@ -65,31 +65,45 @@ pub enum ResponseClass {
 impl WriteResponse {
     /// Classifies the response.
     pub fn classify(&self) -> ResponseClass {
-        if self.status.is_success() {
+        if self.status.is_success() && !is_deduplicated(Signal::Metrics, self.status, &self.body) {
             return self.success();
         }
-        let said = String::from_utf8_lossy(&self.body[..self.body.len().min(ERROR_BYTES_MAX)]);
-        let message = match words(&said).as_str() {
-            "" => format!("HTTP status {}", self.status),
-            words => format!("HTTP status {}: {words}", self.status),
-        };
-        if self.status == StatusCode::UNSUPPORTED_MEDIA_TYPE && self.sent == Version::V2 {
-            return ResponseClass::UnknownMessage { message };
-        }
-        match self.failure(message, &said) {
-            DeliveryVerdict::Refused(rejection) if is_about_exemplars(&said) => {
-                match rejection.stored {
-                    Some(stored) if stored >= self.items => {
-                        ResponseClass::Known(DeliveryVerdict::Delivered)
-                    }
-                    None if self.sent == Version::V1 => ResponseClass::ExemplarRejected {
-                        message: rejection.message,
-                    },
-                    _ => ResponseClass::Known(DeliveryVerdict::Refused(rejection)),
+
+        let status = self.status.as_u16();
+        let error = String::from_utf8_lossy(&self.body[..self.body.len().min(ERROR_BYTES_MAX)]);
+        let (model, meaning) = find_error(Signal::Metrics, Some(status), &error).unzip();
+
+        let verdict = match http_failure(self.status, &self.headers, &self.body, &error, meaning) {
+            DeliveryVerdict::Refused(rejection) => {
+                return self.classify_rejection(rejection, model, meaning);
+            }
+            DeliveryVerdict::Pause { message } if status == 415 && self.sent == Version::V2 => {
+                return ResponseClass::UnknownMessage { message };
+            }
+            DeliveryVerdict::Retry { message, .. }
+            | DeliveryVerdict::Unanswered { message, .. }
+                if status == 429 && !self.retries_429 =>
+            {
+                DeliveryVerdict::Dropped {
+                    items: self.items,
+                    reason: "rate_limited",
+                    message,
                 }
             }
-            verdict => ResponseClass::Known(verdict),
-        }
+            DeliveryVerdict::Dropped {
+                reason, message, ..
+            } => DeliveryVerdict::Dropped {
+                items: self.items,
+                reason,
+                message,
+            },
+            // Unlike OTLP, remote write requires a retry of every 5xx.
+            DeliveryVerdict::Failed { after, message } => {
+                DeliveryVerdict::Unanswered { after, message }
+            }
+            verdict => verdict,
+        };
+        ResponseClass::Known(verdict)
     }
 
     fn success(&self) -> ResponseClass {
@@ -134,67 +148,36 @@ impl WriteResponse {
         }
     }
 
-    fn failure(&self, message: String, said: &str) -> DeliveryVerdict {
-        let known = look_up(Signal::Metrics, said);
-        let after = retry_after(&self.headers, SystemTime::now());
-        match self.status.as_u16() {
-            413 => DeliveryVerdict::TooLarge { message },
-            400 if is_size(said) || said.to_ascii_lowercase().contains("block is too large") => {
-                DeliveryVerdict::TooLarge { message }
-            }
-            429 | 529 if is_limit(&known) => self.refused("refused", message, said, known),
-            429 if after.is_none() && is_size(said) => DeliveryVerdict::TooLarge { message },
-            429 if is_above_burst(said) => DeliveryVerdict::TooLarge { message },
-            429 if !self.retries_429 => DeliveryVerdict::Dropped {
-                items: self.items,
-                reason: "rate_limited",
-                message,
-            },
-            408 | 425 | 429 => DeliveryVerdict::retry(RetryCause::Busy, after, message),
-            503 => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
-            500 if known.is_rollback() => self.refused("refused", message, said, known),
-            500 | 502 | 504 | CANCELED | 506..=599 => {
-                DeliveryVerdict::Unanswered { after, message }
-            }
-            300..=399 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
-                DeliveryVerdict::Pause { message }
-            }
-            _ if is_proxy_error(&self.headers, &self.body) => DeliveryVerdict::Pause { message },
-            // Only Thanos returns 409, and it stores the valid samples.
-            409 => {
-                let known = KnownRejection {
-                    reason: Some("out_of_order"),
-                    rest: ValidItemsOutcome::Stored,
-                    fault: RejectionCause::Stale,
-                };
-                self.refused("refused", message, said, known)
-            }
-            400 => self.refused("invalid", message, said, known),
-            _ => self.refused("refused", message, said, known),
-        }
-    }
-
-    fn refused(
+    /// Adds the written count to a rejection, if the count can be trusted.
+    fn classify_rejection(
         &self,
-        reason: &'static str,
-        message: String,
-        said: &str,
-        known: KnownRejection,
-    ) -> DeliveryVerdict {
-        let stored = self.written().filter(|_| self.sent == Version::V2);
-        let refused = Rejection {
-            reason,
-            message,
-            said: said.to_owned(),
-            stored,
-            ..Rejection::default()
-        };
-        let refused = refused.known(known);
-        DeliveryVerdict::Refused(Rejection {
-            // In 2.0, the samples that are reported as written are stored.
-            rest: stored.map_or(refused.rest, |_| ValidItemsOutcome::Stored),
-            ..refused
-        })
+        mut rejection: Rejection,
+        model: Option<&BackendModel>,
+        meaning: Option<ErrorMeaning>,
+    ) -> ResponseClass {
+        let has_count = self.sent == Version::V2 && self.status.is_client_error();
+        // Zero from an unknown backend may mean a rollback, rather than that no sample is valid.
+        let is_reliable = |count: u64| model.map_or(count > 0, |model| model.counts_stored_samples);
+        let written = self
+            .written()
+            .filter(|count| has_count && is_reliable(*count));
+        let is_ancillary = meaning == Some(ErrorMeaning::Ancillary);
+
+        match written {
+            Some(count) if count < self.items => {
+                rejection.stored = Some(count);
+                rejection.rest = ValidItemsOutcome::Stored;
+            }
+            Some(_) if is_ancillary => return ResponseClass::Known(DeliveryVerdict::Delivered),
+            None if is_ancillary => {
+                return ResponseClass::ExemplarRejected {
+                    message: rejection.message,
+                };
+            }
+            // A count of all samples contradicts an error about one of them.
+            _ => {}
+        }
+        ResponseClass::Known(DeliveryVerdict::Refused(rejection))
     }
 }
 
@@ -235,7 +218,7 @@ mod tests {
     #[test]
     fn written_count_decides_after_an_exemplar_error() {
         for (written, expected) in [(5, "delivered"), (2, "invalid")] {
-            let mut response = answer(400, "(err-mimir-exemplar-labels-missing)");
+            let mut response = answer(400, "out of order exemplar for series {}");
             response.sent = Version::V2;
             response.headers.insert(WRITTEN[0], written.into());
             assert_eq!(word(&response.classify()), expected);
@@ -253,7 +236,6 @@ mod tests {
                 400 => "invalid",
                 413 => "too large",
                 408 | 425 | 429 | 503 => "retry",
-                409 => "out_of_order",
                 499..600 => "unanswered",
                 _ => "refused",
             };

@@ -1,0 +1,166 @@
+//! Looks up a response in the models of the backends.
+//!
+//! A model lists the errors of one backend's write path, each with the statuses under which the
+//! backend returns it. A response that no model lists is classified by its status alone.
+
+use std::time::Duration;
+
+use super::{
+    cortex, loki, mimir, prometheus, pyroscope,
+    rejections::{
+        DEDUPLICATED, KnownRejection, RejectionCause, ValidItemsOutcome, without_label_values,
+    },
+    tempo, thanos,
+};
+use crate::{
+    batch::Signal,
+    delivery::{DeliveryVerdict, Rejection, RetryCause},
+};
+
+/// The errors of one backend.
+pub(super) struct BackendModel {
+    /// Whether the remote write 2.0 headers of a 400 count the samples that were stored.
+    pub(super) counts_stored_samples: bool,
+    /// The first rule that matches applies.
+    pub(super) rules: &'static [ErrorRule],
+}
+
+/// Errors that have the same meaning.
+pub(super) struct ErrorRule {
+    /// The HTTP statuses, or the equivalents of the gRPC codes.
+    statuses: &'static [u16],
+    meaning: ErrorMeaning,
+    /// The lower-case text that identifies each error.
+    pub(super) phrases: &'static [&'static str],
+    /// Must also hold for the lower-case message.
+    condition: fn(&str) -> bool,
+}
+
+/// For errors whose status an operator can configure.
+pub(super) const ANY_STATUS: &[u16] = &[];
+
+/// What an error concerns, what was stored, and whether the request can be resent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ErrorMeaning {
+    /// Some items are rejected permanently, with this reason in the ledger.
+    Rejected(&'static str, ValidItemsOutcome, RejectionCause),
+    /// An exemplar or metric metadata is rejected. The valid samples are stored.
+    Ancillary,
+    /// The tenant or the backend is over a limit. Nothing is stored, and a retry can succeed.
+    Busy,
+    /// Some streams are over their rate limit. The others are stored.
+    Throttled,
+    /// Part of the request may be stored, and a retry can store the rest.
+    Interrupted,
+    /// Only a smaller request can succeed.
+    TooLarge,
+    /// The request is from the standby of an HA pair, and is discarded.
+    Deduplicated,
+    /// An operator has blocked the tenant, and the request is discarded.
+    Blocked,
+}
+
+pub(super) const fn rule(
+    statuses: &'static [u16],
+    meaning: ErrorMeaning,
+    phrases: &'static [&'static str],
+) -> ErrorRule {
+    ErrorRule {
+        statuses,
+        meaning,
+        phrases,
+        condition: |_| true,
+    }
+}
+
+impl ErrorRule {
+    pub(super) const fn when(self, condition: fn(&str) -> bool) -> Self {
+        Self { condition, ..self }
+    }
+
+    fn matches(&self, status: Option<u16>, message: &str) -> bool {
+        let has_status = |status| self.statuses == ANY_STATUS || self.statuses.contains(&status);
+        status.is_none_or(has_status)
+            && self.phrases.iter().any(|phrase| message.contains(phrase))
+            && (self.condition)(message)
+    }
+}
+
+/// Finds the backend that returns this error, and its meaning. `None` matches any status.
+pub(super) fn find_error(
+    signal: Signal,
+    status: Option<u16>,
+    message: &str,
+) -> Option<(&'static BackendModel, ErrorMeaning)> {
+    let message = without_label_values(message.trim()).to_ascii_lowercase();
+    let models: &[&'static BackendModel] = match signal {
+        Signal::Metrics if message.contains(mimir::ID_PREFIX) => &[&mimir::MODEL],
+        // Prometheus is last, because the others wrap the errors of its storage.
+        Signal::Metrics => &[
+            &mimir::MODEL,
+            &cortex::MODEL,
+            &thanos::MODEL,
+            &prometheus::MODEL,
+        ],
+        Signal::Logs => &[&loki::MODEL],
+        Signal::Traces => &[&tempo::MODEL],
+        Signal::Profiles => &[&pyroscope::MODEL],
+    };
+
+    models.iter().find_map(|&model| {
+        let rule = model
+            .rules
+            .iter()
+            .find(|rule| rule.matches(status, &message))?;
+        Some((model, rule.meaning))
+    })
+}
+
+impl ErrorMeaning {
+    /// What is known about the rejected items. Nothing is, if the error is not a rejection.
+    pub(super) fn to_rejection(self) -> KnownRejection {
+        let (reason, rest, fault) = match self {
+            Self::Rejected(reason, rest, cause) => (reason, rest, cause),
+            Self::Ancillary => ("invalid", ValidItemsOutcome::Stored, RejectionCause::Item),
+            _ => return KnownRejection::default(),
+        };
+        KnownRejection {
+            reason: Some(reason),
+            rest,
+            fault,
+        }
+    }
+
+    /// The verdict for a response. `message` is for the log, and `error` is the backend's whole text.
+    pub(super) fn to_verdict(
+        self,
+        after: Option<Duration>,
+        message: String,
+        error: &str,
+    ) -> DeliveryVerdict {
+        let drop_all = |reason, message| DeliveryVerdict::Dropped {
+            items: u64::MAX,
+            reason,
+            message,
+        };
+        match self {
+            Self::Rejected(..) | Self::Ancillary => {
+                let rejection = Rejection {
+                    message,
+                    said: error.to_owned(),
+                    ..Rejection::default()
+                };
+                DeliveryVerdict::Refused(rejection.known(self.to_rejection()))
+            }
+            Self::Busy => DeliveryVerdict::retry(RetryCause::Busy, after, message),
+            Self::Throttled => DeliveryVerdict::Throttled { after, message },
+            Self::Interrupted => DeliveryVerdict::Unanswered { after, message },
+            Self::TooLarge => DeliveryVerdict::TooLarge { message },
+            Self::Deduplicated => drop_all(DEDUPLICATED, String::new()),
+            Self::Blocked => drop_all("blocked_ingestion", message),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

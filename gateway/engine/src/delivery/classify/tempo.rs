@@ -1,0 +1,29 @@
+//! Tempo's write errors: `modules/distributor`.
+//!
+//! Tempo checks its rate limit and all IDs before it stores anything.
+
+use super::{
+    model::{
+        BackendModel,
+        ErrorMeaning::{Busy, Rejected, TooLarge},
+        rule,
+    },
+    rejections::{RejectionCause::Item, ValidItemsOutcome::Refused},
+};
+
+pub(super) static MODEL: BackendModel = BackendModel {
+    counts_stored_samples: false,
+    rules: &[
+        // No request is small enough for a burst of zero, so it is retried until the limit is fixed.
+        rule(&[429], TooLarge, &["exceeds ingestion limit"])
+            .when(|message| !message.contains("burst: 0 bytes")),
+        rule(&[429], Busy, &["rate_limited: "]),
+        // Up to version 2. It passes within seconds, although OTLP defines its code as permanent.
+        rule(&[400, 500], Busy, &["live_traces_exceeded"]),
+        rule(
+            &[400],
+            Rejected("invalid", Refused, Item),
+            &["trace ids must be 128 bit", "span ids must be 64 bit"],
+        ),
+    ],
+};
