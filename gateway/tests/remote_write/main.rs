@@ -5,6 +5,7 @@
 
 mod endpoint;
 mod gateway;
+mod ha_pairs;
 mod kills;
 mod receive;
 mod refusals;

@@ -35,8 +35,8 @@ use engine::{
         RequestMetadata, StagedWrites, copy_cost, offload,
     },
     delivery::{
-        self, BlockedQueues, DeliverySettings, EndpointSet, PayloadFamily, QueueName, QueueSender,
-        admit,
+        self, BlockedQueues, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName,
+        QueueSender, admit,
     },
     graph::{self, ComponentContext, ComponentError},
 };
@@ -167,7 +167,7 @@ impl EndpointQueue {
                 Version::V1 => Codec::Snappy,
                 Version::V2 => Codec::Identity,
             },
-            context_keys: vec![APPLIED_RULES.to_owned()],
+            context_keys: vec![APPLIED_RULES.to_owned(), HA_REPLICA.to_owned()],
         };
         let rules = BacklogRules::new(&endpoint.write_relabel_configs)?;
         let applied_rules = rules.applied();
@@ -184,6 +184,12 @@ impl EndpointQueue {
             meters,
             applied_rules,
         })
+    }
+
+    /// The metadata of a record from this HA replica.
+    fn build_metadata(&self, replica: &str) -> RequestMetadata {
+        let pairs = self.applied_rules.iter().chain([(HA_REPLICA, replica)]);
+        RequestMetadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
     }
 
     /// Shares the health state with the component's other endpoints.
@@ -206,12 +212,12 @@ impl Component {
         let mut staged = StagedWrites::nothing();
         for (route, made) in self.routes.iter().zip(&made) {
             for endpoint in &route.endpoints {
-                for piece in &made.pieces {
+                for (replica, piece) in &made.pieces {
                     let mut batch = Batch {
                         payload: Payload::Prometheus(piece.clone()),
                         ..batch.clone()
                     };
-                    batch.context.metadata = endpoint.applied_rules.clone();
+                    batch.context.metadata = endpoint.build_metadata(replica);
                     staged.merge(endpoint.sender.consume(batch).await?);
                 }
             }

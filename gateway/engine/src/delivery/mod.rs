@@ -15,6 +15,7 @@ mod dead_letter;
 mod dedup;
 mod destination;
 mod endpoints;
+mod ha_labels;
 mod handoff;
 mod intake;
 mod operations;
@@ -43,6 +44,7 @@ pub use destination::{
     RetryCause, SendFuture, admit,
 };
 pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, QueueName};
+pub use ha_labels::{HA_REPLICA, HaLabels};
 pub use handoff::{
     HandoffInbox, HandoffSource, HandoffSummary, HandoffTarget, InboxError, hand_off_to_peers,
 };

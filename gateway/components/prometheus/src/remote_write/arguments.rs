@@ -51,6 +51,13 @@ pub struct EndpointBlock {
     pub(super) url: String,
     #[squash]
     pub(super) client: HttpClientArguments,
+    /// The label that names the cluster of a Prometheus HA pair, as configured in Mimir or Cortex.
+    #[attr(default = "cluster")]
+    pub(super) ha_cluster_label: String,
+    /// The label that names the replica of a Prometheus HA pair. Series of different replicas never
+    /// share a request, because Mimir and Cortex accept or discard a request by its first series.
+    #[attr(default = "__replica__")]
+    pub(super) ha_replica_label: String,
     /// Headers to send with every request. They are not forwarded to another host on a redirect,
     /// and cannot override the headers of the protocol.
     #[attr(default)]

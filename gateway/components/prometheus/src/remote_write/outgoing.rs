@@ -12,6 +12,7 @@ use std::{
 use common::{blocks::rule, clock};
 use engine::{
     batch::{Codec, PrometheusPayload, SeriesIndex, copy_cost},
+    delivery::HaLabels,
     graph::ComponentError,
     relabel::{RelabelRules, RelabelScratch},
 };
@@ -44,6 +45,7 @@ pub(super) struct EncodingOptions {
     /// The external labels, sorted by name.
     external: Vec<(String, String)>,
     rules: RelabelRules,
+    ha_labels: HaLabels,
     exemplars: bool,
     histograms: bool,
     age_max: Option<Duration>,
@@ -63,8 +65,8 @@ struct EncodeBuffers {
 /// The result of preparing a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PreparedRequests {
-    /// The requests to send, in order.
-    pub(super) pieces: Vec<PrometheusPayload>,
+    /// The requests to send, in order, each with its HA replica.
+    pub(super) pieces: Vec<(String, PrometheusPayload)>,
     pub(super) left_out: DroppedSamples,
     /// The newest timestamp that was received, in Unix milliseconds.
     pub(super) latest: Option<i64>,
@@ -117,6 +119,7 @@ impl EncodingOptions {
                 .map(|(name, value)| (name.clone(), value.clone()))
                 .collect(),
             rules: rule::compile(&endpoint.write_relabel_configs)?,
+            ha_labels: HaLabels::new(&endpoint.ha_cluster_label, &endpoint.ha_replica_label),
             exemplars: endpoint.send_exemplars,
             histograms: endpoint.send_native_histograms,
             age_max: Some(age).filter(|age| !age.is_zero()),
@@ -159,7 +162,7 @@ impl SeriesEncoder {
             let index = index_active(received, active);
             return PreparedRequests {
                 latest: index.latest,
-                pieces: vec![pack(received.clone(), index)],
+                pieces: pack_by_replica(received.clone(), index, &self.options.ha_labels),
                 ..PreparedRequests::default()
             };
         }
@@ -316,7 +319,7 @@ struct RequestSplitter<'w, 'a> {
     writer: SeriesWriter,
     /// The index of the current request.
     index: SeriesIndex,
-    done: Vec<PrometheusPayload>,
+    done: Vec<(String, PrometheusPayload)>,
     /// The metadata by family, which remote write 2.0 sends with each series.
     families: HashMap<&'a str, Metadata<'a>>,
     /// The families whose metadata the current request has.
@@ -393,12 +396,13 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
         let mut index = std::mem::take(&mut self.index);
         index.written.metadata = written.metadata;
         if !body.is_empty() {
+            let request = PrometheusPayload::new(body.into(), written);
             self.done
-                .push(pack(PrometheusPayload::new(body.into(), written), index));
+                .extend(pack_by_replica(request, index, &self.options.ha_labels));
         }
     }
 
-    fn finish(mut self) -> Vec<PrometheusPayload> {
+    fn finish(mut self) -> Vec<(String, PrometheusPayload)> {
         self.close();
         self.done
     }
@@ -411,6 +415,27 @@ pub(super) fn index_active(received: &PrometheusPayload, active: &ActiveSeries) 
         active.record(*hash);
     }
     index
+}
+
+/// Splits a request by HA replica, and compresses each part.
+fn pack_by_replica(
+    request: PrometheusPayload,
+    index: SeriesIndex,
+    ha_labels: &HaLabels,
+) -> Vec<(String, PrometheusPayload)> {
+    if let Some(replica) = ha_labels.find_only_series_replica(request.body()) {
+        return vec![(replica, pack(request, index))];
+    }
+
+    let pack_part = |(replica, part): (String, PrometheusPayload)| {
+        let index = SeriesIndex::new(part.body());
+        (replica, pack(part, index))
+    };
+    ha_labels
+        .partition(&request)
+        .into_iter()
+        .map(pack_part)
+        .collect()
 }
 
 /// Adds the Snappy-compressed form to a request, and caches its index for delivery.

@@ -20,6 +20,7 @@ use crate::{
             progress::RequestProgress,
             sub_request::SubRequest,
         },
+        ha_labels::{self, HaLabels},
         payload_format::{PayloadFormat, Sample, late_samples},
         record::{self, RecordError, StoredRecord},
     },
@@ -34,6 +35,8 @@ pub(crate) struct MergedRequest {
     items: u64,
     plain_bytes: u64,
     bytes_max: u64,
+    /// The HA replica of the records, once it has been read from the first one's body.
+    replica: Option<String>,
     /// The newest timestamp of each series. It is filled only when records are merged.
     newest: HashMap<u64, i64>,
     /// The newest timestamp of all records, while `newest` is empty because none of them overlap in
@@ -60,6 +63,7 @@ impl MergedRequest {
             items,
             plain_bytes,
             bytes_max,
+            replica: None,
             newest: HashMap::new(),
             latest: None,
             has_late_samples: false,
@@ -124,9 +128,36 @@ impl MergedRequest {
         if apart || too_many || too_big || !alike || !self.payload_format.is_mergeable() {
             return false;
         }
-        self.has_late_samples = self.has_late_samples || !self.keeps_time_order(&next);
+
+        let mut inspected = next.clone();
+        if ha_labels::is_only_in_body(self.payload_format, &next.metadata) {
+            match next.plain() {
+                Ok(body) if self.has_same_replica(&body) => {
+                    // The check of the time order then need not decompress it again.
+                    inspected.frame.codec = Codec::Identity;
+                    inspected.frame.bytes = body;
+                }
+                _ => return false,
+            }
+        }
+
+        self.has_late_samples = self.has_late_samples || !self.keeps_time_order(&inspected);
         self.push(entry, next);
         true
+    }
+
+    /// Whether all series of this body and of the request are from one HA replica, or from none.
+    fn has_same_replica(&mut self, body: &[u8]) -> bool {
+        let format = self.payload_format;
+        let find_replica = |body: &[u8]| HaLabels::DEFAULT.find_only_replica(format, body);
+        if self.replica.is_none() {
+            self.replica = self
+                .first()
+                .plain()
+                .ok()
+                .and_then(|first| find_replica(&first));
+        }
+        self.replica.is_some() && self.replica == find_replica(body)
     }
 
     /// Whether no sample of the next record is older than one of its series in the request.
@@ -517,6 +548,7 @@ mod tests {
                 items: 1,
                 plain_bytes: 0,
                 bytes_max: u64::MAX,
+                replica: None,
                 newest: HashMap::new(),
                 latest: None,
                 has_late_samples: false,
