@@ -8,7 +8,6 @@ use super::{
     merged_request::MergedRequest, request_sender::RequestSender, retry::RetryableFailure,
 };
 use crate::delivery::bisect::{
-    item_order::SplitBoundary,
     progress::{ParkScope, RequestProgress},
     sub_request::{SendRoute, SubRequest},
 };
@@ -18,8 +17,8 @@ use crate::delivery::bisect::{
 const SEARCH_FAILURES_MAX: u32 = 64;
 
 impl RequestSender {
-    /// Halves a failed sub-request between its origins, or marks it for parking. It `is_itemized` if
-    /// the backend named exactly these items.
+    /// Halves a failed sub-request between its origins, or within an origin that partly works, or
+    /// else marks it for parking. It `is_itemized` if the backend named exactly these items.
     pub(super) fn isolate(
         &self,
         failure: RetryableFailure,
@@ -50,8 +49,9 @@ impl RequestSender {
                 let is_later = |_, origin| later.contains(&format.order_key(origin));
                 return progress.split_by(sub, is_later);
             }
-            if is_about_items && let Some(middle) = order.middle(&sub.range, SplitBoundary::Item) {
-                return progress.split(&sub, &[middle]);
+            if has_probed_origin && sub.items() > 1 {
+                let items = order.items(&sub.range);
+                return progress.split_by(sub, |item, _| item >= items[items.len() / 2]);
             }
         }
 
