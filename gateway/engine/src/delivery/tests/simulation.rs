@@ -330,3 +330,9 @@ fn acknowledged_data_is_accounted_for_under_random_faults() {
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
+
+/// In this run, the only series that work are in a request that is being verified.
+#[test]
+fn partly_rejected_request_supplies_probes() {
+    clock::run(async { Simulation::new(1256).run().await });
+}

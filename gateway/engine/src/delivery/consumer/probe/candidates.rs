@@ -112,7 +112,6 @@ impl ProbeCandidates {
 
         for sub in progress.pending() {
             let has_failed_alone = sub.items() == 1 && (sub.retries > 0 || sub.failures > 0);
-            let is_usable = !sub.state.is_verifying() && !has_failed_alone;
 
             for item in order.items(&sub.range) {
                 let origin = format.order_key(order.origin_of(item));
@@ -134,9 +133,9 @@ impl ProbeCandidates {
                     item,
                     origin,
                 };
-                if is_usable && *older_items == 0 {
+                if !has_failed_alone && *older_items == 0 {
                     oldest_items.push(candidate);
-                } else if is_usable && may_overtake {
+                } else if !has_failed_alone && may_overtake {
                     later_items.push(candidate);
                 }
                 *older_items += 1;
