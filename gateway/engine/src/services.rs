@@ -1,6 +1,7 @@
 //! The process-wide services that components use: the WAL, the memory budget, listeners and
 //! metrics.
 
+mod queue_memory;
 mod queue_registry;
 mod readiness;
 mod remote_graph;
@@ -13,6 +14,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+pub(crate) use queue_memory::{QueueCharge, QueueMemory};
 pub use queue_registry::{QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
@@ -49,6 +51,7 @@ struct ServicesInner {
     requires_request_ids: OnceLock<()>,
     memory: MemoryBudget,
     api_memory: MemoryBudget,
+    queue_memory: QueueMemory,
     state_budget: StateBudget,
     listeners: ListenerRegistry,
     gate: AdminAuth,
@@ -73,12 +76,14 @@ impl Services {
         let metrics = MetricsRegistry::default();
         metrics.collect(logs.lines().collector());
         metrics.collect(logs.spans().collector());
+        let state_budget = StateBudget::default();
         let tenants = TenantRegistry::new(memory.limit());
+        tenants.set_state_accounts(state_budget.clone());
         memory.set_weights(tenants.weights());
         metrics.collect(Box::new(tenants.clone()));
-        let state_budget = StateBudget::default();
         metrics.collect(Box::new(state_budget.clone()));
         let shared = ServicesInner {
+            queue_memory: QueueMemory::new(state_budget.clone()),
             state_budget,
             tenants,
             log: OnceLock::new(),
@@ -129,6 +134,11 @@ impl Services {
     /// The memory budget for the state of components.
     pub fn state_budget(&self) -> &StateBudget {
         &self.shared.state_budget
+    }
+
+    /// The memory that open queues use.
+    pub(crate) fn queue_memory(&self) -> &QueueMemory {
+        &self.shared.queue_memory
     }
 
     /// Installs the WAL.

@@ -5,23 +5,29 @@
 //! is accepted or refused as a whole. Series and queue sizes are checked by [`TenantGuard`] on the
 //! node that stores the data, because only that node knows them.
 
+mod attached_queues;
 mod demand;
 mod guard;
+mod ha_replicas;
 mod limiter;
 mod limits;
 mod maintenance;
 mod metrics;
 mod policy;
 mod rate;
+mod refusal_sampler;
 mod registry;
 mod series;
 mod series_keys;
+pub mod state_file;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod usage_handoff;
 
 pub use guard::TenantGuard;
 pub use limits::{LimitTable, NamePatterns, RateKey, RateLimit, RateUnit, TenantLimits};
 pub use policy::{CredentialVerifier, TenantPolicy};
 pub use registry::{RateCharge, TenantRegistry};
+pub(crate) use series::StateAccounts;
 pub use usage::{SignalUsage, TenantUsage};

@@ -42,7 +42,10 @@ impl App {
         let mut has_stopped = self.components_stopped.lock().await;
         tracing::info!("decommissioning: undelivered data is handed off to other cluster members");
         self.stop_components(&mut has_stopped).await;
-        let summary = hand_off_to_peers(&self.services, timeout).await;
+        let (summary, ()) = tokio::join!(
+            hand_off_to_peers(&self.services, timeout),
+            self.services.tenants().hand_off_usage(cluster)
+        );
         for (component, error) in &summary.errors {
             tracing::error!(
                 component,

@@ -31,7 +31,7 @@ loki.echo "out" { }
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stream_limit_and_usage_cover_all_nodes() {
+async fn stream_limit_covers_all_nodes_and_usage_survives_a_decommission() {
     let (ports, cluster) = (ports::free(2).unwrap(), TestCluster::new(2, CONFIGURATION));
     let mut nodes = [0, 1].map(|index| {
         let port = ("PORT".to_owned(), ports[index].port().to_string().into());
@@ -74,4 +74,16 @@ async fn stream_limit_and_usage_cover_all_nodes() {
     let usage: Value = serde_json::from_str(&nodes[1].get("/api/v0/tenants").await).unwrap();
     assert_eq!(usage["tenants"]["a"]["logs"]["items"], accepted);
     assert_eq!(usage["tenants"]["a"]["active_streams"], accepted);
+
+    // A repeated decommission must not count the usage again.
+    for _ in 0..2 {
+        let path = "/api/v0/cluster/decommission";
+        let (status, body) = http_request(&nodes[1].admin.to_string(), Method::POST, path, &[], "")
+            .await
+            .unwrap();
+        assert_eq!(status, 200, "{body}");
+    }
+    nodes[1].process.kill().await.unwrap();
+    let usage: Value = serde_json::from_str(&nodes[0].get("/api/v0/tenants").await).unwrap();
+    assert_eq!(usage["tenants"]["a"]["logs"]["items"], accepted);
 }

@@ -191,6 +191,27 @@ async fn tenant_label_separates_tenants() {
 }
 
 #[tokio::test]
+async fn one_tenant_cannot_keep_another_out() {
+    let collector = start("max_memory = \"64KiB\"").await;
+    for (tenant, count) in [("large", 200), ("small", 10), ("large", 201)] {
+        let metrics: Vec<_> = (0..count)
+            .map(|index| gauge(&format!("{tenant}_{index}"), 1))
+            .collect();
+        assert_eq!(collector.post(tenant, bare_resource(&metrics)).await, 200);
+    }
+
+    let exposed = samples(&collector.a).await;
+    let count = |tenant: &str| {
+        exposed
+            .iter()
+            .filter(|line| line.starts_with(tenant))
+            .count()
+    };
+    assert_eq!(count("small"), 10);
+    assert!((20..40).contains(&count("large")), "{exposed:?}");
+}
+
+#[tokio::test]
 async fn auth_is_enforced() {
     let collector = start("auth = otelcol.auth.bearer.a.handler").await;
     for (token, expected) in [("Bearer other", 401), ("Bearer sesame", 200)] {

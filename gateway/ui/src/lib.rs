@@ -56,7 +56,7 @@ pub use pipeline::{PipelineNode, PipelinePage};
 pub use queues::{CompletedAction, DeadLetterRow, QueueRow, QueuesPage, RetryableFailure};
 pub use selection::{CostOrder, PageSelection};
 pub use state::DisplayState;
-pub use tenants::{TenantRow, TenantsPage};
+pub use tenants::{LimitValue, TenantRow, TenantsPage};
 pub use traced::{TraceFinding, TraceReport};
 pub use trial::{BlockDiagnostic, TrialOutput, TrialPage};
 pub use value::{DisplayStatement, DisplayValue};

@@ -1,4 +1,4 @@
-//! The Tenants page: each tenant's usage, summed over the cluster.
+//! The Tenants page: each tenant's usage, summed over the cluster, and its limits.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,8 @@ pub struct TenantsPage {
     pub rows: Vec<TenantRow>,
     /// The number of tenants that are not shown.
     pub more: usize,
+    /// Whether limits are only counted.
+    pub only_observes: bool,
     /// The nodes whose usage is missing.
     pub unreachable_nodes: Vec<String>,
 }
@@ -36,12 +38,23 @@ pub struct TenantRow {
     pub active_series: u64,
     /// Active log streams.
     pub active_streams: u64,
+    /// The effective limits, by name.
+    pub limits: Vec<(String, LimitValue)>,
     /// Refused items by reason.
     pub refused: BTreeMap<String, u64>,
     /// Items over a limit, by the limit's name.
     pub over_limit: BTreeMap<String, u64>,
     /// The label with the most new values.
     pub growing_label: Option<String>,
+}
+
+/// The value of a limit.
+#[derive(Clone, Copy, Debug)]
+pub enum LimitValue {
+    /// A size, or a size per second.
+    Bytes(u64),
+    /// Any other number.
+    Count(u64),
 }
 
 impl TenantsPage {
@@ -82,6 +95,7 @@ impl TenantsPage {
                             tr {
                                 th { "Tenant" }
                                 @for heading in numbers { th.number { (heading) } }
+                                th { "Limits" @if self.only_observes { " (not enforced)" } }
                                 th { "Refused items" }
                                 th { "Items over a limit" }
                             }
@@ -107,6 +121,18 @@ impl TenantRow {
                 td.id { @if self.name.is_empty() { span.opaque { "(no tenant)" } } @else { (self.name) } }
                 td.number { (units::bytes(self.bytes)) }
                 @for count in counts { td.number { (units::whole(count)) } }
+                td {
+                    @if self.limits.is_empty() { span.opaque { "none" } }
+                    @for (name, value) in &self.limits {
+                        div {
+                            @match *value {
+                                LimitValue::Bytes(bytes) => { (units::bytes(bytes)) }
+                                LimitValue::Count(count) => { (units::whole(count)) }
+                            }
+                            " " code { (name) }
+                        }
+                    }
+                }
                 td { (breakdown(&self.refused)) }
                 td {
                     (breakdown(&self.over_limit))

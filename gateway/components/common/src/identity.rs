@@ -100,8 +100,10 @@ impl ClientIdentifier {
             let checked = intake
                 .tenants()
                 .check_rates(&policy, &sender.tenant, signal);
-            checked
-                .inspect_err(|refusal| intake.refused(signal, &sender.tenant, refusal.reason, 1))?;
+            checked.inspect_err(|refusal| {
+                let items = intake.tenants().estimate_items(&sender.tenant, signal);
+                intake.refused(signal, &sender.tenant, refusal.reason, items);
+            })?;
         }
         sender.client = head.extensions.get().map(|ClientAddress(address)| *address);
         Ok(sender)

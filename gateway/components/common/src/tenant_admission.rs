@@ -43,8 +43,9 @@ pub async fn admit<F: Future<Output = Result<AcceptedBatch, Refusal>>>(
         results.extend(join_all(stores).await);
     }
     for (result, charge) in results.iter().zip(charges) {
-        if result.is_err() {
-            charge.refund();
+        match result {
+            Ok(accepted) => charge.refund_items(accepted.rejected),
+            Err(_) => charge.refund(),
         }
     }
     results.push(Ok(denied));

@@ -29,6 +29,7 @@
 mod credentials;
 mod jwks;
 mod jwt;
+mod last_valid;
 mod limits;
 mod overrides;
 
@@ -73,6 +74,7 @@ pub struct Arguments {
     #[attr(default)]
     delegates: Vec<String>,
     /// The IDs of receivers to which this block does not apply. A trailing `*` matches any suffix.
+    /// The ID of a connector exempts the series that it generates.
     #[attr(default)]
     excluded_receivers: Vec<String>,
     /// Whether limits are enforced or only counted. Logins are enforced in both modes.
@@ -142,26 +144,18 @@ impl Arguments {
         limits::check_tenants("allowed_tenants", allowed)
     }
 
-    /// Returns the limits, and the error of an invalid overrides document. While a policy is
-    /// running, its overrides replace invalid ones, so that a typo cannot block a token's revocation.
+    /// Returns the limits, and the errors in overrides documents that were tolerated.
     fn limit_table(
         &self,
-        running: Option<&TenantPolicy>,
+        ctx: &ComponentContext,
     ) -> Result<(LimitTable, Option<String>), ComponentError> {
-        let files: Result<Vec<_>, _> = self.files.iter().map(OverridesBlock::parse).collect();
-        let (files, error) = match (files.context("overrides"), running) {
-            (Ok(files), _) => (files, None),
-            (Err(error), Some(running)) if running.limits.files.len() == self.files.len() => {
-                let error = format!("{error} (the last valid overrides stay in force)");
-                (running.limits.files.clone(), Some(error))
-            }
-            (Err(error), _) => return Err(error),
-        };
-        let table = LimitTable {
+        let mut table = LimitTable {
             defaults: self.limits.limits(),
             overrides: self.overrides.iter().map(OverrideBlock::entry).collect(),
-            files,
+            files: Vec::new(),
         };
+        let error =
+            last_valid::apply_overrides(&self.files, &mut table, ctx).context("overrides")?;
         Ok((table, error))
     }
 }
@@ -184,8 +178,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let running = ctx.services().tenants().policy(ctx.id());
-        let (limits, overrides_error) = arguments.limit_table(running.as_deref())?;
+        let (limits, overrides_error) = arguments.limit_table(&ctx)?;
         let shared = ctx.reload_state::<SharedVerifiers>();
         let issuers = arguments.issuers.iter().map(|block| shared.get(block));
         let issuers = issuers.collect::<Result<Vec<_>, _>>().context("from.jwt")?;

@@ -27,6 +27,7 @@ use crate::{
     },
     boxed,
     graph::{ComponentContext, ComponentError},
+    services::QueueCharge,
 };
 
 /// How long a queue must be unused before it is removed. This is much longer than for a destination,
@@ -38,6 +39,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 pub struct InputBacklog {
     ctx: ComponentContext,
     queues: Mutex<HashMap<QueueKey, wal::Queue>>,
+    charges: Mutex<HashMap<QueueKey, QueueCharge>>,
     /// Notified when a queue is opened.
     opened: Notify,
     /// Held for reading while a queue is created, because it looks like an unused one until then.
@@ -85,6 +87,7 @@ impl InputBacklog {
         Self {
             ctx,
             queues: Mutex::default(),
+            charges: Mutex::default(),
             opened: Notify::new(),
             opening: RwLock::new(()),
             crowded_queues: CROWDED_QUEUES,
@@ -141,7 +144,8 @@ impl InputBacklog {
                 }
                 () = sleep_until(next_round) => {
                     next_round = Instant::now() + RESCAN_INTERVAL;
-                    if running.len() > self.crowded_queues {
+                    let is_scarce = self.ctx.services().queue_memory().is_scarce(self.ctx.id());
+                    if is_scarce || running.len() > self.crowded_queues {
                         running.values_mut().for_each(RunningWorker::stop_if_idle);
                     }
                     // The instance that this one replaced may have opened a queue while it stopped.
@@ -162,6 +166,7 @@ impl InputBacklog {
     async fn retire(&self, key: &QueueKey) {
         let name = key.queue_name(self.ctx.id(), QueueLocation::First);
         if self.ctx.services().ledger().retire_queue(&name).await {
+            self.lock_charges().remove(key);
             self.lock().remove(key);
         }
     }
@@ -219,6 +224,13 @@ impl InputBacklog {
             queue.join_pool(wal::Pool::Staging).map(|()| queue)
         });
         let queue = opened.await.unwrap_or(Err(wal::Error::Closed))?;
+
+        let services = self.ctx.services();
+        services.tenants().attach_queue(&key.tenant, &queue);
+        let charge = services.queue_memory().charge_queue(self.ctx.id());
+        charge.set_active(true);
+        self.lock_charges().insert(key.clone(), charge);
+
         self.lock().insert(key.clone(), queue.clone());
         self.opened.notify_one();
         Ok(queue)
@@ -284,6 +296,13 @@ impl InputBacklog {
             );
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
+
+        // Held until the queue has its own charge, because many can be created at the same time.
+        let is_new = !self.lock().contains_key(&key);
+        let memory = self.ctx.services().queue_memory();
+        let _charge = is_new
+            .then(|| memory.admit_queue(self.ctx.id(), tenant))
+            .transpose()?;
         let queue = self.queue(&key).await;
         let queue =
             queue.map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
@@ -302,6 +321,10 @@ impl InputBacklog {
         queue
             .or_else(find)
             .is_some_and(|queue| queue.pending_records() > 0)
+    }
+
+    fn lock_charges(&self) -> MutexGuard<'_, HashMap<QueueKey, QueueCharge>> {
+        self.charges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, wal::Queue>> {

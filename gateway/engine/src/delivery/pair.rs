@@ -27,6 +27,7 @@ use super::{
 use crate::{
     batch::{QueueKey, QueueLocation},
     graph::ComponentContext,
+    services::QueueCharge,
 };
 
 /// The age of the oldest data above which fresh data bypasses it. It is longer than a backend's
@@ -61,6 +62,7 @@ pub(super) struct QueuePair {
     catch_up: CatchUp,
     /// Records before this position were queued before a restart or a reload.
     pub(super) end_at_open: wal::Position,
+    pub(super) charge: QueueCharge,
     state: Mutex<PairState>,
     pub(super) parked: ParkedQueues,
     /// Notified when the second queue is opened.
@@ -133,6 +135,7 @@ impl QueuePair {
         payload_format: PayloadFormat,
         settings: Option<&QueueSettings>,
         opened: Arc<OpenedQueues>,
+        charge: QueueCharge,
     ) -> Result<Self, wal::Error> {
         let limits = settings.map_or_else(wal::QueueLimits::default, QueueSettings::limits);
         let open = |place| open_queue(log, component, key, place, limits);
@@ -156,6 +159,7 @@ impl QueuePair {
             limits,
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
             end_at_open: first.end(),
+            charge,
             state: Mutex::new(PairState {
                 first,
                 second,

@@ -37,6 +37,7 @@ use crate::{
     },
     boxed,
     graph::ComponentContext,
+    services::QueueCharge,
 };
 
 /// The most queues that one component may have. Each costs memory, and clients choose the
@@ -248,17 +249,62 @@ impl QueueSender {
         if let Some(pair) = lock(&self.queues).get(&of) {
             return Ok(pair.clone());
         }
+        let charge = self.ctx.services().queue_memory().charge_queue(&of.0);
+        self.open_pair(of, charge).await
+    }
+
+    /// Returns the queues for new data, if there is memory for them and their consumer.
+    async fn admit_pair(&self, key: QueueKey) -> Result<Arc<QueuePair>, Refusal> {
+        let owned = (self.name(), key);
+        let (owner, QueueKey { tenant, .. }) = &owned;
+        let existing = lock(&self.queues).get(&owned).cloned();
+        if let Some(pair) = existing {
+            pair.charge.admit_data(tenant)?;
+            return Ok(pair);
+        }
+
+        let charge = self
+            .ctx
+            .services()
+            .queue_memory()
+            .admit_queue(owner, tenant)?;
+        self.open_pair(owned, charge)
+            .await
+            .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))
+    }
+
+    async fn open_pair(
+        &self,
+        of: Owned,
+        charge: QueueCharge,
+    ) -> Result<Arc<QueuePair>, wal::Error> {
         // A batch can arrive before `run` starts.
         self.name.register_shared_name(self.ctx.services());
         let log = self.ctx.services().wal().clone();
-        let payload_format = PayloadFormat::of(self.family, key.signal);
+        let payload_format = PayloadFormat::of(self.family, of.1.signal);
         let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());
         let (name, key) = of.clone();
         // Creating a queue blocks on an fsync.
-        let open =
-            move || QueuePair::open(&log, &name, &key, payload_format, settings.as_ref(), opened);
+        let open = move || {
+            QueuePair::open(
+                &log,
+                &name,
+                &key,
+                payload_format,
+                settings.as_ref(),
+                opened,
+                charge,
+            )
+        };
         let pair = tokio::task::spawn_blocking(open).await;
         let pair = Arc::new(pair.unwrap_or(Err(wal::Error::Closed))?);
+        for (_, queue) in pair.queues() {
+            self.ctx
+                .services()
+                .tenants()
+                .attach_queue(&of.1.tenant, &queue);
+        }
+
         let mut queues = lock(&self.queues);
         if let Some(pair) = queues.get(&of) {
             // A concurrent request opened it first. Both pairs refer to the same queues.
@@ -353,9 +399,7 @@ impl QueueSender {
             );
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
-        let pair = self.pair(&key).await;
-        let pair =
-            pair.map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
+        let pair = self.admit_pair(key).await?;
         let mut staged = StagedWrites::append(pair.intake(), record);
         staged.waits_for_room = self
             .settings

@@ -19,7 +19,10 @@ use prometheus_client::{
 use protos::{StateCharge, StateMeter};
 use tokio::time::Instant;
 
-use crate::batch::{BatchContext, Refusal, RefusalKind, Tenant};
+use crate::{
+    batch::{BatchContext, Refusal, RefusalKind, Tenant},
+    tenancy::StateAccounts,
+};
 
 /// A tenant may hold this multiple of the memory that is still free, which is seven eighths of the
 /// budget if it is alone.
@@ -86,6 +89,16 @@ impl StateBudget {
         let mut usage = self.usage();
         usage.process_limit = Some(limit);
         usage.limit = usize::try_from(free.saturating_add(usage.used as u64)).ok();
+    }
+
+    /// The memory that queues may use, and the flag that determines it.
+    pub(super) fn queue_capacity(&self) -> (u64, &'static str) {
+        let usage = self.usage();
+        let fixed = usage.limit.map_or(u64::MAX, |limit| limit as u64);
+        (
+            usage.process_limit.map_or(fixed, |limit| limit / 2),
+            usage.flag(),
+        )
     }
 
     /// Whether the operator has set the size of the budget.
@@ -163,6 +176,12 @@ impl StateBudget {
 
     fn usage(&self) -> MutexGuard<'_, StateUsage> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StateAccounts for StateBudget {
+    fn attach_charge(&self, charge: &mut StateCharge, tenant: &Tenant) {
+        self.attach(charge, &"tenancy".into(), tenant);
     }
 }
 

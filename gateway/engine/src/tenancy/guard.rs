@@ -1,9 +1,13 @@
-//! Applies the limits on series, streams and queue size in front of a receiver's outputs.
+//! Applies the limits on series, streams and queue size in front of a component's outputs.
 
 use std::{fmt, sync::Arc};
 
-use super::{TenantPolicy, TenantRegistry, limiter::TenantLimiter, series_keys};
-use crate::batch::{Batch, ConsumeFuture, Consumer, Payload, Refusal, Signal, StagedWrites};
+use super::{
+    TenantPolicy, TenantRegistry, limiter::TenantLimiter, series::SeriesAdmission, series_keys,
+};
+use crate::batch::{
+    Batch, ConsumeFuture, Consumer, Payload, Refusal, RefusalKind, Signal, StagedWrites,
+};
 
 /// A receiver's outputs, behind the limits that depend on stored data. Cheap to clone.
 #[derive(Clone)]
@@ -11,6 +15,7 @@ pub struct TenantGuard {
     tenants: TenantRegistry,
     receiver: Arc<str>,
     is_sharded: bool,
+    is_generated: bool,
     next: Arc<dyn Consumer>,
 }
 
@@ -21,6 +26,7 @@ impl TenantGuard {
             tenants: tenants.clone(),
             receiver: receiver.clone(),
             is_sharded: false,
+            is_generated: false,
             next,
         }
     }
@@ -30,6 +36,16 @@ impl TenantGuard {
     pub fn sharded(self) -> Self {
         Self {
             is_sharded: true,
+            ..self
+        }
+    }
+
+    /// For metrics that a component generates. Excess series are dropped, but a batch is never
+    /// refused, because the component's own queue would then never drain.
+    #[must_use]
+    pub fn generated(self) -> Self {
+        Self {
+            is_generated: true,
             ..self
         }
     }
@@ -65,12 +81,14 @@ impl TenantGuard {
             Some(payload) => self.next.consume(Batch { context, payload }).await?,
             None => StagedWrites::nothing(),
         };
-        let queues = staged.appends.iter().map(|(queue, _)| queue);
-        tenants
-            .with_limiter(&policy, &tenant, |limiter| {
-                limiter.check_queues(&tenant, queues)
-            })
-            .or_else(|refusal| tenants.over_limit(&policy, &tenant, refusal, items))?;
+        if !self.is_generated {
+            let queues = staged.appends.iter().map(|(queue, _)| queue);
+            tenants
+                .with_limiter(&policy, &tenant, |limiter| {
+                    limiter.check_queues(&tenant, &tenants.0.queues, queues)
+                })
+                .or_else(|refusal| tenants.over_limit(&policy, &tenant, refusal, items))?;
+        }
         if let Some((rejected @ 1.., message)) = rejection {
             staged.rejected += rejected;
             staged.rejection = Some(message.into_owned());
@@ -97,13 +115,36 @@ impl TenantGuard {
         active.only_observes = policy.only_observes;
         active.is_sharded |= self.is_sharded;
         let now = self.tenants.now();
-        let kept = series_keys::classify(&batch.payload, |hash, labels| {
-            active.admit(hash, labels, now)
-        })?;
+        let ha_labels = active.ha_labels().cloned();
+        let mut is_out_of_memory = false;
+        let kept = series_keys::classify(
+            &batch.payload,
+            ha_labels.as_ref(),
+            |hash, replica, labels| {
+                let admission = active.admit(hash, replica, labels, now);
+                is_out_of_memory |= admission == SeriesAdmission::OutOfMemory;
+                admission == SeriesAdmission::Accepted
+            },
+        )?;
+
         let Some(limit) = active.limit.filter(|_| kept.contains(&false)) else {
             return Ok(None);
         };
         let tenant = &batch.context.tenant;
+        if is_out_of_memory && !self.is_generated {
+            let message = format!(
+                "tenant \"{tenant}\" has no memory left to count towards {name} = {limit}; reduce \
+                 the cardinality, or raise --memory.limit"
+            );
+            return Err(Refusal {
+                kind: RefusalKind::Throttled {
+                    retry_after: Refusal::RETRY_AFTER,
+                },
+                reason: "state_memory",
+                message: message.into(),
+            });
+        }
+
         let cause = active.growing_label();
         let cause = cause.map(|label| format!("; the label with the most new values is {label:?}"));
         let message = format!(

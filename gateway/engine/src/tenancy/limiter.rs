@@ -7,8 +7,10 @@ use std::{
 
 use super::{
     TenantPolicy,
+    attached_queues::AttachedQueues,
     demand::DemandReport,
     rate::{RateBucket, RequestCost},
+    refusal_sampler::RefusalSampler,
     series::{ActiveSeries, SeriesCapacity},
 };
 use crate::batch::{Refusal, RefusalKind, Signal, Tenant};
@@ -20,7 +22,8 @@ pub(super) struct TenantLimiter {
     buckets: Vec<RateBucket>,
     queue_bytes: Option<u64>,
     weight: u32,
-    /// The queues that the tenant's requests have been staged to.
+    pub(super) refusals: RefusalSampler,
+    /// The tenant's queues, and those of other tenants to which a component has assigned its data.
     queues: Vec<wal::Queue>,
     pub(super) series: ActiveSeries,
     pub(super) streams: ActiveSeries,
@@ -37,15 +40,16 @@ pub(super) struct RebalanceRound<'a> {
 }
 
 impl TenantLimiter {
-    pub(super) fn new(capacity: &Arc<SeriesCapacity>) -> Self {
+    pub(super) fn new(tenant: &Tenant, capacity: &Arc<SeriesCapacity>) -> Self {
         Self {
             policy: Weak::new(),
             buckets: Vec::new(),
             queue_bytes: None,
             weight: 1,
+            refusals: RefusalSampler::new(),
             queues: Vec::new(),
-            series: ActiveSeries::new(capacity.clone()),
-            streams: ActiveSeries::new(capacity.clone()),
+            series: ActiveSeries::new(tenant, capacity.clone()),
+            streams: ActiveSeries::new(tenant, capacity.clone()),
         }
     }
 
@@ -56,16 +60,18 @@ impl TenantLimiter {
         }
         self.policy = Arc::downgrade(policy);
         let (limits, mut old) = (policy.limits.of(tenant), std::mem::take(&mut self.buckets));
-        for (key, rate) in limits.rates {
+        for (&key, &rate) in &limits.rates {
             if let Some(new) = RateBucket::new(key, rate) {
                 let unchanged = old.iter().position(|old| old.has_settings_of(&new));
-                let bucket = unchanged.map_or(new, |index| old.swap_remove(index));
+                let mut bucket = unchanged.map_or(new, |index| old.swap_remove(index));
+                bucket.exempt_signals = limits.exempt_signals(key);
                 self.buckets.push(bucket);
             }
         }
         let positive = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
         self.queue_bytes = positive(limits.queue_bytes);
         self.series.limit = positive(limits.active_series);
+        self.series.set_ha_labels(limits.ha_labels());
         self.streams.limit = positive(limits.active_streams);
         self.set_weight(limits.weight.unwrap_or(1));
     }
@@ -83,6 +89,13 @@ impl TenantLimiter {
             .buckets_of(signal)
             .filter(|bucket| bucket.key.signal.is_some() || !continues_request)
             .find_map(|bucket| bucket.is_empty().then(|| bucket.refusal(tenant)));
+        if let Some(cost) = cost {
+            self.refusals.record_request(cost);
+        } else if refusal.is_some() && self.refusals.sample_request() {
+            // The limit is checked again when the items have been counted.
+            return Ok(());
+        }
+
         for bucket in self.buckets_of(signal) {
             match (&refusal, cost) {
                 (Some(_), _) => bucket.offer(cost),
@@ -106,16 +119,17 @@ impl TenantLimiter {
     pub(super) fn check_queues<'a>(
         &mut self,
         tenant: &Tenant,
+        attached: &AttachedQueues,
         staged: impl Iterator<Item = &'a wal::Queue>,
     ) -> Result<(), Refusal> {
         if self.queue_bytes.is_none() && self.weight == 1 {
             return Ok(());
         }
         self.queues.retain(|queue| !queue.is_removed());
-        for queue in staged {
+        for queue in staged.cloned().chain(attached.list(tenant)) {
             if self.queues.iter().all(|own| own.name() != queue.name()) {
                 queue.set_weight(self.weight);
-                self.queues.push(queue.clone());
+                self.queues.push(queue);
             }
         }
         let queued: u64 = self.queues.iter().map(wal::Queue::pending_bytes).sum();

@@ -1,10 +1,11 @@
 //! The configured limits, and which of them apply to a tenant.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fmt,
 };
 
+use super::ha_replicas::HaLabels;
 use crate::batch::{Signal, Tenant};
 
 /// A list of names. An entry that ends in `*` matches every name with that prefix.
@@ -77,6 +78,9 @@ pub struct RateLimit {
 pub struct TenantLimits {
     /// The rate limits.
     pub rates: BTreeMap<RateKey, RateLimit>,
+    /// The rates that come from a backend's own limits. Their signal is exempt from a lower rate
+    /// that was set earlier for all signals.
+    pub backend_rates: BTreeSet<RateKey>,
     /// The most bytes in the tenant's queues on one node.
     pub queue_bytes: Option<u64>,
     /// The tenant's share of contended resources, relative to other tenants.
@@ -85,19 +89,64 @@ pub struct TenantLimits {
     pub active_series: Option<u64>,
     /// The most active log streams.
     pub active_streams: Option<u64>,
+    /// Whether the replicas of a Prometheus HA cluster count once.
+    pub accept_ha_samples: Option<bool>,
+    /// The label that names an HA cluster.
+    pub ha_cluster_label: Option<String>,
+    /// The label that names a replica in an HA cluster.
+    pub ha_replica_label: Option<String>,
 }
 
 impl TenantLimits {
+    /// The signals that a rate for all signals does not cover.
+    pub fn exempt_signals(&self, total: RateKey) -> Vec<Signal> {
+        let rate_of = |key: &RateKey| self.rates.get(key)?.per_second;
+        self.backend_rates
+            .iter()
+            .filter(|key| total.signal.is_none() && key.unit == total.unit)
+            .filter(|key| rate_of(key) > rate_of(&total))
+            .filter_map(|key| key.signal)
+            .collect()
+    }
+
+    pub(super) fn ha_labels(&self) -> Option<HaLabels> {
+        self.accept_ha_samples?.then(|| HaLabels {
+            cluster: self
+                .ha_cluster_label
+                .as_deref()
+                .unwrap_or("cluster")
+                .to_owned(),
+            replica: self
+                .ha_replica_label
+                .as_deref()
+                .unwrap_or("__replica__")
+                .to_owned(),
+        })
+    }
+
     fn apply(&mut self, other: &Self) {
         for (key, rate) in &other.rates {
             let own = self.rates.entry(*key).or_default();
             if rate.per_second.is_some() {
                 // A burst that was chosen for another rate is not inherited.
                 *own = *rate;
+                self.backend_rates.retain(|earlier| {
+                    earlier != key && (key.signal.is_some() || earlier.unit != key.unit)
+                });
             } else {
                 own.burst = rate.burst.or(own.burst);
             }
         }
+        self.backend_rates.extend(&other.backend_rates);
+        self.accept_ha_samples = other.accept_ha_samples.or(self.accept_ha_samples);
+        self.ha_cluster_label = other
+            .ha_cluster_label
+            .clone()
+            .or(self.ha_cluster_label.take());
+        self.ha_replica_label = other
+            .ha_replica_label
+            .clone()
+            .or(self.ha_replica_label.take());
         self.queue_bytes = other.queue_bytes.or(self.queue_bytes);
         self.weight = other.weight.or(self.weight);
         self.active_series = other.active_series.or(self.active_series);
@@ -110,7 +159,7 @@ impl TenantLimits {
 pub struct LimitTable {
     /// The limits of every tenant.
     pub defaults: TenantLimits,
-    /// Overrides from the configuration. They apply in order, after the defaults.
+    /// Overrides by name pattern. They apply in order, after the defaults.
     pub overrides: Vec<(NamePatterns, TenantLimits)>,
     /// Overrides from files, by tenant name. They apply in order, and last.
     pub files: Vec<HashMap<String, TenantLimits>>,

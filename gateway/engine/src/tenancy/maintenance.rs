@@ -5,9 +5,7 @@
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
-    fs,
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
+    io,
     path::Path,
     sync::{PoisonError, atomic::Ordering},
     time::Duration,
@@ -24,6 +22,7 @@ use super::{
     demand::DemandReport,
     limiter::RebalanceRound,
     registry::{OTHER, TENANTS_KEPT, lock},
+    state_file,
 };
 use crate::{batch::Tenant, boxed, cluster::ClusterNode};
 
@@ -44,9 +43,11 @@ const SERIES_MOVE_TIME: Duration = Duration::from_secs(120);
 const IDLE_SECONDS: u64 = 600;
 
 impl TenantRegistry {
-    /// Divides the limits between the nodes of a cluster, for the lifetime of the process.
+    /// Divides the limits between the nodes of a cluster, and takes over the usage of those that
+    /// leave, for the lifetime of the process.
     #[boxed]
     pub async fn share_limits(&self, cluster: &ClusterNode) {
+        let _inbox = self.open_usage_inbox(cluster);
         let mut owners = cluster.owners();
         let (mut last_round, mut ring_changed) = (Instant::now(), Instant::now());
         let mut moving = DemandReport::default();
@@ -95,23 +96,12 @@ impl TenantRegistry {
         let _ = spawn_blocking(save).await;
     }
 
-    /// Reads the usage of earlier runs. An unreadable file is renamed, so that it is not
-    /// overwritten.
+    /// Reads the usage of earlier runs.
     pub(crate) fn restore_usage(&self, storage: &Path) {
-        let path = storage.join(USAGE_FILE);
-        let mut saved: Vec<_> = match read_usage(&path) {
-            Ok(saved) => saved.into_iter().collect(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return,
-            Err(error) => {
-                let backup = path.with_extension("json.corrupt");
-                let kept_at = fs::rename(&path, &backup).map_or(&path, |()| &backup);
-                tracing::error!(
-                    path = %kept_at.display(),
-                    "failed to read tenant usage; counting restarts at zero: {error}"
-                );
-                return;
-            }
-        };
+        self.restore_inherited_usage(storage);
+
+        let saved: BTreeMap<String, TenantUsage> = state_file::load(&storage.join(USAGE_FILE));
+        let mut saved = Vec::from_iter(saved);
         // The first tenants get their own label in metrics.
         saved.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
         for (name, usage) in saved {
@@ -152,6 +142,8 @@ impl TenantRegistry {
 
     /// Expires series, drops the limiters of idle tenants, and bounds the number of tenants.
     pub(super) fn evict(&self) {
+        self.0.queues.evict_removed();
+
         let (policy, now, mut states) = (self.0.policy.load_full(), self.now(), self.states());
         for (_, state) in &states {
             let mut state = lock(state);
@@ -184,22 +176,13 @@ impl TenantRegistry {
     }
 }
 
-fn read_usage(path: &Path) -> io::Result<BTreeMap<String, TenantUsage>> {
-    Ok(serde_json::from_slice(&fs::read(path)?)?)
-}
-
 /// Writes one tenant at a time, because a copy of the whole table is larger than the table.
 fn write_usage(path: &Path, registry: &TenantRegistry) -> io::Result<()> {
-    let temporary = path.with_extension("json.tmp");
-    let mut options = fs::File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = io::BufWriter::new(options.open(&temporary)?);
     let states = registry.states();
     let usage = states
         .iter()
         .map(|(tenant, state)| (tenant.as_str(), lock(state).snapshot()));
-    serde_json::Serializer::new(&mut file).collect_map(usage)?;
-    file.flush()?;
-    file.get_ref().sync_data()?;
-    fs::rename(temporary, path)
+    state_file::replace(path, |file| {
+        serde_json::Serializer::new(file).collect_map(usage)
+    })
 }

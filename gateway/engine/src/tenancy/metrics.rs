@@ -52,7 +52,7 @@ const METRICS: [UsageMetric; 5] = [
     },
     UsageMetric {
         name: "corten_tenant_refused_items",
-        help: "Number of a tenant's items that were refused; an unread request counts as one",
+        help: "Number of a tenant's items that were refused; estimated for unread requests",
         kind: MetricType::Counter,
         label: "reason",
         samples: |usage| named(&usage.refused),

@@ -28,6 +28,8 @@ pub(super) struct RequestCost {
     pub(super) signal: Signal,
     pub(super) bytes: u64,
     pub(super) items: u64,
+    /// The number of HA replicas that send the same items.
+    pub(super) replicas: u64,
     /// Whether another signal of the same request has been stored.
     pub(super) continues_request: bool,
 }
@@ -35,6 +37,7 @@ pub(super) struct RequestCost {
 #[derive(Debug)]
 pub(super) struct RateBucket {
     pub(super) key: RateKey,
+    pub(super) exempt_signals: Vec<Signal>,
     /// The limit of the whole cluster.
     limit: f64,
     burst: f64,
@@ -61,6 +64,7 @@ impl RateBucket {
         };
         Some(Self {
             key,
+            exempt_signals: Vec::new(),
             limit,
             burst,
             share: 1.0,
@@ -77,7 +81,7 @@ impl RateBucket {
     }
 
     pub(super) fn covers(&self, signal: Signal) -> bool {
-        self.key.signal.is_none_or(|own| own == signal)
+        self.key.signal.is_none_or(|own| own == signal) && !self.exempt_signals.contains(&signal)
     }
 
     pub(super) fn is_empty(&mut self) -> bool {
@@ -141,7 +145,7 @@ impl RateBucket {
     fn amount(&self, cost: RequestCost) -> f64 {
         match self.key.unit {
             RateUnit::Bytes => cost.bytes as f64,
-            RateUnit::Items => cost.items as f64,
+            RateUnit::Items => cost.items as f64 / cost.replicas as f64,
         }
     }
 

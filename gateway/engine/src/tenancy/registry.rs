@@ -12,8 +12,9 @@ use arc_swap::ArcSwapOption;
 use tokio::time::Instant;
 
 use super::{
-    SignalUsage, TenantPolicy, TenantUsage, limiter::TenantLimiter, rate::RequestCost,
-    series::SeriesCapacity, usage::increase,
+    SignalUsage, StateAccounts, TenantLimits, TenantPolicy, TenantUsage,
+    attached_queues::AttachedQueues, limiter::TenantLimiter, rate::RequestCost,
+    series::SeriesCapacity, series_keys, usage::increase, usage_handoff::InheritedUsage,
 };
 use crate::batch::{Batch, Refusal, Signal, Tenant, TenantWeights};
 
@@ -37,7 +38,9 @@ pub struct TenantRegistry(pub(super) Arc<RegistryState>);
 #[derive(Debug)]
 pub(super) struct RegistryState {
     pub(super) policy: ArcSwapOption<TenantPolicy>,
-    is_sealed: AtomicBool,
+    pub(super) is_sealed: AtomicBool,
+    pub(super) queues: AttachedQueues,
+    pub(super) inherited: Mutex<InheritedUsage>,
     pub(super) tenants: RwLock<HashMap<Tenant, Arc<Mutex<TenantState>>>>,
     series_capacity: Arc<SeriesCapacity>,
     started: Instant,
@@ -70,6 +73,17 @@ impl RateCharge {
             limiter.refund(*cost);
         }
     }
+
+    /// Takes back the charge for rejected items, which are assumed to be of average size.
+    pub fn refund_items(mut self, rejected: u64) {
+        if let Some((_, cost)) = &mut self.0
+            && (1..=cost.items).contains(&rejected)
+        {
+            cost.bytes = cost.bytes.saturating_mul(rejected) / cost.items;
+            cost.items = rejected;
+            self.refund();
+        }
+    }
 }
 
 impl TenantRegistry {
@@ -78,6 +92,8 @@ impl TenantRegistry {
         Self(Arc::new(RegistryState {
             policy: ArcSwapOption::empty(),
             is_sealed: AtomicBool::new(false),
+            queues: AttachedQueues::default(),
+            inherited: Mutex::default(),
             tenants: RwLock::default(),
             series_capacity: SeriesCapacity::new(memory_budget),
             started: Instant::now(),
@@ -86,15 +102,25 @@ impl TenantRegistry {
         }))
     }
 
+    /// Sets where series under a limit are charged once the memory budget's allowance is used up.
+    pub(crate) fn set_state_accounts(&self, accounts: impl StateAccounts + 'static) {
+        self.0
+            .series_capacity
+            .accounts
+            .get_or_init(|| Box::new(accounts));
+    }
+
     /// Replaces the policy.
     pub fn install(&self, policy: &Arc<TenantPolicy>) {
         self.0.policy.store(Some(policy.clone()));
+        self.update_queue_weights();
     }
 
     /// Removes a policy, unless it has been replaced or the registry is sealed.
     pub fn uninstall(&self, policy: &Arc<TenantPolicy>) {
         if !self.0.is_sealed.load(Ordering::Relaxed) {
             self.0.policy.compare_and_swap(&Some(policy.clone()), None);
+            self.update_queue_weights();
         }
     }
 
@@ -117,6 +143,24 @@ impl TenantRegistry {
             .map_or(1, |policy| policy.limits.weight_of(tenant))
     }
 
+    /// The tenant's effective limits under the current policy.
+    pub fn limits(&self, tenant: &Tenant) -> TenantLimits {
+        let policy = self.0.policy.load();
+        policy
+            .as_deref()
+            .map(|policy| policy.limits.of(tenant))
+            .unwrap_or_default()
+    }
+
+    /// Whether data over a limit is counted but still accepted.
+    pub fn only_observes(&self) -> bool {
+        self.0
+            .policy
+            .load()
+            .as_deref()
+            .is_some_and(|policy| policy.only_observes)
+    }
+
     /// A handle to all weights, which does not keep the registry alive.
     pub fn weights(&self) -> TenantWeights {
         let registry = Arc::downgrade(&self.0);
@@ -127,7 +171,8 @@ impl TenantRegistry {
         })
     }
 
-    /// Checks the rate limits before a request's body is read.
+    /// Checks the rate limits before a request's body is read. Some requests over a limit pass, so
+    /// that [`TenantRegistry::charge`] can count their items when it refuses them.
     ///
     /// # Errors
     /// If the tenant is over a limit.
@@ -143,7 +188,18 @@ impl TenantRegistry {
         self.with_limiter(policy, tenant, |limiter| {
             limiter.admit(tenant, signal, None)
         })
-        .or_else(|refusal| self.over_limit(policy, tenant, refusal, 1))
+        .or_else(|refusal| {
+            self.over_limit(policy, tenant, refusal, self.estimate_items(tenant, signal))
+        })
+    }
+
+    /// Estimates the items in a request that is refused unread.
+    pub fn estimate_items(&self, tenant: &Tenant, signal: Signal) -> u64 {
+        let state = self.state(tenant);
+        lock(&state)
+            .limiter
+            .as_ref()
+            .map_or(1, |limiter| limiter.refusals.estimate_items(signal))
     }
 
     /// Charges a batch against the rate limits.
@@ -161,13 +217,22 @@ impl TenantRegistry {
         continues_request: bool,
     ) -> Result<RateCharge, Refusal> {
         let (tenant, signal, items) = (&batch.context.tenant, batch.signal(), batch.items());
-        let cost = RequestCost {
+        let mut cost = RequestCost {
             signal,
             bytes: batch.payload.uncompressed_bytes(),
             items,
+            replicas: 1,
             continues_request,
         };
-        let admit = |limiter: &mut TenantLimiter| limiter.admit(tenant, signal, Some(cost));
+        let admit = |limiter: &mut TenantLimiter| {
+            if let Some(replicas) = &mut limiter.series.replicas
+                && let Some(id) =
+                    series_keys::find_request_replica(&replicas.labels, &batch.payload)
+            {
+                cost.replicas = replicas.count_live(id, self.now());
+            }
+            limiter.admit(tenant, signal, Some(cost))
+        };
         let state = self.state(tenant);
         if let Err(refusal) = self.with_limiter_of(&state, policy, tenant, admit) {
             self.over_limit(policy, tenant, refusal, items)?;
@@ -186,11 +251,15 @@ impl TenantRegistry {
         self.count(tenant, |usage| increase(&mut usage.refused, reason, items));
     }
 
-    /// This node's usage by tenant name.
+    /// This node's usage by tenant name, including that of the nodes that it has taken over from.
     pub fn usage(&self) -> BTreeMap<String, TenantUsage> {
         let states = self.states().into_iter();
         let usage = states.map(|(tenant, state)| (tenant.to_string(), lock(&state).snapshot()));
-        usage.collect()
+        let mut usage: BTreeMap<_, _> = usage.collect();
+        for (name, inherited) in &lock(&self.0.inherited).tenants {
+            usage.entry(name.clone()).or_default().merge(inherited);
+        }
+        usage
     }
 
     /// Counts items over a limit, and returns the refusal if limits are enforced.
@@ -229,7 +298,7 @@ impl TenantRegistry {
     ) -> T {
         let mut state = lock(state);
         state.last_seen = self.now();
-        let new = || Box::new(TenantLimiter::new(&self.0.series_capacity));
+        let new = || Box::new(TenantLimiter::new(tenant, &self.0.series_capacity));
         let limiter = state.limiter.get_or_insert_with(new);
         limiter.configure(tenant, policy);
         action(limiter)

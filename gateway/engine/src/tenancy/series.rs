@@ -2,13 +2,20 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
+    fmt,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
-use super::series_keys::HashedLabels;
+use protos::StateCharge;
+
+use super::{
+    ha_replicas::{HaLabels, HaReplicas, ReplicaId},
+    series_keys::HashedLabels,
+};
+use crate::batch::Tenant;
 
 /// The number of new series from which the growing label is determined.
 const SAMPLE_SERIES: u64 = 64;
@@ -20,12 +27,23 @@ const LABEL_NAME_MAX: usize = 128;
 /// Bytes of the memory budget per tracked series. A series uses 20 to 40 bytes.
 const BUDGET_BYTES_PER_SERIES: u64 = 128;
 
-/// Bounds the series that all tenants together keep in memory.
+/// The state memory that a series is charged.
+const SERIES_BYTES: usize = 48;
+
+/// The tenants' shares of the memory for state.
+pub(crate) trait StateAccounts: fmt::Debug + Send + Sync {
+    /// Makes a charge count towards a tenant's share, unless it already does.
+    fn attach_charge(&self, charge: &mut StateCharge, tenant: &Tenant);
+}
+
+/// The series that all tenants together track free of charge. Further series under a limit are
+/// charged to their tenant's state memory, so that no limit depends on another tenant.
 #[derive(Debug)]
 pub(super) struct SeriesCapacity {
     max: u64,
     used: AtomicU64,
     has_warned: AtomicBool,
+    pub(super) accounts: OnceLock<Box<dyn StateAccounts>>,
 }
 
 impl SeriesCapacity {
@@ -34,6 +52,7 @@ impl SeriesCapacity {
             max: memory_budget / BUDGET_BYTES_PER_SERIES,
             used: AtomicU64::new(0),
             has_warned: AtomicBool::new(false),
+            accounts: OnceLock::new(),
         })
     }
 
@@ -43,11 +62,11 @@ impl SeriesCapacity {
         let fits = self.used.load(Ordering::Relaxed) < max;
         if fits {
             self.used.fetch_add(1, Ordering::Relaxed);
-        } else if !self.has_warned.swap(true, Ordering::Relaxed) {
+        } else if !has_limit && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 series = max,
-                "too many active series to track; further ones are accepted without being \
-                 counted. Raise --memory.budget"
+                "too many active series to track; further ones are counted only for tenants with a \
+                 limit on them. Raise --memory.budget"
             );
         }
         fits
@@ -58,14 +77,29 @@ impl SeriesCapacity {
     }
 }
 
+/// The decision about one series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SeriesAdmission {
+    Accepted,
+    OverLimit,
+    /// The series is within the limit, but the tenant has no memory left to track it.
+    OutOfMemory,
+}
+
 #[derive(Debug)]
 pub(super) struct ActiveSeries {
+    tenant: Tenant,
     /// The time of the last item of each series, in seconds since the process started.
     last_seen: HashMap<u64, u64>,
     /// The same for series over the limit that were accepted because it is only observed.
     observed: HashMap<u64, u64>,
     pub(super) only_observes: bool,
     capacity: Arc<SeriesCapacity>,
+    /// The series that `capacity` covers. `charge` covers the others.
+    free_series: usize,
+    charge: StateCharge,
+    /// The series of HA replicas, which are not in `last_seen`.
+    pub(super) replicas: Option<Box<HaReplicas>>,
     growth: LabelGrowth,
     pub(super) limit: Option<u64>,
     /// Whether the ring assigns the series, so that no other node counts the same ones.
@@ -75,12 +109,16 @@ pub(super) struct ActiveSeries {
 }
 
 impl ActiveSeries {
-    pub(super) fn new(capacity: Arc<SeriesCapacity>) -> Self {
+    pub(super) fn new(tenant: &Tenant, capacity: Arc<SeriesCapacity>) -> Self {
         Self {
+            tenant: tenant.clone(),
             last_seen: HashMap::new(),
             observed: HashMap::new(),
             only_observes: false,
             capacity,
+            free_series: 0,
+            charge: StateCharge::default(),
+            replicas: None,
             growth: LabelGrowth::default(),
             limit: None,
             is_sharded: false,
@@ -94,43 +132,111 @@ impl ActiveSeries {
 
     pub(super) fn within_limit(&self) -> u64 {
         self.last_seen.len() as u64
+            + self
+                .replicas
+                .as_ref()
+                .map_or(0, |replicas| replicas.counted)
     }
 
-    /// Marks a series as active. Returns false if it is new and the limit has been reached.
-    pub(super) fn admit(&mut self, hash: u64, labels: HashedLabels<'_, '_>, now: u64) -> bool {
-        if let Some(last_seen) = self.last_seen.get_mut(&hash) {
-            *last_seen = now;
-            return true;
+    pub(super) fn ha_labels(&self) -> Option<&HaLabels> {
+        self.replicas.as_ref().map(|replicas| &replicas.labels)
+    }
+
+    /// Counting restarts if the labels change, because each series would otherwise count twice.
+    pub(super) fn set_ha_labels(&mut self, labels: Option<HaLabels>) {
+        if self.ha_labels() != labels.as_ref() {
+            self.expire(u64::MAX);
+            self.replicas = labels.map(|labels| Box::new(HaReplicas::new(labels)));
         }
-        if let Some(limit) = self.limit {
+    }
+
+    /// Marks a series as active, unless it is new and does not fit.
+    pub(super) fn admit(
+        &mut self,
+        hash: u64,
+        replica: Option<ReplicaId>,
+        labels: HashedLabels<'_, '_>,
+        now: u64,
+    ) -> SeriesAdmission {
+        let in_replica = self
+            .replicas
+            .as_mut()
+            .zip(replica)
+            .and_then(|(replicas, id)| replicas.mark_live(id, now)?.get_mut(&hash));
+        if let Some(last_seen) = in_replica.or_else(|| self.last_seen.get_mut(&hash)) {
+            *last_seen = now;
+            return SeriesAdmission::Accepted;
+        }
+
+        let is_copy = self
+            .replicas
+            .as_ref()
+            .zip(replica)
+            .is_some_and(|(replicas, id)| replicas.is_trailing(id));
+        if let Some(limit) = self.limit.filter(|_| !is_copy) {
             let total = self.within_limit().saturating_add(self.on_peers);
             if total >= limit.saturating_sub(SAMPLE_SERIES / 2).max(limit / 2) {
                 self.growth.record(hash, labels);
             }
             if total >= limit {
                 if self.only_observes
-                    && (self.observed.contains_key(&hash) || self.capacity.acquire(false))
+                    && (self.observed.contains_key(&hash) || self.reserve_memory(false))
                 {
                     self.observed.insert(hash, now);
                 }
-                return false;
+                return SeriesAdmission::OverLimit;
             }
         }
-        if self.observed.remove(&hash).is_some() || self.capacity.acquire(self.limit.is_some()) {
-            self.last_seen.insert(hash, now);
+
+        if self.observed.remove(&hash).is_some() || self.reserve_memory(self.limit.is_some()) {
+            let is_inserted = self
+                .replicas
+                .as_mut()
+                .zip(replica)
+                .is_some_and(|(replicas, id)| replicas.insert(id, hash, now));
+            if !is_inserted {
+                self.last_seen.insert(hash, now);
+            }
+        } else if self.limit.is_some() && !self.only_observes {
+            return SeriesAdmission::OutOfMemory;
         }
-        true
+        SeriesAdmission::Accepted
+    }
+
+    fn reserve_memory(&mut self, has_limit: bool) -> bool {
+        if self.capacity.acquire(has_limit) {
+            self.free_series += 1;
+            return true;
+        }
+        if !has_limit {
+            return false;
+        }
+
+        if let Some(accounts) = self.capacity.accounts.get() {
+            accounts.attach_charge(&mut self.charge, &self.tenant);
+        }
+        self.charge.grow(SERIES_BYTES)
     }
 
     /// Removes the series whose last item was before `cutoff`.
     pub(super) fn expire(&mut self, cutoff: u64) {
+        let mut tracked = 0;
         for series in [&mut self.last_seen, &mut self.observed] {
-            let before = series.len();
             series.retain(|_, last_seen| *last_seen >= cutoff);
             series.shrink_to(2 * series.len());
-            self.capacity.release(before - series.len());
+            tracked += series.len();
         }
-        if self.last_seen.is_empty() {
+        if let Some(replicas) = &mut self.replicas {
+            replicas.expire(cutoff);
+            tracked += replicas.tracked;
+        }
+
+        self.capacity
+            .release(self.free_series.saturating_sub(tracked));
+        self.free_series = self.free_series.min(tracked);
+        self.charge.set((tracked - self.free_series) * SERIES_BYTES);
+
+        if self.within_limit() == 0 {
             self.growth = LabelGrowth::default();
         }
     }
@@ -143,8 +249,7 @@ impl ActiveSeries {
 
 impl Drop for ActiveSeries {
     fn drop(&mut self) {
-        self.capacity
-            .release(self.last_seen.len() + self.observed.len());
+        self.capacity.release(self.free_series);
     }
 }
 

@@ -1,32 +1,35 @@
 //! Enumerates and filters the metric series or log streams in a payload.
 
-use protos::{Attribute, Metric, SplitGranularity, prometheus};
+use protos::{Attribute, DataPoint, Metric, SplitGranularity, prometheus};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::ha_replicas::{HaLabels, ReplicaId};
 use crate::batch::{LokiPayload, Payload, Refusal, otlp_series};
 
 /// The labels of a series, each with a hash of its value. They are computed only when read.
 pub(super) type HashedLabels<'i, 'a> = &'i mut dyn Iterator<Item = (&'a str, u64)>;
 
-/// Calls `keep` with the hash and labels of each Prometheus series, OTLP data point or Loki stream,
-/// and returns the results in order.
+/// Calls `keep` with the hash, HA replica and labels of each Prometheus series, OTLP data point or
+/// Loki stream, and returns the results in order.
 pub(super) fn classify(
     payload: &Payload,
-    mut keep: impl FnMut(u64, HashedLabels<'_, '_>) -> bool,
+    ha_labels: Option<&HaLabels>,
+    mut keep: impl FnMut(u64, Option<ReplicaId>, HashedLabels<'_, '_>) -> bool,
 ) -> Result<Vec<bool>, Refusal> {
     let mut kept = Vec::new();
     match payload {
         Payload::Prometheus(request) => {
             for labels in prometheus::series(request.body()).map(|series| series.labels()) {
                 let hash = xxh3_64(labels.encoded());
-                kept.push(keep(hash, &mut labels.iter().map(hash_label)));
+                let replica = ha_labels.and_then(|names| find_series_replica(names, labels));
+                kept.push(keep(hash, replica, &mut labels.iter().map(hash_label)));
             }
         }
         Payload::Loki(loki) => {
             for labels in loki.streams().iter().map(|stream| &stream.labels) {
                 let parts = labels.iter().flat_map(<[&str; 2]>::from);
                 let hash = parts.fold(0, |seed, part| xxh3_64_with_seed(part.as_bytes(), seed));
-                kept.push(keep(hash, &mut labels.iter().map(hash_label)));
+                kept.push(keep(hash, None, &mut labels.iter().map(hash_label)));
             }
         }
         Payload::Otlp(otlp) => {
@@ -42,7 +45,8 @@ pub(super) fn classify(
                         let hash =
                             otlp_series::hash_attributes(point.attributes(), identity ^ name.1);
                         let own = point.attributes().map(hash_attribute).chain([name]);
-                        kept.push(keep(hash, &mut own.chain(shared.iter().copied())));
+                        let replica = ha_labels.and_then(|names| find_point_replica(names, point));
+                        kept.push(keep(hash, replica, &mut own.chain(shared.iter().copied())));
                     }
                 }
             }
@@ -50,6 +54,40 @@ pub(super) fn classify(
         Payload::OtlpProfiles(_) | Payload::Pyroscope(_) => {}
     }
     Ok(kept)
+}
+
+/// The replica that sent a request. As in Mimir, the first series decides.
+pub(super) fn find_request_replica(names: &HaLabels, payload: &Payload) -> Option<ReplicaId> {
+    match payload {
+        Payload::Prometheus(request) => {
+            find_series_replica(names, prometheus::series(request.body()).next()?.labels())
+        }
+        Payload::Otlp(otlp) if otlp.signal() == protos::Signal::Metrics => {
+            let body = otlp.bytes().ok()?;
+            let (_, point) = otlp_series::points(&body).next()?;
+            find_point_replica(names, point)
+        }
+        _ => None,
+    }
+}
+
+fn find_series_replica(names: &HaLabels, labels: prometheus::Labels<'_>) -> Option<ReplicaId> {
+    let hash_value = |name: &str| Some(hash_label(labels.iter().find(|label| label.0 == name)?).1);
+    Some(ReplicaId {
+        replica: hash_value(&names.replica)?,
+        cluster: hash_value(&names.cluster)?,
+    })
+}
+
+fn find_point_replica(names: &HaLabels, point: DataPoint<'_>) -> Option<ReplicaId> {
+    let hash_value = |name: &str| {
+        let attribute = point.attributes().find(|attribute| attribute.key == name)?;
+        Some(hash_attribute(attribute).1)
+    };
+    Some(ReplicaId {
+        replica: hash_value(&names.replica)?,
+        cluster: hash_value(&names.cluster)?,
+    })
 }
 
 /// Returns the part of a payload that [`classify`] kept, if there is any.

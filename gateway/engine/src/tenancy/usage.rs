@@ -28,7 +28,7 @@ pub struct TenantUsage {
     pub profiles: SignalUsage,
     /// Accepted spans.
     pub traces: SignalUsage,
-    /// Refused items by reason. A request that was refused unread counts as one item.
+    /// Refused items by reason. The items of a request that was refused unread are estimated.
     pub refused: BTreeMap<String, u64>,
     /// Items over a limit by the limit's name, whether or not the limit is enforced.
     pub over_limit: BTreeMap<String, u64>,

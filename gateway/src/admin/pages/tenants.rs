@@ -4,10 +4,14 @@ use std::cmp::Reverse;
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use ui::{TenantRow, TenantsPage};
+use ui::{LimitValue, TenantRow, TenantsPage};
 
 use super::PageRequest;
-use crate::admin::tenants::ClusterUsage;
+use crate::{
+    admin::tenants::ClusterUsage,
+    batch::Tenant,
+    tenancy::{RateUnit, TenantLimits},
+};
 
 /// Maximum number of rows.
 const ROWS_MAX: usize = 200;
@@ -25,10 +29,14 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
     tenants.retain(|(name, _)| name.to_lowercase().contains(&wanted));
     tenants.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
     let more = tenants.len().saturating_sub(ROWS_MAX);
+    let registry = request.app.services().tenants();
     let rows = tenants
         .into_iter()
         .take(ROWS_MAX)
         .map(|(name, usage)| TenantRow {
+            limits: Tenant::new(&name)
+                .map(|tenant| list_limits(&registry.limits(&tenant)))
+                .unwrap_or_default(),
             name,
             bytes: usage.bytes(),
             items: usage.by_signal().map(|(_, of)| of.items),
@@ -42,7 +50,55 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
         filter: filter.name,
         rows: rows.collect(),
         more,
+        only_observes: registry.only_observes(),
         unreachable_nodes: usage.unreachable_nodes,
     };
     request.respond(page.render(&request.frame))
+}
+
+/// Lists the limits that are set, under the names of their arguments.
+fn list_limits(limits: &TenantLimits) -> Vec<(String, LimitValue)> {
+    let mut listed = Vec::new();
+    for (key, rate) in &limits.rates {
+        let Some(per_second) = rate.per_second.filter(|rate| rate.is_finite()) else {
+            continue;
+        };
+        let to_value = |amount: f64| match key.unit {
+            RateUnit::Bytes => LimitValue::Bytes(amount.ceil() as u64),
+            RateUnit::Items => LimitValue::Count(amount.ceil() as u64),
+        };
+
+        let mut name = key.to_string();
+        for signal in limits.exempt_signals(*key) {
+            name += &format!(" (except {signal})");
+        }
+        listed.push((name, to_value(per_second)));
+        listed.extend(
+            rate.burst
+                .map(|burst| (format!("{key} (burst)"), to_value(burst))),
+        );
+    }
+
+    let nonzero = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
+    for (name, value) in [
+        (
+            "queue_bytes",
+            nonzero(limits.queue_bytes).map(LimitValue::Bytes),
+        ),
+        (
+            "active_series",
+            nonzero(limits.active_series).map(LimitValue::Count),
+        ),
+        (
+            "active_streams",
+            nonzero(limits.active_streams).map(LimitValue::Count),
+        ),
+        (
+            "weight",
+            limits.weight.map(u64::from).map(LimitValue::Count),
+        ),
+    ] {
+        listed.extend(value.map(|value| (name.to_owned(), value)));
+    }
+    listed
 }

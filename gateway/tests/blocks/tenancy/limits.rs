@@ -1,5 +1,7 @@
 //! Limits and usage. A rate of one byte per second keeps a tenant in debt for the whole test.
 
+mod downstream;
+
 use test_support::eventually;
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 
@@ -221,4 +223,130 @@ async fn new_tcp_sender_replaces_an_idle_one_at_the_connection_limit() {
         matches!(idle.try_read(&mut [0]), Ok(0))
     })
     .await;
+}
+
+fn write_overrides(format: &str, defaults: &str, content: &str) -> String {
+    format!(
+        "tenancy {{\nlimits {{ {defaults} }}\noverrides {{\nformat = {format:?}\ncontent = {content:?}\n}}\n}}"
+    )
+}
+
+/// Sends one item for each of `count` pods of a team, as tenant `a`.
+async fn send_pods(
+    gateway: &TenantGateway,
+    protocol: PushProtocol,
+    team: &str,
+    count: u32,
+) -> (u16, String) {
+    let pods: Vec<_> = (0..count).map(|pod| pod.to_string()).collect();
+    let items: Vec<_> = pods.iter().map(|pod| (team, pod.as_str())).collect();
+    gateway.send(protocol, &AS_A, &items).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ha_pair_counts_once() {
+    let content = "overrides: {a: {accept_ha_samples: true, ha_cluster_label: __name__, \
+                   ha_replica_label: team, max_global_series_per_user: 10}}";
+    let gateway = TenantGateway::start(&write_overrides("mimir", "", content)).await;
+
+    for replica in ["first", "second"] {
+        assert_accepted(send_pods(&gateway, RemoteWrite, replica, 10).await);
+        assert_response(
+            send_pods(&gateway, RemoteWrite, replica, 11).await,
+            400,
+            "= 10",
+        );
+    }
+    assert_eq!(gateway.usage("a").await["active_series"], 10);
+    gateway.expect_stored(&[("a", 40)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ha_pair_shares_the_sample_rate() {
+    let content = "overrides: {a: {accept_ha_samples: true, ha_cluster_label: __name__, \
+                   ha_replica_label: team, ingestion_rate: 0.001, ingestion_burst_size: 1000}}";
+    let gateway = TenantGateway::start(&write_overrides("mimir", "", content)).await;
+
+    for (replica, samples) in [("x", 1), ("y", 900), ("x", 900), ("y", 900)] {
+        assert_accepted(send_pods(&gateway, RemoteWrite, replica, samples).await);
+    }
+    assert_response(
+        send_pods(&gateway, RemoteWrite, "x", 1).await,
+        503,
+        "items_per_second",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_series_do_not_use_the_rate() {
+    let gateway = TenantGateway::start(
+        "tenancy { limits { active_series = 1\nitems_per_second = 1\nburst_items = 10 } }",
+    )
+    .await;
+
+    assert_response(
+        send_pods(&gateway, RemoteWrite, "x", 1000).await,
+        400,
+        "active_series",
+    );
+    assert_accepted(send_pods(&gateway, RemoteWrite, "x", 1).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn usage_counts_the_items_of_throttled_requests() {
+    let gateway = TenantGateway::start("tenancy { limits { bytes_per_second = \"1B\" } }").await;
+    send_large(&gateway).await;
+
+    for items in [500, 20] {
+        assert_eq!(send_pods(&gateway, Loki, "x", items).await.0, 429);
+    }
+    let usage = gateway.usage("a").await;
+    assert_eq!(usage["refused"], json!({"bytes_per_second": 520}));
+    assert_eq!(usage["over_limit"], usage["refused"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn loki_rate_lifts_the_default_for_logs_only() {
+    let content = "overrides: {a: {ingestion_rate_mb: 4}}";
+    let gateway = TenantGateway::start(&write_overrides(
+        "loki",
+        "bytes_per_second = \"1B\"",
+        content,
+    ))
+    .await;
+    send_large(&gateway).await;
+
+    assert_accepted(gateway.send(Loki, &AS_A, &SMALL).await);
+    assert_eq!(gateway.send(Otlp, &AS_A, &SMALL).await.0, 429);
+    for text in [
+        "MiB <code>logs.bytes_per_second",
+        "bytes_per_second (except logs)",
+    ] {
+        assert_response(gateway.gateway.get("/tenants").await.unwrap(), 200, text);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_overrides_fall_back_to_the_last_valid_ones_after_a_restart() {
+    let content = "overrides: {a: {active_streams: 1}, '*': {active_streams: 2}}\n---\n";
+    let mut gateway = TenantGateway::start(&write_overrides("corten", "", content)).await;
+    let items = [("x", "1"), ("x", "2"), ("x", "3"), ("x", "4")];
+
+    for (typo, error) in [
+        ("active_streems: 9", "active_streems"),
+        ("[", "all tenants"),
+    ] {
+        let configuration = gateway
+            .configuration
+            .replace("active_streams: 1", typo)
+            .replace("active_streams: 2", "active_streams: 3");
+        gateway.gateway.kill().await.unwrap();
+        gateway.gateway = Gateway::start(gateway.directory.path(), &configuration, &FLAGS)
+            .await
+            .unwrap();
+
+        gateway.gateway.until("/", error).await.unwrap();
+        assert_response(gateway.send(Loki, &AS_A, &items).await, 400, "= 1,");
+        assert_response(gateway.send(Loki, &AS_B, &items).await, 400, "= 3,");
+    }
 }

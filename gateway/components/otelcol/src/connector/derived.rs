@@ -1,15 +1,12 @@
 //! Forwards data derived from a request as part of the same acknowledgement.
 
-use engine::{
-    batch::{Batch, Consumer, OtlpPayload, Payload, Refusal, StagedWrites, WorkingMemory},
-    graph::Fanout,
-};
+use engine::batch::{Batch, Consumer, OtlpPayload, Payload, Refusal, StagedWrites, WorkingMemory};
 use protos::Signal;
 
 /// Forwards an encoded request of `items` items that was derived from `batch` within `memory`.
 pub(super) async fn forward(
     memory: WorkingMemory,
-    output: &Fanout,
+    output: &dyn Consumer,
     mut batch: Batch,
     (signal, items, body): (Signal, u64, Vec<u8>),
 ) -> Result<StagedWrites, Refusal> {
@@ -23,6 +20,7 @@ pub(super) async fn forward(
     Ok(StagedWrites {
         rejected: 0,
         rejection: None,
+        is_over_limit: false,
         ..staged
     })
 }

@@ -6,7 +6,8 @@ use common::{ArgumentError, clock, uuid::uuid};
 use connectors::measured::{self, MeasureSettings, derive};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, offload},
-    graph::{self, ComponentContext, ComponentError, Fanout},
+    graph::{self, ComponentContext, ComponentError},
+    tenancy::TenantGuard,
 };
 use ottl::{ContextLevel, StatementError};
 use protos::Signal;
@@ -75,7 +76,7 @@ pub struct Component<A> {
     ctx: ComponentContext,
     /// One per signal, in the order of [`Signal::ALL`].
     settings: Arc<[MeasureSettings]>,
-    output: Fanout,
+    output: TenantGuard,
     failures: Arc<RateLimitedLog>,
     arguments: PhantomData<fn(A)>,
 }
@@ -89,9 +90,10 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
         let settings = Signal::ALL.iter();
         let settings = settings.map(|signal| arguments.settings(*signal, &instance));
         let settings: Result<_, Vec<StatementError>> = settings.collect();
+        let output = arguments.output().outputs(&ctx).of(Signal::Metrics).clone();
         Ok(Self {
             settings: settings.map_err(|wrong| sentence(&wrong))?,
-            output: arguments.output().outputs(&ctx).of(Signal::Metrics).clone(),
+            output: common::tenant_admission::guard(&ctx, output).generated(),
             failures: Arc::default(),
             ctx,
             arguments: PhantomData,

@@ -12,7 +12,8 @@
 //! resets the series. A repeat of one of the last four deltas of a series is ignored, unless its
 //! interval is empty. Series expire even if the endpoint is never scraped.
 //!
-//! All tenants share the endpoint, `max_memory` and the type of each metric name.
+//! All tenants share the endpoint, `max_memory` and the type of each metric name. When the memory
+//! is full, a tenant's new series replace those of a tenant that holds over twice as much.
 //!
 //! `corten_ledger_items_total` counts dropped data points by reason:
 //!

@@ -12,13 +12,24 @@ use syntax::ByteSize;
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct LimitsBlock {
-    /// Maximum number of active metric series. Samples of further series are rejected.
+    /// Counts the replicas of a Prometheus HA cluster once towards `active_series` and
+    /// `items_per_second`. Set it if the backend deduplicates them. All replicas are forwarded.
+    #[attr]
+    pub(super) accept_ha_samples: Option<bool>,
+    /// Maximum number of active metric series, including those that connectors generate. Samples of
+    /// further series are rejected.
     #[attr]
     pub(super) active_series: Option<u64>,
     /// Maximum number of active Loki streams. Lines of further streams are rejected.
     #[attr]
     pub(super) active_streams: Option<u64>,
-    /// The size of the tenant's queues on one node, summed over all destinations, at which its
+    /// The label that names an HA cluster. The default is `cluster`.
+    #[attr]
+    pub(super) ha_cluster_label: Option<String>,
+    /// The label that names a replica in an HA cluster. The default is `__replica__`.
+    #[attr]
+    pub(super) ha_replica_label: Option<String>,
+    /// The size of the tenant's queues on one node, summed over all components, at which its
     /// requests are refused.
     #[attr]
     pub(super) queue_bytes: Option<ByteSize>,
@@ -95,6 +106,10 @@ impl LimitsBlock {
             weight: self.weight,
             active_series: self.active_series,
             active_streams: self.active_streams,
+            accept_ha_samples: self.accept_ha_samples,
+            ha_cluster_label: self.ha_cluster_label.clone(),
+            ha_replica_label: self.ha_replica_label.clone(),
+            ..TenantLimits::default()
         }
     }
 }

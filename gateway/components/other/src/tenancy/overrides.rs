@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use engine::{
     batch::{Signal, Tenant},
     graph::{ComponentError, ErrorContext},
-    tenancy::{RateKey, RateLimit, RateUnit, TenantLimits},
+    tenancy::{LimitTable, NamePatterns, RateKey, RateLimit, RateUnit, TenantLimits},
 };
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Map, Value};
@@ -20,8 +20,11 @@ const MEBIBYTE: f64 = 1_048_576.0;
 /// The most YAML nodes after aliases are expanded: 20,000 tenants with 50 settings each.
 const NODES_MAX: usize = 2_000_000;
 
-/// Reads per-tenant limits from a YAML document. If a changed document is invalid, the last valid
-/// limits stay in force and the block becomes unhealthy.
+/// The settings that Corten reads, by tenant name. The others are omitted, as they can be secret.
+pub(super) type TenantEntries = BTreeMap<String, Map<String, Value>>;
+
+/// Reads per-tenant limits from a YAML document. A tenant whose entry is invalid keeps its last
+/// valid limits, also after a restart, and the block becomes unhealthy.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
 pub(super) struct OverridesBlock {
@@ -37,7 +40,8 @@ pub(super) struct OverridesBlock {
 /// The format of an overrides document.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OverridesFormat {
-    /// The names of the `limits` block. Any other key is an error.
+    /// The names of the `limits` block. Any other key is an error. A trailing `*` in a tenant name
+    /// matches any suffix; longer patterns and exact names take precedence.
     #[keyword("corten")]
     Corten,
     /// Loki's runtime configuration.
@@ -48,41 +52,81 @@ pub(super) enum OverridesFormat {
     Mimir,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default)]
+pub(super) struct ParsedOverrides {
+    pub(super) valid: TenantEntries,
+    pub(super) invalid: BTreeMap<String, ComponentError>,
+}
+
+#[derive(Deserialize)]
 struct OverridesDocument {
     #[serde(default)]
-    overrides: Option<BTreeMap<String, Option<Map<String, Value>>>>,
+    overrides: Option<BTreeMap<String, Value>>,
     #[serde(flatten)]
     others: BTreeMap<String, IgnoredAny>,
 }
 
 impl OverridesBlock {
     fn warnings(&self) -> Option<common::ArgumentWarning> {
-        let sets_nothing = |limits: &TenantLimits| {
-            let has_no_rates = limits
-                .rates
-                .values()
-                .all(|rate| *rate == RateLimit::default());
-            has_no_rates && limits.active_series.or(limits.active_streams).is_none()
-        };
-        let is_ineffective = self.format != OverridesFormat::Corten
-            && !self.content.expose().trim().is_empty()
-            && self.parse().ok()?.values().all(sets_nothing);
+        if self.format == OverridesFormat::Corten || self.content.expose().trim().is_empty() {
+            return None;
+        }
+        let parsed = self.parse().ok()?;
+
+        if let Some(name) = parsed.valid.keys().find(|name| name.ends_with('*')) {
+            let message = format!(
+                "has the tenant {name:?}, but Mimir's and Loki's formats have no wildcards; use \
+                 the limits or override block"
+            );
+            return Some(("content", message));
+        }
+
+        let is_ineffective = parsed.invalid.is_empty() && parsed.valid.values().all(Map::is_empty);
         let message =
             "sets no limit that Corten reads; check format, and that overrides is a top-level key";
         is_ineffective.then(|| ("content", message.to_owned()))
     }
 
-    /// Returns the limits by tenant name.
-    pub(super) fn parse(&self) -> Result<HashMap<String, TenantLimits>, ComponentError> {
-        parse(self.format, self.content.expose())
+    pub(super) fn format_name(&self) -> &'static str {
+        match self.format {
+            OverridesFormat::Corten => "corten",
+            OverridesFormat::Loki => "loki",
+            OverridesFormat::Mimir => "mimir",
+        }
+    }
+
+    /// Checks each tenant's entry. Fails only if the document as a whole is unreadable.
+    pub(super) fn parse(&self) -> Result<ParsedOverrides, ComponentError> {
+        parse_document(self.format, self.content.expose())
+    }
+
+    /// Adds the limits of valid entries to a table.
+    pub(super) fn add_limits(
+        &self,
+        entries: &TenantEntries,
+        table: &mut LimitTable,
+    ) -> Result<(), ComponentError> {
+        let mut by_name = HashMap::new();
+        let mut patterns = Vec::new();
+        for (name, entry) in entries {
+            let limits = TenantSettings::new(entry.clone()).read_limits(self.format)?;
+            if self.format == OverridesFormat::Corten && name.ends_with('*') {
+                patterns.push((name.clone(), limits));
+            } else {
+                by_name.insert(name.clone(), limits);
+            }
+        }
+
+        patterns.sort_by_key(|(pattern, _)| pattern.len());
+        for (pattern, limits) in patterns {
+            table.overrides.push((NamePatterns(vec![pattern]), limits));
+        }
+        table.files.push(by_name);
+        Ok(())
     }
 }
 
-fn parse(
-    format: OverridesFormat,
-    text: &str,
-) -> Result<HashMap<String, TenantLimits>, ComponentError> {
+fn parse_document(format: OverridesFormat, text: &str) -> Result<ParsedOverrides, ComponentError> {
     let options = serde_saphyr::options! {
         // The document may be a secret.
         with_snippet: false,
@@ -95,31 +139,55 @@ fn parse(
         },
     };
     let text = text.trim_start_matches('\u{feff}');
-    let document: Option<OverridesDocument> =
-        serde_saphyr::from_str_with_options(text, options).map_err(|error| error.to_string())?;
-    let OverridesDocument { overrides, others } = document.unwrap_or_default();
-    let is_strict = format == OverridesFormat::Corten;
-    // Keys other than `overrides` can hold anchors.
-    if overrides.is_none() {
-        check_unknown(others.keys(), &["overrides"], is_strict)?;
+    let documents: Vec<Option<OverridesDocument>> =
+        serde_saphyr::from_str_multiple_with_options(text, options)
+            .map_err(|error| error.to_string())?;
+
+    let mut entries = BTreeMap::new();
+    for OverridesDocument { overrides, others } in documents.into_iter().flatten() {
+        // Keys other than `overrides` can hold anchors.
+        if overrides.is_none() {
+            check_unknown(
+                others.keys(),
+                &["overrides"],
+                format == OverridesFormat::Corten,
+            )?;
+        }
+        entries.extend(overrides.unwrap_or_default());
     }
-    let mut tenants = HashMap::new();
-    for (name, settings) in overrides.unwrap_or_default() {
-        let read = || -> Result<TenantLimits, ComponentError> {
-            Tenant::new(&name)?;
-            let mut settings = TenantSettings::new(settings.unwrap_or_default());
-            let limits = match format {
-                OverridesFormat::Corten => settings.corten()?,
-                OverridesFormat::Loki => settings.loki()?,
-                OverridesFormat::Mimir => settings.mimir()?,
-            };
-            settings.finish(is_strict)?;
-            Ok(limits)
-        };
-        let limits = read().context(format!("tenant {name:?}"))?;
-        tenants.insert(name, limits);
+
+    let mut parsed = ParsedOverrides::default();
+    for (name, entry) in entries {
+        match check_entry(format, &name, entry) {
+            Ok(settings) => {
+                parsed.valid.insert(name, settings);
+            }
+            Err(error) => {
+                parsed.invalid.insert(name, error);
+            }
+        }
     }
-    Ok(tenants)
+    Ok(parsed)
+}
+
+/// Returns the settings of an entry that Corten reads.
+fn check_entry(
+    format: OverridesFormat,
+    name: &str,
+    entry: Value,
+) -> Result<Map<String, Value>, ComponentError> {
+    Tenant::new(name)?;
+    let mut entry = match entry {
+        Value::Object(entry) => entry,
+        Value::Null => Map::new(),
+        _ => return Err("must be a map of limits".into()),
+    };
+
+    let mut settings = TenantSettings::new(entry.clone());
+    settings.read_limits(format)?;
+    entry.retain(|key, value| settings.known.contains(&key.as_str()) && !value.is_null());
+    settings.finish(format == OverridesFormat::Corten)?;
+    Ok(entry)
 }
 
 /// Mimir and Loki have hundreds of other settings, so unless `is_strict`, only a key that is one
@@ -153,6 +221,14 @@ impl TenantSettings {
         Self { unread, known }
     }
 
+    fn read_limits(&mut self, format: OverridesFormat) -> Result<TenantLimits, ComponentError> {
+        match format {
+            OverridesFormat::Corten => self.corten(),
+            OverridesFormat::Loki => self.loki(),
+            OverridesFormat::Mimir => self.mimir(),
+        }
+    }
+
     fn mimir(&mut self) -> Result<TenantLimits, ComponentError> {
         let per_second = self.number("ingestion_rate")?;
         let size = self.number("ingestion_burst_size")?;
@@ -169,6 +245,10 @@ impl TenantSettings {
         };
         Ok(TenantLimits {
             rates: [(key, RateLimit { per_second, burst })].into(),
+            backend_rates: per_second.map(|_| key).into_iter().collect(),
+            accept_ha_samples: self.boolean("accept_ha_samples")?,
+            ha_cluster_label: self.label("ha_cluster_label")?,
+            ha_replica_label: self.label("ha_replica_label")?,
             active_series: self.count("max_global_series_per_user")?,
             ..TenantLimits::default()
         })
@@ -186,6 +266,7 @@ impl TenantSettings {
         };
         Ok(TenantLimits {
             rates: [(key, rate)].into(),
+            backend_rates: rate.per_second.map(|_| key).into_iter().collect(),
             active_streams: self.count("max_global_streams_per_user")?,
             ..TenantLimits::default()
         })
@@ -195,6 +276,9 @@ impl TenantSettings {
         let block = LimitsBlock {
             active_series: self.count("active_series")?,
             active_streams: self.count("active_streams")?,
+            accept_ha_samples: self.boolean("accept_ha_samples")?,
+            ha_cluster_label: self.label("ha_cluster_label")?,
+            ha_replica_label: self.label("ha_replica_label")?,
             queue_bytes: self.size("queue_bytes")?,
             weight: self
                 .count("weight")?
@@ -228,6 +312,20 @@ impl TenantSettings {
         let rates = nested.rates().context(key)?;
         nested.finish(true).context(key)?;
         Ok(rates)
+    }
+
+    fn boolean(&mut self, key: &'static str) -> Result<Option<bool>, ComponentError> {
+        self.read(key, "true or false", |value| {
+            value
+                .as_bool()
+                .or_else(|| value.as_str()?.to_lowercase().parse().ok())
+        })
+    }
+
+    fn label(&mut self, key: &'static str) -> Result<Option<String>, ComponentError> {
+        self.read(key, "a label name", |value| {
+            value.as_str().map(str::to_owned)
+        })
     }
 
     fn number(&mut self, key: &'static str) -> Result<Option<f64>, ComponentError> {
@@ -282,6 +380,21 @@ fn count(value: &Value) -> Option<u64> {
 mod tests {
     use super::{OverridesFormat::*, *};
 
+    fn parse(
+        format: OverridesFormat,
+        text: &str,
+    ) -> Result<HashMap<String, TenantLimits>, ComponentError> {
+        let mut parsed = parse_document(format, text)?;
+        if let Some((name, error)) = parsed.invalid.pop_first() {
+            return Err(format!("tenant {name:?}: {error}").into());
+        }
+        parsed
+            .valid
+            .into_iter()
+            .map(|(name, entry)| Ok((name, TenantSettings::new(entry).read_limits(format)?)))
+            .collect()
+    }
+
     fn rate(limits: &TenantLimits) -> (String, Option<f64>, Option<f64>) {
         let (key, rate) = limits.rates.first_key_value().unwrap();
         (key.to_string(), rate.per_second, rate.burst)
@@ -310,7 +423,10 @@ mod tests {
                     max_global_streams_per_user: 7, retention_period: 1d}}";
         let corten = "overrides: {a: {active_streams: 7, \
                       logs: {bytes_per_second: 524288, burst_bytes: 6 MiB}}}";
-        assert_eq!(parse(Loki, loki).unwrap(), parse(Corten, corten).unwrap());
+        let loki = &parse(Loki, loki).unwrap()["a"];
+        let corten = &parse(Corten, corten).unwrap()["a"];
+        assert_eq!(loki.rates, corten.rates);
+        assert_eq!(loki.active_streams, corten.active_streams);
     }
 
     #[test]

@@ -124,6 +124,12 @@ struct RunningConsumers {
     last_use: (u64, Instant),
 }
 
+impl RunningConsumers {
+    fn update_charge(&self) {
+        self.pair.charge.set_active(self.stop.strong_count() > 0);
+    }
+}
+
 impl Drop for RunningConsumers {
     fn drop(&mut self) {
         if let Some(stop) = self.stop.upgrade() {
@@ -165,6 +171,9 @@ impl<'a> ConsumerSupervisor<'a> {
                 Some(ended) = self.tasks.join_next() => {
                     if let Ok(Some(idle)) = ended {
                         self.release_limit(&idle.owned.1);
+                        if let Some(running) = self.running.get(&idle.owned) {
+                            running.update_charge();
+                        }
                         self.parked.push(idle.until_pending());
                     }
                 }
@@ -213,6 +222,11 @@ impl<'a> ConsumerSupervisor<'a> {
                 .places
                 .extend(queues.iter().map(|(place, _)| *place));
             for (place, queue) in queues {
+                sender
+                    .ctx
+                    .services()
+                    .tenants()
+                    .attach_queue(&owned.1.tenant, &queue);
                 let (owned, pair) = (owned.clone(), pair.clone());
                 let slot = QueueSlot { pair, place };
                 let opened = ParkedQueue {
@@ -247,6 +261,7 @@ impl<'a> ConsumerSupervisor<'a> {
         let stop = running.stop.upgrade();
         let stop = stop.unwrap_or_else(|| Arc::new(self.stop.child_token()));
         running.stop = Arc::downgrade(&stop);
+        running.update_charge();
         let key = &parked.owned.1;
         let limit = self.limits.entry(key.clone()).or_insert_with(|| {
             let (services, ceiling) = (sender.ctx.services(), self.settings.consumers);
@@ -313,7 +328,9 @@ impl<'a> ConsumerSupervisor<'a> {
 
     /// The empty queues of tenants that have sent nothing for a while.
     fn idle_queues(&mut self) -> Vec<Owned> {
-        let timeout = if self.running.len() > NEARLY_FULL_QUEUES {
+        let memory = self.sender.ctx.services().queue_memory();
+        let is_scarce = memory.is_scarce(&self.sender.name());
+        let timeout = if is_scarce || self.running.len() > NEARLY_FULL_QUEUES {
             NEARLY_FULL_IDLE_TIMEOUT
         } else if self.running.len() > CROWDED_QUEUES {
             CROWDED_IDLE_TIMEOUT
@@ -322,6 +339,8 @@ impl<'a> ConsumerSupervisor<'a> {
         };
         let (now, mut idle) = (Instant::now(), Vec::new());
         for (owned, running) in &mut self.running {
+            // A request that is refused after it was staged starts no consumer.
+            running.update_charge();
             let accepted = running.pair.accepted();
             if accepted != Some(running.last_use.0) || !running.pair.is_empty() {
                 running.last_use = (accepted.unwrap_or_default(), now);

@@ -58,7 +58,9 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
 
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let output = arguments.output().outputs(&ctx);
-        let output = Arc::new(output.of(Signal::Metrics).clone());
+        let output = Arc::new(
+            common::tenant_admission::guard(&ctx, output.of(Signal::Metrics).clone()).generated(),
+        );
         let (settings, interval) = (arguments.settings(&ctx), arguments.interval());
         Ok(Self {
             aggregation: SpanAggregation::new(&ctx, settings, interval, output),

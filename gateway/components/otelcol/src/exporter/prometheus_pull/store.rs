@@ -1,6 +1,10 @@
 //! The latest data point of each series.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use engine::batch::{MemoryBudget, MemoryReservation, Tenant};
 use protos::{DataPoint, MetricKind, add_delta};
@@ -22,6 +26,9 @@ const TIME_FIELD: u32 = 3;
 
 /// The approximate size of a family's map entry and first tree node.
 const FAMILY_OVERHEAD: usize = 1024;
+
+/// One eviction frees at most this fraction (1/n) of the largest tenant's series.
+const EVICTION_DIVISOR: u64 = 16;
 
 /// The `reason` label of dropped data points.
 pub(super) type DropReason = &'static str;
@@ -132,6 +139,8 @@ struct StoredFamily {
 #[derive(Debug, Default)]
 pub(super) struct SeriesStore {
     families: BTreeMap<String, StoredFamily>,
+    /// The size of each tenant's series.
+    tenant_bytes: HashMap<Tenant, u64>,
     reservation: Option<MemoryReservation>,
     settings: Option<TranslationSettings>,
 }
@@ -163,17 +172,58 @@ impl SeriesStore {
             reservation,
         } = request;
         drop(reservation);
+        let mut may_evict = true;
         for update in updates {
+            may_evict = may_evict && self.make_room(&update, &tenant, limit);
             if let Err(reason) = self.update(update, &tenant, memory, limit) {
                 *dropped.entry(reason).or_default() += 1;
             }
         }
         for update in targets {
+            may_evict = may_evict && self.make_room(&update, &tenant, limit);
             if let Err(reason) = self.update(update, &tenant, memory, limit) {
                 tracing::debug!(reason, "failed to expose target_info");
             }
         }
         dropped
+    }
+
+    /// Evicts series of much larger tenants until a new series fits. Returns false if it does not.
+    fn make_room(&mut self, update: &SeriesUpdate, tenant: &Tenant, limit: u64) -> bool {
+        let needed = update.family.size() + update.point.size();
+        while self
+            .reservation
+            .as_ref()
+            .map_or(0, MemoryReservation::bytes)
+            + needed
+            > limit_for_new_series(limit)
+        {
+            let family = self.families.get(&update.family.name);
+            let is_new = family.is_none_or(|family| {
+                family.info.kind == update.family.kind && !family.series.contains_key(&update.key)
+            });
+            if !is_new || update.point.view().flags() & NO_RECORDED_VALUE != 0 {
+                break;
+            }
+
+            let own_bytes = self.tenant_bytes.get(tenant).unwrap_or(&0) + update.point.size();
+            let largest = self.tenant_bytes.iter().max_by_key(|(_, bytes)| **bytes);
+            let Some((largest, bytes)) = largest.filter(|(_, bytes)| **bytes > 2 * own_bytes)
+            else {
+                return false;
+            };
+
+            let largest = largest.clone();
+            let mut excess = bytes.div_ceil(EVICTION_DIVISOR);
+            self.retain_series(|series| {
+                let is_evicted = excess > 0 && series.tenant == largest;
+                if is_evicted {
+                    excess = excess.saturating_sub(series.point.size());
+                }
+                !is_evicted
+            });
+        }
+        true
     }
 
     fn update(
@@ -201,6 +251,7 @@ impl SeriesStore {
             let family = self.families.get_mut(&info.name);
             if let Some(old) = family.and_then(|family| family.series.remove(&key)) {
                 reservation.shrink_to(reservation.bytes() - old.point.size());
+                *self.tenant_bytes.entry(old.tenant).or_default() -= old.point.size();
             }
             return Ok(());
         }
@@ -224,13 +275,18 @@ impl SeriesStore {
             }
         }
         size += point.size();
-        // Existing series get some headroom, because their size varies with exemplars and buckets.
-        let limit = if is_new { limit - limit / 8 } else { limit };
+        let limit = if is_new {
+            limit_for_new_series(limit)
+        } else {
+            limit
+        };
         let growth = size.saturating_sub(reservation.bytes());
         if growth > 0 && (size > limit || reservation.grow(growth).is_err()) {
             return Err("too_many_series");
         }
         reservation.shrink_to(size);
+        let tenant_bytes = self.tenant_bytes.entry(tenant.clone()).or_default();
+        *tenant_bytes = *tenant_bytes + point.size() - old.map_or(0, |old| old.point.size());
         let family = self.families.entry(info.name.clone());
         let family = family.or_insert_with(|| StoredFamily {
             info,
@@ -248,21 +304,23 @@ impl SeriesStore {
 
     /// Removes the series that were not updated within `expiration`.
     pub(super) fn expire(&mut self, expiration: Duration) {
-        let (now, mut size) = (Instant::now(), 0);
+        let now = Instant::now();
+        self.retain_series(|series| now - series.updated <= expiration);
+    }
+
+    fn retain_series(&mut self, mut keep: impl FnMut(&StoredSeries) -> bool) {
         self.families.retain(|_, family| {
-            family
-                .series
-                .retain(|_, series| now - series.updated <= expiration);
+            for (_, removed) in family.series.extract_if(.., |_, series| !keep(series)) {
+                *self.tenant_bytes.entry(removed.tenant).or_default() -= removed.point.size();
+            }
             !family.series.is_empty()
         });
-        for family in self.families.values() {
-            size += family.info.size()
-                + family
-                    .series
-                    .values()
-                    .map(|series| series.point.size())
-                    .sum::<u64>();
-        }
+        self.tenant_bytes.retain(|_, bytes| *bytes > 0);
+
+        let family_sizes = self.families.values().map(|family| family.info.size());
+        let size = family_sizes
+            .chain(self.tenant_bytes.values().copied())
+            .sum();
         if let Some(reservation) = &mut self.reservation {
             reservation.shrink_to(size);
         }
@@ -276,4 +334,9 @@ impl SeriesStore {
         };
         self.families.values().map(copy).collect()
     }
+}
+
+/// Existing series get some headroom, because their size varies with exemplars and buckets.
+fn limit_for_new_series(limit: u64) -> u64 {
+    limit - limit / 8
 }

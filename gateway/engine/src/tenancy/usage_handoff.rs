@@ -1,0 +1,230 @@
+//! Moves the usage of a decommissioned node to another member, so that the cluster's sums keep it.
+//!
+//! The member keeps it apart from its own usage. Adding it to the metrics would make `increase()`
+//! count it a second time.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+
+use super::{
+    TenantRegistry, TenantUsage,
+    registry::{OTHER, TENANTS_KEPT, lock},
+    state_file,
+};
+use crate::{
+    batch::{MemoryReservation, Refusal, RequestMetadata, Signal, Tenant},
+    boxed,
+    cluster::{
+        ClusterNode, HandlerGuard, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest,
+    },
+};
+
+/// The name of the peer handler. It is not a valid component ID.
+const HANDLER: &str = "?usage";
+
+const INHERITED_FILE: &str = "tenant-usage-inherited.json";
+
+/// The tenants in one request, which stays below 4 MiB.
+const TRANSFER_TENANTS: usize = 2000;
+
+/// The number of transfers whose retries are recognised.
+const TRANSFER_IDS_KEPT: usize = 1000;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The usage that other nodes have handed to this one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct InheritedUsage {
+    pub(super) tenants: BTreeMap<String, TenantUsage>,
+    transfer_ids: VecDeque<u64>,
+    #[serde(skip)]
+    storage: Option<PathBuf>,
+    /// A transfer of this node that a member may have stored. It is only ever repeated unchanged.
+    #[serde(skip)]
+    unconfirmed: Option<(String, UsageTransfer)>,
+}
+
+/// A request to a peer. It is part of the protocol between nodes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct UsageTransfer {
+    id: u64,
+    tenants: BTreeMap<String, TenantUsage>,
+}
+
+impl InheritedUsage {
+    fn save(&self) -> io::Result<()> {
+        let storage = self.storage.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        state_file::replace(&storage.join(INHERITED_FILE), |file| {
+            serde_json::to_writer(file, self)
+        })
+    }
+}
+
+impl TenantRegistry {
+    /// Moves all usage to other members, after the components have stopped. A failure is logged,
+    /// and leaves the rest of the usage on this node.
+    #[boxed]
+    pub async fn hand_off_usage(&self, cluster: &ClusterNode) {
+        let result = timeout(HANDOFF_TIMEOUT, self.send_usage(cluster)).await;
+        if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            tracing::warn!(
+                "failed to hand off tenant usage; it stays in the storage directory: {error}"
+            );
+        }
+    }
+
+    async fn send_usage(&self, cluster: &ClusterNode) -> io::Result<()> {
+        let mut members = cluster.active_peers();
+        loop {
+            let unconfirmed = lock(&self.0.inherited).unconfirmed.clone();
+            let (member, transfer) = match unconfirmed {
+                Some(unconfirmed) => unconfirmed,
+                None => match self.prepare_transfer() {
+                    Some(transfer) => (
+                        members
+                            .last()
+                            .ok_or_else(|| io::Error::other("no member accepts it"))?
+                            .clone(),
+                        transfer,
+                    ),
+                    None => return Ok(()),
+                },
+            };
+            let request = PeerRequest {
+                component: HANDLER.to_owned(),
+                signal: Signal::Logs,
+                tenant: Tenant::default(),
+                metadata: RequestMetadata::default(),
+                client: None,
+                ring: None,
+                body: serde_json::to_vec(&transfer)?.into(),
+            };
+
+            lock(&self.0.inherited).unconfirmed = Some((member.clone(), transfer.clone()));
+            match cluster.send(&member, request).await {
+                Ok(_) => self.clear_transferred(transfer).await?,
+                Err(PeerError::Refused(_)) => members.retain(|other| *other != member),
+                Err(_) if !cluster.active_peers().contains(&member) => {
+                    members.retain(|other| *other != member)
+                }
+                Err(_) => {
+                    sleep(RETRY_INTERVAL).await;
+                    continue;
+                }
+            }
+            lock(&self.0.inherited).unconfirmed = None;
+        }
+    }
+
+    fn prepare_transfer(&self) -> Option<UsageTransfer> {
+        let tenants: BTreeMap<_, _> = self
+            .usage()
+            .into_iter()
+            .map(|(name, usage)| (name, keep_counters(usage)))
+            .filter(|(_, usage)| *usage != TenantUsage::default())
+            .take(TRANSFER_TENANTS)
+            .collect();
+        (!tenants.is_empty()).then(|| UsageTransfer {
+            id: rand::random(),
+            tenants,
+        })
+    }
+
+    /// Clears usage on disk too, because the node may start again with the same storage.
+    async fn clear_transferred(&self, transfer: UsageTransfer) -> io::Result<()> {
+        for name in transfer.tenants.keys() {
+            lock(&self.0.inherited).tenants.remove(name);
+        }
+        for (tenant, state) in self.states() {
+            if transfer.tenants.contains_key(tenant.as_str()) {
+                let usage = &mut lock(&state).usage;
+                *usage = TenantUsage {
+                    peak_series: usage.peak_series,
+                    ..TenantUsage::default()
+                };
+            }
+        }
+        self.0.is_dirty.store(true, Ordering::Relaxed);
+
+        let inherited = lock(&self.0.inherited).clone();
+        if let Some(storage) = &inherited.storage {
+            self.save_usage(storage).await;
+        }
+        spawn_blocking(move || inherited.save()).await?
+    }
+
+    pub(super) fn restore_inherited_usage(&self, storage: &Path) {
+        *lock(&self.0.inherited) = InheritedUsage {
+            storage: Some(storage.to_owned()),
+            ..state_file::load(&storage.join(INHERITED_FILE))
+        };
+    }
+
+    pub(super) fn open_usage_inbox(&self, cluster: &ClusterNode) -> HandlerGuard {
+        cluster.register_handler(HANDLER, Arc::new(self.clone()))
+    }
+
+    /// Stores a transfer durably, unless it is a retry.
+    fn inherit_usage(&self, transfer: UsageTransfer) -> io::Result<()> {
+        let mut inherited = lock(&self.0.inherited);
+        if inherited.transfer_ids.contains(&transfer.id) {
+            return Ok(());
+        }
+        if self.0.is_sealed.load(Ordering::Relaxed) {
+            return Err(io::Error::other("this node is shutting down"));
+        }
+
+        let mut merged = inherited.clone();
+        merged.transfer_ids.push_front(transfer.id);
+        merged.transfer_ids.truncate(TRANSFER_IDS_KEPT);
+        for (name, usage) in transfer.tenants {
+            let fits = merged.tenants.len() < TENANTS_KEPT || merged.tenants.contains_key(&name);
+            let name = if fits { name } else { OTHER.to_owned() };
+            merged.tenants.entry(name).or_default().merge(&usage);
+        }
+
+        merged.save()?;
+        *inherited = merged;
+        Ok(())
+    }
+}
+
+impl PeerHandler for TenantRegistry {
+    fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
+        let registry = self.clone();
+        Box::pin(async move {
+            spawn_blocking(move || registry.inherit_usage(serde_json::from_slice(&request.body)?))
+                .await
+                .unwrap_or_else(|error| Err(error.into()))
+                .map_err(|error| Refusal::unavailable("handoff", error.to_string()))?;
+            Ok(PeerAck {
+                rejected: 0,
+                message: None,
+            })
+        })
+    }
+}
+
+/// Series move to other nodes, which count them again.
+fn keep_counters(usage: TenantUsage) -> TenantUsage {
+    TenantUsage {
+        active_series: 0,
+        active_streams: 0,
+        peak_series: 0,
+        growing_label: None,
+        ..usage
+    }
+}
