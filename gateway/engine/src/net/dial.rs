@@ -6,7 +6,7 @@
 use std::{
     error::Error,
     fmt, io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -26,6 +26,7 @@ use rustls::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader, BufWriter, ReadBuf},
+    net::lookup_host,
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
@@ -73,6 +74,8 @@ pub struct DialSettings {
     pub read_buffer_bytes: usize,
     /// Size of the write buffer; 0 writes directly, without copying.
     pub write_buffer_bytes: usize,
+    /// Selects the resolved addresses that may be dialed without a proxy.
+    pub address_filter: Option<fn(IpAddr) -> bool>,
     /// Receives the upload progress of all connections.
     pub progress: Option<Arc<UploadProgress>>,
 }
@@ -112,6 +115,8 @@ enum ConnectError {
     Timeout,
     #[error("{0} is not a valid address")]
     InvalidAddress(SocketAddr),
+    #[error("the address {0} is not allowed")]
+    ForbiddenAddress(IpAddr),
     #[error("the address has no host")]
     NoHost,
     /// hyper-util does not export the error types of its connectors.
@@ -226,10 +231,9 @@ impl Dialer {
         let (io, address) = match (route, address) {
             (Some(route), _) if is_proxied => (self.reach_proxy(&route.address).await?, None),
             (Some(route), _) => (self.tunnel(&route, destination).await?, None),
-            (None, Some(address)) => {
-                let uri = format!("http://{address}/").parse();
-                let uri = uri.map_err(|_| ConnectError::InvalidAddress(address))?;
-                self.reach(&uri).await?
+            (None, Some(address)) => self.reach_address(address).await?,
+            (None, None) if self.settings.address_filter.is_some() => {
+                self.reach_resolved(destination).await?
             }
             (None, None) => self.reach(destination).await?,
         };
@@ -275,6 +279,48 @@ impl Dialer {
             None => Box::new(stream),
         };
         Ok((io, address))
+    }
+
+    async fn reach_address(
+        &self,
+        address: SocketAddr,
+    ) -> Result<(Io, Option<SocketAddr>), ConnectError> {
+        if self
+            .settings
+            .address_filter
+            .is_some_and(|is_allowed| !is_allowed(address.ip()))
+        {
+            return Err(ConnectError::ForbiddenAddress(address.ip()));
+        }
+
+        let uri = format!("http://{address}/").parse();
+        let uri = uri.map_err(|_| ConnectError::InvalidAddress(address))?;
+        self.reach(&uri).await
+    }
+
+    /// Resolves the name only once, so that the address that is checked is the one that is dialed.
+    async fn reach_resolved(
+        &self,
+        destination: &Uri,
+    ) -> Result<(Io, Option<SocketAddr>), ConnectError> {
+        let destination = with_port(destination).ok_or(ConnectError::NoHost)?;
+        let endpoint = destination
+            .host()
+            .map(bare)
+            .zip(destination.port_u16())
+            .ok_or(ConnectError::NoHost)?;
+        let addresses = lookup_host(endpoint)
+            .await
+            .map_err(|error| ConnectError::Transport(error.into()))?;
+
+        let mut last_error = ConnectError::NoHost;
+        for address in addresses {
+            match self.reach_address(address).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
     }
 
     async fn reach_proxy(&self, proxy: &Uri) -> Result<Io, ConnectError> {

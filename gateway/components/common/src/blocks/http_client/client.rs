@@ -65,11 +65,24 @@ impl HttpClient {
     /// # Errors
     /// Fails if a configured file is unreadable or invalid.
     pub fn new(arguments: &HttpClientArguments) -> Result<Self, HttpClientError> {
-        let settings = settings(
+        Self::with_address_filter(arguments, None)
+    }
+
+    /// Creates a client that connects only to the resolved addresses that pass `filter`.
+    ///
+    /// # Errors
+    /// See [`HttpClient::new`].
+    pub fn with_address_filter(
+        arguments: &HttpClientArguments,
+        filter: Option<fn(IpAddr) -> bool>,
+    ) -> Result<Self, HttpClientError> {
+        let mut settings = settings(
             arguments.proxy(),
             arguments.tls_config.as_ref(),
             arguments.enable_http2.unwrap_or(true),
         )?;
+        settings.dial.address_filter = filter;
+
         let shared = HttpClientInner {
             client: PooledClient::new(settings),
             scheme: AuthorizationSource::new(arguments)?,

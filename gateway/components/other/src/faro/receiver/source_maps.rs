@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -14,11 +14,11 @@ use common::{
     blocks::http_client::{HttpClient, HttpClientArguments, resolve},
 };
 use engine::graph::ComponentError;
-use http::{HeaderMap, StatusCode, Uri};
+use http::{HeaderMap, StatusCode, Uri, header::LOCATION};
 use sourcemap::SourceMap;
 use tokio::{
     sync::OnceCell,
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
 use super::payload::StackFrame;
@@ -32,14 +32,24 @@ const MAPS_MAX: usize = 500;
 /// Time limit for mapping one request's frames. Remaining frames stay unmapped.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Maximum number of redirects in one download.
+const REDIRECTS_MAX: usize = 10;
+
+/// The metadata servers outside the link-local ranges: Alibaba Cloud, AWS and Google Cloud.
+const METADATA_SERVERS: [IpAddr; 3] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+];
+
 /// Configures how source maps are loaded.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SourceMaps {
     /// Downloads scripts from their URLs to find their source maps.
     #[attr(default = true)]
     download: bool,
-    /// Origins to download from; `*` is a wildcard. `*` alone excludes loopback and link-local
-    /// addresses, because clients control the URLs.
+    /// Origins to download from; `*` is a wildcard. Clients control the URLs, so a download or
+    /// redirect reaches a loopback, link-local or metadata address only if an entry names its host.
     #[attr(default = ["*"])]
     download_from_origins: Vec<String>,
     /// Download timeout. Zero means no timeout.
@@ -139,16 +149,24 @@ type Slot = Arc<OnceCell<Option<LoadedSourceMap>>>;
 /// All source maps.
 pub(super) struct SourceMapStore {
     arguments: SourceMaps,
+    /// For the hosts that `download_from_origins` names.
     client: HttpClient,
+    /// For all other hosts. It does not connect to local addresses.
+    guarded_client: HttpClient,
     /// Source maps and their last use, by script and release.
     known: Mutex<HashMap<(String, String), (Slot, Instant)>>,
 }
 
 impl SourceMapStore {
     pub(super) fn new(arguments: &SourceMaps) -> Result<Self, ComponentError> {
+        let client_arguments = HttpClientArguments {
+            follow_redirects: false,
+            ..HttpClientArguments::default()
+        };
         Ok(Self {
             arguments: arguments.clone(),
-            client: HttpClient::new(&HttpClientArguments::default())?,
+            client: HttpClient::new(&client_arguments)?,
+            guarded_client: HttpClient::with_address_filter(&client_arguments, Some(is_remote))?,
             known: Mutex::default(),
         })
     }
@@ -288,11 +306,21 @@ impl SourceMapStore {
     fn is_asked(&self, program: &str, url: &Uri) -> bool {
         let is_web = matches!(url.scheme_str(), Some("http" | "https"));
         let mut origins = self.arguments.download_from_origins.iter();
-        is_web
-            && origins.any(|origin| match origin.as_str() {
-                "*" => !is_near(url.host().unwrap_or_default()),
-                origin => is_match(&format!("{origin}*"), program),
-            })
+        is_web && origins.any(|origin| is_match(&format!("{origin}*"), program))
+    }
+
+    /// Whether an origin matches the whole host, and not only a prefix or another part of the URL.
+    fn names_host(&self, url: &Uri) -> bool {
+        let host = url.host().unwrap_or_default();
+        let authority = url
+            .port()
+            .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+        self.arguments.download_from_origins.iter().any(|origin| {
+            let after_scheme = origin.split_once("://").map_or(&**origin, |(_, rest)| rest);
+            let pattern = after_scheme.split('/').next().unwrap_or_default();
+            let is_any_host = pattern.split(':').next() == Some("*");
+            !is_any_host && (is_match(pattern, host) || is_match(pattern, &authority))
+        })
     }
 
     async fn get(&self, url: &Uri) -> Result<Vec<u8>, ComponentError> {
@@ -300,29 +328,48 @@ impl SourceMapStore {
             Duration::ZERO => Duration::MAX,
             limit => limit,
         };
-        let answer = self
-            .client
-            .get_whole(url, &HeaderMap::new(), limit, FILE_BYTES_MAX)
-            .await?;
-        match answer.status() {
-            StatusCode::OK => Ok(answer.into_body().to_vec()),
-            status => Err(format!("{url} responded with {status}").into()),
+        timeout(limit, self.follow_redirects(url.clone()))
+            .await
+            .map_err(|_| format!("{url} did not respond within {limit:?}"))?
+    }
+
+    /// Chooses the client for each hop, because a trusted origin can have an open redirect.
+    async fn follow_redirects(&self, mut url: Uri) -> Result<Vec<u8>, ComponentError> {
+        for _ in 0..=REDIRECTS_MAX {
+            let client = if self.names_host(&url) {
+                &self.client
+            } else {
+                &self.guarded_client
+            };
+            let response = client
+                .get_whole(&url, &HeaderMap::new(), Duration::MAX, FILE_BYTES_MAX)
+                .await?;
+
+            let location = response
+                .headers()
+                .get(LOCATION)
+                .and_then(|location| resolve(&url, location.to_str().ok()?));
+            match (response.status(), location) {
+                (StatusCode::OK, _) => return Ok(response.into_body().to_vec()),
+                (status, Some(location)) if status.is_redirection() => url = location,
+                (status, _) => return Err(format!("{url} responded with {status}").into()),
+            }
         }
+        Err(format!("too many redirects before {url}").into())
     }
 }
 
-/// Whether a host is local or link-local, such as a cloud metadata server.
-fn is_near(host: &str) -> bool {
-    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host.eq_ignore_ascii_case("localhost")
-        || address.is_ok_and(|address| match address.to_canonical() {
-            IpAddr::V4(address) => {
-                address.is_loopback() || address.is_link_local() || address.is_unspecified()
-            }
-            IpAddr::V6(address) => {
-                address.is_loopback() || address.is_unicast_link_local() || address.is_unspecified()
-            }
-        })
+/// Whether an address is neither this host, nor link-local, nor a cloud's metadata server.
+fn is_remote(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    let is_link_local = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    !(is_link_local
+        || address.is_loopback()
+        || address.is_unspecified()
+        || METADATA_SERVERS.contains(&address))
 }
 
 /// Matches a glob in which `*` is any string and `?` any character.
@@ -428,25 +475,32 @@ mod tests {
     }
 
     #[test]
-    fn wildcard_origin_excludes_local_addresses() {
-        let any = SourceMapStore::new(&arguments("").unwrap()).unwrap();
-        let named = r#"download_from_origins = ["http://localhost:*", "https://*.shop.com"]"#;
-        let named = SourceMapStore::new(&arguments(named).unwrap()).unwrap();
-        for (url, by_any, by_name) in [
-            ("http://localhost:8080/a.js", false, true),
+    fn classifies_addresses() {
+        for (address, expected) in [
+            ("127.0.0.1", false),
+            ("169.254.169.254", false),
+            ("::ffff:169.254.169.254", false),
+            ("fd00:ec2::254", false),
+            ("10.0.0.1", true),
+        ] {
+            assert_eq!(is_remote(address.parse().unwrap()), expected, "{address}");
+        }
+    }
+
+    #[test]
+    fn origins_name_only_whole_hosts() {
+        let origins = r#"download_from_origins = ["http://localhost:*", "https://*.shop.com"]"#;
+        let store = SourceMapStore::new(&arguments(origins).unwrap()).unwrap();
+        for (url, is_listed, is_named) in [
+            ("http://localhost:8080/a.js", true, true),
             ("http://127.0.0.1/a.js", false, false),
-            ("http://169.254.169.254/latest", false, false),
-            ("http://[::ffff:169.254.169.254]/latest", false, false),
-            ("http://10.0.0.1/a.js", true, false),
             ("https://cdn.shop.com/a.js", true, true),
+            ("https://127.0.0.1/a.shop.com", true, false),
             ("file:///etc/passwd", false, false),
         ] {
             let uri = url.parse().unwrap_or_default();
-            assert_eq!(
-                (any.is_asked(url, &uri), named.is_asked(url, &uri)),
-                (by_any, by_name),
-                "{url}"
-            );
+            assert_eq!(store.is_asked(url, &uri), is_listed, "{url}");
+            assert_eq!(store.names_host(&uri), is_named, "{url}");
         }
     }
 
