@@ -3,6 +3,7 @@
 mod api;
 mod cache;
 mod connector;
+mod container;
 mod error;
 mod profile;
 mod signature;

@@ -1,6 +1,6 @@
 //! TLS settings for librdkafka's OpenSSL.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, fs::File, os::fd::AsRawFd, sync::Arc};
 
 use rdkafka::ClientConfig;
 
@@ -16,11 +16,34 @@ pub trait TlsProvider: fmt::Debug + Send + Sync {
     fn current(&self) -> Result<Arc<TlsOptions>, BoxError>;
 }
 
+/// An open file of `TRUSTED CERTIFICATE` blocks. OpenSSL ends a chain at such a certificate even if
+/// it is not a root, but librdkafka reads them only from a file.
+#[derive(Debug)]
+pub struct TrustAnchorFile(pub File);
+
+impl TrustAnchorFile {
+    /// The path under which this process can open the file again.
+    pub fn path(&self) -> String {
+        format!("/proc/self/fd/{}", self.0.as_raw_fd())
+    }
+}
+
+/// The content is derived from [`TlsOptions::ca_pem`], so it need not be compared.
+impl PartialEq for TrustAnchorFile {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for TrustAnchorFile {}
+
 /// TLS settings. An empty string is unset.
 #[derive(PartialEq, Eq)]
 pub struct TlsOptions {
     /// The trusted CA certificates.
     pub ca_pem: String,
+    /// The configured CAs among `ca_pem`, which may be intermediate ones.
+    pub anchors: Option<TrustAnchorFile>,
     /// The client certificate and its chain.
     pub certificate_pem: String,
     /// The key of the client certificate.
@@ -47,6 +70,9 @@ impl TlsOptions {
             if !value.is_empty() {
                 config.set(name, value);
             }
+        }
+        if let Some(anchors) = &self.anchors {
+            config.set("ssl.ca.location", anchors.path());
         }
         let identification = if self.verifies_host { "https" } else { "none" };
         config

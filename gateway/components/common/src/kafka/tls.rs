@@ -1,18 +1,27 @@
 //! Translates TLS settings for the Kafka client, which uses OpenSSL instead of rustls.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    fs::File,
+    io::Write,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use engine::net::tls::{ClientTls, PemError, PemSource};
 use kafka::{
     BoxError,
-    tls::{TlsOptions, TlsProvider},
+    tls::{TlsOptions, TlsProvider, TrustAnchorFile},
 };
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use crate::ArgumentWarning;
 
 /// The TLS 1.2 cipher suites that other components offer too.
 const SECURE_SUITES: &str = "ECDHE+AESGCM:ECDHE+CHACHA20";
+
+/// The DER that `openssl x509 -addtrust serverAuth` appends to a certificate.
+const SERVER_AUTH_TRUST: &[u8] = b"\x30\x0c\x30\x0a\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x01";
 
 /// Returns settings that follow `tls`, which validates and reloads the files.
 pub fn tls_provider(tls: Arc<ClientTls>, server_name: &str) -> Arc<dyn TlsProvider> {
@@ -69,8 +78,16 @@ impl KafkaTls {
         let verifies_chain = !self.tls.skips_verification();
         let trusts_system = settings.ca.is_none() || settings.system_ca;
         let mut ca_pem = String::new();
+        let mut anchors = None;
         if verifies_chain {
             ca_pem = read(settings.ca.as_ref())?;
+            if !ca_pem.is_empty() {
+                anchors = write_anchors(&ca_pem)
+                    .inspect_err(|error| {
+                        tracing::warn!(%error, "the Kafka client can trust only root CAs");
+                    })
+                    .ok();
+            }
             if trusts_system {
                 ca_pem.extend(system_certificates());
             }
@@ -86,6 +103,7 @@ impl KafkaTls {
         let curves: Vec<_> = curves.map(|name| name.replace('P', "P-")).collect();
         Ok(TlsOptions {
             ca_pem,
+            anchors,
             certificate_pem: read(settings.certificate.as_ref())?,
             key_pem: read(settings.key.as_ref())?,
             cipher_suites: if suites.is_empty() {
@@ -116,11 +134,27 @@ fn system_certificates() -> impl Iterator<Item = String> {
     rustls_native_certs::load_native_certs()
         .certs
         .into_iter()
-        .map(|der| {
-            let lines: Vec<_> = der.chunks(48).map(|chunk| STANDARD.encode(chunk)).collect();
-            format!(
-                "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
-                lines.join("\n")
-            )
-        })
+        .map(|der| encode_pem("CERTIFICATE", &der))
+}
+
+/// Marks certificates as trusted, in a file that exists only in memory.
+fn write_anchors(ca_pem: &str) -> Result<TrustAnchorFile, BoxError> {
+    let mut file = File::from(memfd_create("kafka-ca", MemfdFlags::CLOEXEC)?);
+    for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
+        let trusted = [&*certificate?, SERVER_AUTH_TRUST].concat();
+        file.write_all(encode_pem("TRUSTED CERTIFICATE", &trusted).as_bytes())?;
+    }
+
+    let anchors = TrustAnchorFile(file);
+    // This fails if /proc is not mounted.
+    File::open(anchors.path())?;
+    Ok(anchors)
+}
+
+fn encode_pem(label: &str, der: &[u8]) -> String {
+    let lines: Vec<_> = der.chunks(48).map(|chunk| STANDARD.encode(chunk)).collect();
+    format!(
+        "-----BEGIN {label}-----\n{}\n-----END {label}-----\n",
+        lines.join("\n")
+    )
 }

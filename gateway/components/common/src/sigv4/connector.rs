@@ -21,7 +21,7 @@ use http_body_util::{BodyExt, Full};
 use crate::blocks::http_client::{HttpClientArguments, HttpClientError};
 
 /// Timeout for the instance metadata service and container credential endpoints.
-const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for STS and SSO requests.
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(15);

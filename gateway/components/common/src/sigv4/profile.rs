@@ -59,6 +59,10 @@ impl SharedFiles {
         let names = self.profiles.profiles();
         for profile in names.filter_map(|name| self.profiles.get_profile(name)) {
             let name = profile.name();
+            if let Some(command) = profile.get("credential_process") {
+                let command = add_default_version(command);
+                additions += &format!("[profile {name}]\ncredential_process = {command}\n");
+            }
             if has_any(profile, &ROLE_SOURCES) {
                 continue;
             }
@@ -72,6 +76,14 @@ impl SharedFiles {
             .with_contents(EnvConfigFileKind::Config, additions)
             .build()
     }
+}
+
+/// Wraps a `credential_process` so that its JSON starts with the `Version` that the SDK requires.
+/// A version in the output still takes precedence, because it comes later.
+fn add_default_version(command: &str) -> String {
+    format!(
+        r#"json=$( {command} ) && fields=${{json#*\{{}} && printf '{{"Version":1,%s' "$fields""#
+    )
 }
 
 /// Whether a profile has credentials or a role, as opposed to only settings such as the region.
@@ -98,30 +110,42 @@ pub(super) fn escape_name(name: &str) -> String {
 }
 
 /// Rewrites the forms that the SDK's parser rejects or misreads: a byte order mark, indented
-/// comments, stray lines, and profile names that are quoted or lack the `profile` prefix.
+/// lines, stray lines, and profile names that are quoted or lack the `profile` prefix.
 fn normalize(text: &str) -> String {
     let mut normalized = String::new();
+    // The indentation of a key without a value, such as `s3 =`, which starts nested settings.
+    let mut parent_indent = None;
     for line in text.trim_start_matches('\u{feff}').lines() {
         let trimmed = line.trim();
         if let Some((title, _)) = trimmed
             .strip_prefix('[')
             .and_then(|rest| rest.split_once(']'))
         {
+            parent_indent = None;
             let title = title.trim().replace('"', "");
             normalized += &match title.split_once(char::is_whitespace) {
                 Some(("sso-session" | "services", _)) => format!("[{title}]"),
                 Some(("profile", name)) => format!("[profile {}]", escape_name(name.trim())),
                 _ => format!("[profile {}]", escape_name(&title)),
             };
-        } else if let Some((key, value)) = line.split_once('=')
+        } else if let Some((key, value)) = trimmed.split_once('=')
             && key.trim().eq_ignore_ascii_case("source_profile")
         {
+            parent_indent = None;
             let comments = [" #", " ;", "\t#", "\t;"];
             let end = comments.iter().filter_map(|start| value.find(*start)).min();
             let name = value[..end.unwrap_or(value.len())].trim();
             normalized += &format!("{key}= {}", escape_name(name));
         } else if trimmed.contains('=') && !trimmed.starts_with(['#', ';']) {
-            normalized += line;
+            let indent = line.len() - line.trim_start().len();
+            if parent_indent.is_some_and(|parent| indent > parent) {
+                normalized += line;
+            } else {
+                parent_indent = trimmed
+                    .split_once('=')
+                    .and_then(|(_, value)| value.is_empty().then_some(indent));
+                normalized += trimmed;
+            }
         }
         normalized.push('\n');
     }

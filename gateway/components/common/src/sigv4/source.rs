@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use super::{
     Sigv4,
     connector::{local_client, remote_client},
+    container::{ContainerProvider, TokenEndpoint},
     endpoint_override,
     error::AwsError,
     profile::{SharedFiles, escape_name, provides_credentials},
@@ -63,6 +64,7 @@ pub(super) struct CredentialSource {
     use_fips: bool,
     imds_disabled: bool,
     imds_endpoint: Option<String>,
+    token_endpoint: Option<TokenEndpoint>,
 }
 
 impl CredentialSource {
@@ -122,6 +124,7 @@ impl CredentialSource {
             // The SDK rejects FIPS in combination with a custom endpoint.
             use_fips: block.use_fips_sts_endpoint && endpoint_override("STS", variable).is_none(),
             imds_disabled,
+            token_endpoint: TokenEndpoint::from_environment(variable),
             imds_endpoint: variable("AWS_EC2_METADATA_SERVICE_ENDPOINT"),
         })
     }
@@ -181,9 +184,12 @@ impl CredentialSource {
         })
     }
 
-    fn container_provider(&self) -> Result<EcsCredentialsProvider, AwsError> {
+    fn container_provider(&self) -> Result<ContainerProvider, AwsError> {
         let config = self.config(local_client()?);
-        Ok(EcsCredentialsProvider::builder().configure(&config).build())
+        Ok(ContainerProvider {
+            sdk: EcsCredentialsProvider::builder().configure(&config).build(),
+            endpoint: self.token_endpoint.clone(),
+        })
     }
 
     fn instance_provider(&self) -> Result<ImdsCredentialsProvider, AwsError> {

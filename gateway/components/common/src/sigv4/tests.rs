@@ -46,6 +46,7 @@ async fn answer(request: Request<axum::body::Body>) -> String {
             }
         }
         "/pod" if header("authorization") == "pod-token" => json("POD"),
+        "/pod" if header("authorization") == "file-token" => json("FILE"),
         "/" => {
             let signer = header("authorization");
             let signer = signer
@@ -151,6 +152,8 @@ async fn check_sources(server: String) {
                   [profile chain]\nrole_arn = CHAIN\nsource_profile = my keys # comment\n\
                   [profile machine]\nrole_arn = ROLE\ncredential_source = Ec2InstanceMetadata\n\
                   [profile program]\ncredential_process = echo '{\"Version\": 1, \"AccessKeyId\": \"PROGRAM\", \"SecretAccessKey\": \"s\"}'\n\
+                  [profile unversioned]\ncredential_process = echo '{\"AccessKeyId\": \"OLD\", \"SecretAccessKey\": \"s\"}'\n\
+                  [profile indented]\n  aws_access_key_id = INDENTED\n  s3 =\n    aws_access_key_id = NESTED\n  aws_secret_access_key = s\n\
                   [profile circle]\nrole_arn = a\nsource_profile = other\n[profile other]\nrole_arn = a\nsource_profile = circle\n";
     std::fs::write(files.join("config"), config).unwrap();
     let credentials = "\u{feff}[my own]\r\nAWS_Access_Key_Id = OWN # comment\r\n  # a = b\r\n\
@@ -170,6 +173,12 @@ async fn check_sources(server: String) {
     let pod = [
         ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*pod_url),
         ("AWS_CONTAINER_AUTHORIZATION_TOKEN", "pod-token"),
+    ];
+    let pod_token = format!("{home}/pod-token");
+    std::fs::write(&pod_token, "file-token\r\n").unwrap();
+    let pod_with_file = [
+        pod[0],
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", &pod_token),
     ];
     let own = [("AWS_ACCESS_KEY_ID", "ENV"), ("AWS_SECRET_ACCESS_KEY", "s")];
     let signer = |variables: &[(&str, &str)], block: Sigv4| {
@@ -193,7 +202,10 @@ async fn check_sources(server: String) {
     let role =
         |block: &mut Sigv4| (block.role_arn, block.external_id) = ("MINE".into(), "x".into());
     type Variables<'a> = &'a [(&'a str, &'a str)];
-    let cases: [(Variables, Sigv4, &str); 17] = [
+    let cases: [(Variables, Sigv4, &str); 20] = [
+        (&[], profile("unversioned"), "OLD"),
+        (&[], profile("indented"), "INDENTED"),
+        (&pod_with_file, block(|_| {}), "FILE"),
         (&[], profile("my own"), "SELF-BY-OWN"),
         (&[], profile("implicit"), "IMPLICIT-BY-MACHINE"),
         (&pod, profile("implicit"), "IMPLICIT-BY-POD"),
