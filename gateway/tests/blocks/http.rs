@@ -78,6 +78,16 @@ async fn removing_the_block_disables_authentication() {
     .unwrap();
 }
 
+#[tokio::test]
+async fn empty_password_admits_no_client() {
+    let gateway =
+        Gateway::start("http {\nauth {\nbasic {\nusername = \"a\"\npassword = \"\"\n}\n}\n}").await;
+    assert_eq!(
+        gateway.get("/metrics", &[&authorization("a:")]).await.0,
+        401
+    );
+}
+
 struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
 
 impl TestAuthority {

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod certificates;
 mod endpoint;
 mod gateway;
 mod http;
@@ -9,4 +10,5 @@ mod live;
 mod metrics;
 mod remote;
 mod self_telemetry;
+mod source_maps;
 mod tenancy;

@@ -35,6 +35,10 @@ pub struct ServerTlsBlock {
     /// are rejected.
     #[attr(file)]
     pub client_ca_file: Option<String>,
+    /// File with certificate revocation lists, in PEM or DER format. The listed client certificates
+    /// are refused, also on open connections. It is reloaded when it changes.
+    #[attr(file)]
+    pub client_crl_file: Option<String>,
     /// Key exchange groups in order of preference: `X25519`, `P256` or `P384`. If empty, all are
     /// offered.
     #[attr(default)]
@@ -60,7 +64,8 @@ pub struct ServerTlsBlock {
     /// Minimum TLS version. 1.0 and 1.1 are treated as 1.2.
     #[attr(default = "TLS 1.2")]
     pub min_version: String,
-    /// How often to reload the certificate files. `"0s"` disables reloading.
+    /// How often to reload the certificate files. `"0s"` disables reloading. With `client_ca_file`,
+    /// changed files are always reloaded within a second.
     #[attr(default = "0s")]
     pub reload_interval: Duration,
     /// Loads the private key from a Trusted Platform Module (TPM). Not supported: `enabled` must be
@@ -134,7 +139,12 @@ impl ServerTlsBlock {
                 authorities,
             },
         };
-        ServerTls::new(settings, clients, protocols)
+        ServerTls::with_revocations(
+            settings,
+            clients,
+            self.client_crl_file.as_deref(),
+            protocols,
+        )
     }
 
     fn check(&self) -> Result<(), ArgumentError> {

@@ -30,7 +30,8 @@ pub struct Arguments {
     /// Configures authentication for the admin server.
     #[block]
     auth: Option<AdminAuthBlock>,
-    /// Configures TLS. Changes apply only to new connections.
+    /// Configures TLS. Changes apply to new connections, and close those whose client certificate is
+    /// no longer trusted.
     #[block]
     tls: Option<AdminTlsBlock>,
 }
@@ -52,7 +53,7 @@ pub struct BasicAuthBlock {
     /// Username that clients must send.
     #[attr]
     username: String,
-    /// Password that clients must send.
+    /// Password that clients must send. If it is empty, no client can log in.
     #[attr]
     password: Secret,
 }
@@ -118,6 +119,12 @@ impl AdminAuthBlock {
             Some(filter) => (filter.paths, filter.authenticate_matching_paths),
             None => (Vec::new(), false),
         };
+        if password.expose().is_empty() {
+            tracing::error!(
+                "the password in the http block is empty, so no client can log in; check the \
+                 environment variable or file that it comes from"
+            );
+        }
         if covers_paths && paths.is_empty() {
             tracing::warn!(
                 "the http block's auth filter has no paths, so no path requires \

@@ -179,6 +179,11 @@ impl AdminCredentials {
         let Some((username, password)) = credentials(headers) else {
             return false;
         };
+        // An unset environment variable configures an empty password.
+        if password.is_empty() {
+            return false;
+        }
+
         let username = equal(&self.username, &Sha256::digest(username).into());
         let password = equal(&self.password, &Sha256::digest(password).into());
         username & password

@@ -1,6 +1,6 @@
 //! How a TLS server requests and verifies client certificates.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
@@ -12,6 +12,7 @@ use rustls::{
 
 use super::{
     pem::PemSource,
+    revocation::RevokedCertificates,
     signatures::SignatureAlgorithms,
     tls::TlsError,
     trust::{TrustedRoots, add, add_system},
@@ -43,7 +44,12 @@ impl ClientCertificates {
     pub(super) fn verifier(
         &self,
         provider: &Arc<CryptoProvider>,
+        crl_file: Option<&Path>,
     ) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
+        if crl_file.is_some() && !matches!(self, Self::Checked { .. }) {
+            return Err(TlsError::RevocationWithoutVerification);
+        }
+
         let mut trusted = TrustedRoots::empty();
         match self {
             Self::Unasked => Ok(None),
@@ -65,7 +71,9 @@ impl ClientCertificates {
                     Some(authorities) => add(&mut trusted, authorities)?,
                     None => add_system(&mut trusted)?,
                 }
-                let verifier = trusted.of_clients(provider.clone(), *required);
+                let revoked = crl_file.map(RevokedCertificates::load).transpose()?;
+                let verifier =
+                    trusted.of_clients(provider.clone(), *required, revoked.unwrap_or_default());
                 let verifier = verifier.map_err(|source| {
                     let origin = authorities.as_ref().map(PemSource::origin);
                     let origin = origin.unwrap_or_else(|| "the system's CAs".to_owned());

@@ -38,6 +38,8 @@ mod reading;
 pub mod reservation;
 mod resolver;
 pub mod response;
+pub mod revocable_stream;
+mod revocation;
 pub mod server;
 mod service;
 mod signatures;

@@ -25,7 +25,6 @@ use tokio::{
     sync::Semaphore,
     time::{sleep, sleep_until, timeout},
 };
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tower::Service;
 
@@ -322,13 +321,13 @@ impl ServerConfig {
         let mut wire = match self.tls.current() {
             None => stream,
             Some(tls) => {
-                let handshake = TlsAcceptor::from(tls.config()).accept(stream);
+                let handshake = tls.accept(stream);
                 match timeout(self.limits.header_timeout, handshake).await {
                     Ok(Ok(stream)) => {
                         if let Some(client) = tls.verified_client(stream.get_ref().1) {
                             activity.certificate.get_or_init(|| client);
                         }
-                        Box::new(stream)
+                        Box::new(stream.following(self.tls.clone()))
                     }
                     Ok(Err(error)) => {
                         tracing::debug!(%error, "TLS handshake failed");

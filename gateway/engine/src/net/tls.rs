@@ -5,6 +5,7 @@
 
 use std::{
     fmt,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
@@ -16,6 +17,7 @@ use rustls::{
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
+    server::danger::ClientCertVerifier,
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
@@ -32,6 +34,9 @@ pub use super::{
     pem::{PemError, PemSource},
     tls_error::TlsError,
 };
+
+/// How often a server that verifies clients checks its files, so that a revocation applies promptly.
+const REVOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Settings shared by servers and clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,10 +70,17 @@ impl TlsSettings {
     }
 }
 
-/// The TLS configuration of a server.
+/// A server's configuration for one version of its files.
 #[derive(Debug)]
+pub(super) struct LoadedServerTls {
+    pub(super) config: Arc<ServerConfig>,
+    pub(super) verifier: Option<Arc<dyn ClientCertVerifier>>,
+}
+
+/// The TLS configuration of a server. Cheap to clone.
+#[derive(Clone, Debug)]
 pub struct ServerTls {
-    config: ReloadingConfig<ServerConfig>,
+    config: Arc<ReloadingConfig<LoadedServerTls>>,
     /// Whether client certificates are verified against a configured CA. Anyone can get a
     /// certificate from the system's CAs, so those do not identify a client.
     identifies_clients: bool,
@@ -84,8 +96,30 @@ impl ServerTls {
         clients: ClientCertificates,
         protocols: &'static [&'static str],
     ) -> Result<Self, TlsError> {
-        let files = settings.files().chain(clients.ca_certificates().cloned());
-        let (interval, files) = (settings.reload_interval, files.collect());
+        Self::with_revocations(settings, clients, None, protocols)
+    }
+
+    /// Like [`ServerTls::new`], and refuses the client certificates that `crl_file` lists.
+    ///
+    /// # Errors
+    /// As [`ServerTls::new`].
+    pub fn with_revocations(
+        settings: TlsSettings,
+        clients: ClientCertificates,
+        crl_file: Option<&str>,
+        protocols: &'static [&'static str],
+    ) -> Result<Self, TlsError> {
+        let crl_file = crl_file.filter(|path| !path.is_empty()).map(PathBuf::from);
+        let files = settings
+            .files()
+            .chain(clients.ca_certificates().cloned())
+            .chain(crl_file.clone().map(PemSource::File))
+            .collect();
+        let interval = match (&clients, settings.reload_interval) {
+            (ClientCertificates::Checked { .. }, Duration::ZERO) => REVOCATION_INTERVAL,
+            (ClientCertificates::Checked { .. }, interval) => interval.min(REVOCATION_INTERVAL),
+            (_, interval) => interval,
+        };
         let identifies_clients = matches!(
             clients,
             ClientCertificates::Checked {
@@ -93,9 +127,9 @@ impl ServerTls {
                 ..
             }
         );
-        let make = move || server_config(&settings, &clients, protocols);
+        let make = move || server_config(&settings, &clients, crl_file.as_deref(), protocols);
         Ok(Self {
-            config: ReloadingConfig::new(interval, files, make)?,
+            config: Arc::new(ReloadingConfig::new(interval, files, make)?),
             identifies_clients,
         })
     }
@@ -103,7 +137,10 @@ impl ServerTls {
     /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ServerConfig) -> Self {
         Self {
-            config: ReloadingConfig::fixed(config),
+            config: Arc::new(ReloadingConfig::fixed(LoadedServerTls {
+                config: Arc::new(config),
+                verifier: None,
+            })),
             identifies_clients: false,
         }
     }
@@ -119,6 +156,10 @@ impl ServerTls {
 
     /// The configuration for a new connection.
     pub fn config(&self) -> Arc<ServerConfig> {
+        self.loaded().config.clone()
+    }
+
+    pub(super) fn loaded(&self) -> Arc<LoadedServerTls> {
         self.config.get()
     }
 }
@@ -134,7 +175,8 @@ impl ServerTlsHandle {
         self.0.store(tls);
     }
 
-    pub(super) fn current(&self) -> Option<Arc<ServerTls>> {
+    /// The current configuration, or `None` without TLS.
+    pub fn current(&self) -> Option<Arc<ServerTls>> {
         self.0.load_full()
     }
 
@@ -357,8 +399,9 @@ impl<T> fmt::Debug for ReloadingConfig<T> {
 fn server_config(
     settings: &TlsSettings,
     clients: &ClientCertificates,
+    crl_file: Option<&Path>,
     protocols: &[&str],
-) -> Result<ServerConfig, TlsError> {
+) -> Result<LoadedServerTls, TlsError> {
     let provider = Arc::new(provider(settings)?);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
@@ -366,14 +409,18 @@ fn server_config(
     if let Some(ca) = &settings.ca {
         ca.certificates()?;
     }
-    let builder = match clients.verifier(&provider)? {
+    let verifier = clients.verifier(&provider, crl_file)?;
+    let builder = match verifier.clone() {
         None => builder.with_no_client_auth(),
         Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
     let shown = identity(settings, &provider)?.ok_or(TlsError::NoServerCertificate)?;
     let mut config = builder.with_cert_resolver(shown);
     config.alpn_protocols = alpn(protocols);
-    Ok(config)
+    Ok(LoadedServerTls {
+        config: Arc::new(config),
+        verifier,
+    })
 }
 
 fn client_config(
@@ -820,7 +867,7 @@ mod tests {
         let first = tls.config();
         write();
         assert!(Arc::ptr_eq(&first, &tls.config()));
-        tls.config.interval = Duration::from_nanos(1);
+        Arc::get_mut(&mut tls.config).unwrap().interval = Duration::from_nanos(1);
         let second = tls.config();
         assert!(!Arc::ptr_eq(&first, &second));
         std::fs::remove_file(&key).unwrap();

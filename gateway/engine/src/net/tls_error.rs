@@ -1,8 +1,10 @@
 //! Errors in the TLS configuration of a server or client.
 
+use std::path::PathBuf;
+
 use rustls::server::VerifierBuilderError;
 
-use super::pem::PemError;
+use super::{pem::PemError, service::AnyError};
 
 /// Why a TLS configuration cannot be built. The message names the invalid setting or file.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +49,12 @@ pub enum TlsError {
         origin: String,
         source: VerifierBuilderError,
     },
+    /// The file of revocation lists is unreadable or invalid.
+    #[error("cannot read revocation lists from {}: {source}", path.display())]
+    RevocationList { path: PathBuf, source: AnyError },
+    /// A revocation list is configured, but would have no effect.
+    #[error("client_crl_file requires that client certificates are verified: set a client CA")]
+    RevocationWithoutVerification,
     /// `min_version` or `max_version` is not a TLS version.
     #[error("{argument} = {name:?} is not a TLS version, use \"1.2\" or \"1.3\"")]
     UnknownVersion {

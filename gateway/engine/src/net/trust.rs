@@ -22,7 +22,8 @@ use rustls::{
 };
 
 use super::{
-    pem::PemSource, signatures::SignatureAlgorithms, tls::TlsError, x509::CertificateParts,
+    pem::PemSource, revocation::RevokedCertificates, signatures::SignatureAlgorithms,
+    tls::TlsError, x509::CertificateParts,
 };
 
 /// A set of trusted CAs.
@@ -109,6 +110,7 @@ impl TrustedRoots {
         self,
         provider: Arc<CryptoProvider>,
         required: bool,
+        revoked: RevokedCertificates,
     ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
         let roots = Arc::new(self.roots);
         let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
@@ -120,6 +122,7 @@ impl TrustedRoots {
         Ok(Arc::new(ClientVerifier {
             webpki: builder.build()?,
             roots,
+            revoked,
             named: self.named,
             signatures: SignatureAlgorithms(provider),
         }))
@@ -192,6 +195,7 @@ impl ServerCertVerifier for ServerVerifier {
 struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
+    revoked: RevokedCertificates,
     named: Vec<CertificateDer<'static>>,
     signatures: SignatureAlgorithms,
 }
@@ -231,6 +235,13 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        if intermediates
+            .iter()
+            .chain([end_entity])
+            .any(|certificate| self.revoked.contains(certificate))
+        {
+            return Err(rustls::CertificateError::Revoked.into());
+        }
         if is_named(&self.named, end_entity, now)? || self.is_signed_v1(end_entity, now)? {
             return Ok(ClientCertVerified::assertion());
         }

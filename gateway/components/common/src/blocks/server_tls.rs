@@ -37,6 +37,10 @@ pub struct AdminTlsBlock {
     /// File with the CA certificates used to verify clients.
     #[attr(file)]
     pub client_ca_file: Option<String>,
+    /// File with certificate revocation lists, in PEM or DER format. The listed client certificates
+    /// are refused, also on open connections. It is reloaded when it changes.
+    #[attr(file)]
+    pub client_crl_file: Option<String>,
     /// Whether client certificates are requested, required and verified.
     #[attr(default = "NoClientCert")]
     pub client_auth_type: ClientAuthType,
@@ -215,9 +219,10 @@ impl AdminTlsBlock {
             reload_interval: CERTIFICATE_AGE,
             ..TlsSettings::default()
         };
-        Ok(ServerTls::new(
+        Ok(ServerTls::with_revocations(
             settings,
             self.clients(),
+            self.client_crl_file.as_deref(),
             HttpVersions::All.alpn(),
         )?)
     }

@@ -13,7 +13,6 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::{sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -62,10 +61,10 @@ async fn connection<S: LineProtocol>(
     stop: CancellationToken,
 ) {
     let reader = service.connection(stream.ends()).await;
-    match service.way().encryption.config() {
+    match service.way().encryption.current() {
         None => receive(&*service, &memory, stream, reader, &activity, &stop).await,
         Some(tls) => {
-            let handshake = TlsAcceptor::from(tls).accept(stream);
+            let handshake = tls.accept(stream);
             match timeout(HEADER_TIMEOUT, handshake).await {
                 Ok(Ok(stream)) => {
                     receive(&*service, &memory, stream, reader, &activity, &stop).await

@@ -128,6 +128,10 @@ pub struct ListenerBlock {
     /// Configures parsing of the fields that Cisco devices put before the timestamp.
     #[block]
     rfc3164_cisco_components: Option<CiscoComponents>,
+    /// File with certificate revocation lists, in PEM or DER format. The listed client certificates
+    /// are refused, also on open connections. It is reloaded when it changes.
+    #[attr(file)]
+    client_crl_file: Option<String>,
     /// Configures TLS. Without this block, connections are not encrypted.
     #[block]
     tls_config: Option<TlsConfig>,
@@ -254,7 +258,11 @@ impl ListenerBlock {
 
     fn warnings(&self) -> Vec<(&'static str, String)> {
         let Some(tls) = &self.tls_config else {
-            return Vec::new();
+            let warning = (
+                "client_crl_file",
+                "has no effect without tls_config".to_owned(),
+            );
+            return Vec::from_iter(self.client_crl_file.is_some().then_some(warning));
         };
         if self.protocol == TransportProtocol::Udp {
             let why = "has no effect: TLS is not supported with protocol \"udp\"";
@@ -275,7 +283,11 @@ impl ListenerBlock {
     }
 
     fn encryption(&self) -> Result<ServerTlsHandle, String> {
-        let tls = self.tls_config.as_ref().map(TlsConfig::server).transpose();
+        let tls = self
+            .tls_config
+            .as_ref()
+            .map(|tls| tls.server(self.client_crl_file.as_deref()))
+            .transpose();
         tls.map(ServerTlsHandle::from)
             .map_err(|error| format!("listener {}: {error}", self.address))
     }

@@ -79,7 +79,7 @@ impl TlsConfig {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn server(&self) -> Result<ServerTls, TlsConfigError> {
+    pub fn server(&self, crl_file: Option<&str>) -> Result<ServerTls, TlsConfigError> {
         let clients = match pem((&self.ca_file, &self.ca_pem)) {
             None => ClientCertificates::Unasked,
             authorities => ClientCertificates::Checked {
@@ -87,7 +87,8 @@ impl TlsConfig {
                 authorities,
             },
         };
-        ServerTls::new(self.settings(), clients, &[]).map_err(TlsConfigError::new)
+        ServerTls::with_revocations(self.settings(), clients, crl_file, &[])
+            .map_err(TlsConfigError::new)
     }
 
     /// Returns the arguments that are set but apply only to clients.

@@ -1,7 +1,7 @@
 //! The `tls` block of a receiver's `http` block.
 
 use engine::net::tls::ServerTls;
-use syntax::Secret;
+use syntax::{FromValue, Secret, Value, ValueError};
 
 use crate::{
     ArgumentError,
@@ -33,17 +33,51 @@ pub struct HttpServerTls {
     /// File with the CA certificates used to verify clients.
     #[attr(file)]
     client_ca_file: Option<String>,
+    /// File with certificate revocation lists, in PEM or DER format. The listed client certificates
+    /// are refused, also on open connections. It is reloaded when it changes.
+    #[attr(file)]
+    client_crl_file: Option<String>,
     /// Whether client certificates are requested, required and verified.
     #[attr(default = "NoClientCert")]
     client_auth_type: ClientAuthType,
-    /// Comma-separated TLS 1.2 cipher suites to offer. If empty, all secure suites are offered. TLS
-    /// 1.3 suites are always offered.
+    /// TLS 1.2 cipher suites to offer, separated by commas or as a list. If empty, all secure suites
+    /// are offered. TLS 1.3 suites are always offered.
+    #[attr(default = "")]
+    cipher_suites: CipherSuites,
+    /// Key exchange groups in order of preference: `X25519`, `CurveP256` or `CurveP384`. If empty,
+    /// all are offered.
     #[attr(default)]
-    cipher_suites: String,
+    curve_preferences: Vec<String>,
+    /// Maximum TLS version: `VersionTLS12` or `VersionTLS13`.
+    #[attr(default = "VersionTLS13")]
+    max_version: String,
     /// Minimum TLS version: `VersionTLS12` or `VersionTLS13`. Older versions are treated as
     /// `VersionTLS12`.
     #[attr(default = "VersionTLS12")]
     min_version: String,
+}
+
+/// The names of cipher suites, from a comma-separated string or a list.
+#[derive(Clone, Debug, PartialEq)]
+struct CipherSuites(Vec<String>);
+
+impl FromValue for CipherSuites {
+    fn from_value(value: &Value) -> Result<Self, ValueError> {
+        if matches!(value, Value::Array(_)) {
+            return Vec::from_value(value).map(Self);
+        }
+
+        let text = String::from_value(value)?;
+        let names = text
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty());
+        Ok(Self(names.map(str::to_owned).collect()))
+    }
+
+    fn type_name() -> String {
+        String::type_name()
+    }
 }
 
 impl HttpServerTls {
@@ -69,8 +103,6 @@ impl HttpServerTls {
 
     /// Converts to the equivalent block of the admin server.
     fn common(&self) -> server_tls::AdminTlsBlock {
-        let suites = self.cipher_suites.split(',').map(str::trim);
-        let suites = suites.filter(|name| !name.is_empty()).map(str::to_owned);
         let min_version = match self.min_version.trim_start_matches("Version") {
             "" => "TLS12",
             version => version,
@@ -85,11 +117,12 @@ impl HttpServerTls {
                 .clone()
                 .or_else(|| self.client_ca_pem.clone()),
             client_ca_file: self.client_ca_file.clone(),
+            client_crl_file: self.client_crl_file.clone(),
             client_auth_type: self.client_auth_type,
-            cipher_suites: suites.collect(),
-            curve_preferences: Vec::new(),
+            cipher_suites: self.cipher_suites.0.clone(),
+            curve_preferences: self.curve_preferences.clone(),
             min_version: min_version.to_owned(),
-            max_version: "TLS13".to_owned(),
+            max_version: self.max_version.trim_start_matches("Version").to_owned(),
             windows_certificate_filter: None,
         }
     }

@@ -28,7 +28,6 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::{Instant, sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -108,10 +107,7 @@ impl BeatsListener {
             client.extensions.insert(ClientAddress(address));
         }
         let served = if let Some(tls) = &self.tls {
-            let handshake = timeout(
-                HEADER_TIMEOUT,
-                TlsAcceptor::from(tls.config()).accept(stream),
-            );
+            let handshake = timeout(HEADER_TIMEOUT, tls.accept(stream));
             let stream = match stop.run_until_cancelled(handshake).await {
                 Some(Ok(Ok(stream))) => stream,
                 // Health checks, which only connect and disconnect, cause other errors.
