@@ -39,10 +39,10 @@ fn has_helm() -> bool {
     false
 }
 
-fn template(values: &Value) -> Output {
+fn template(chart: &str, values: &Value) -> Output {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, values.to_string()).unwrap();
-    let arguments = ["template", "corten", CHART, "--namespace=telemetry", "-f"];
+    let arguments = ["template", "corten", chart, "--namespace=telemetry", "-f"];
     helm().args(arguments).arg(file.path()).output().unwrap()
 }
 
@@ -52,7 +52,11 @@ struct HelmRelease(Vec<Value>);
 impl HelmRelease {
     /// Renders the chart, and checks that Kubernetes and Corten would accept the result.
     fn render(values: &Value) -> Self {
-        let output = template(values);
+        Self::render_chart(CHART, values)
+    }
+
+    fn render_chart(chart: &str, values: &Value) -> Self {
+        let output = template(chart, values);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{error}");
         let text = String::from_utf8(output.stdout).unwrap();
@@ -193,7 +197,17 @@ fn defaults_create_an_authenticated_cluster() {
     let token = &release.variable("CORTEN_ADMIN_TOKEN")["valueFrom"]["secretKeyRef"];
     assert_eq!(token["name"], release.get("Secret")["metadata"]["name"]);
     assert!(release.get("Secret")["data"][token["key"].as_str().unwrap()].is_string());
-    assert!(release.cluster_role_covers("nodes/metrics"));
+    for resource in [
+        "cronjobs",
+        "horizontalpodautoscalers",
+        "nodes/metrics",
+        "replicationcontrollers",
+        "resourcequotas",
+    ] {
+        assert!(release.cluster_role_covers(resource), "{resource}");
+    }
+    assert_eq!(release.get("Role")["rules"][0]["resources"][0], "leases");
+    assert!(release.config().contains("/api/v0/component/"));
     assert!(!release.cluster_role_covers("secrets"));
     let selector = &release.get("StatefulSet")["spec"]["selector"];
     assert_eq!(
@@ -219,6 +233,7 @@ fn optional_features_render() {
         "podSecurityContext": {"runAsUser": null, "fsGroup": null},
         "rbac": {
             "extraRules": [{"apiGroups": [""], "resources": ["nodes/proxy"], "verbs": ["get"]}],
+            "leaderElection": false,
             "namespaces": ["apps"],
             "podLogs": false,
             "secretNamespaces": ["monitoring"],
@@ -349,13 +364,14 @@ fn invalid_values_are_rejected_by_name() {
         (json!({"clusterKeySecret": ""}), "clusterKeySecret"),
         (json!({"drainTimeout": "soon"}), "drainTimeout"),
         (json!({"mode": "deployment"}), "mode"),
-        (json!({"replicaCount": 2}), "replicaCount"),
+        (json!({"replicas": "three"}), "replicas"),
+        (json!({"admin": {"auth": {"enable": true}}}), "enable"),
         (
             json!({"mode": "daemonset", "autoscaling": {"enabled": true}}),
             "autoscaling",
         ),
     ] {
-        let output = template(&values);
+        let output = template(CHART, &values);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(
             !output.status.success() && error.contains(name),
@@ -398,4 +414,58 @@ fn admin_authentication_does_not_depend_on_indentation() {
         let has_token = release.config().contains("CORTEN_ADMIN_TOKEN");
         assert_eq!(has_token, is_added, "{config}");
     }
+}
+
+/// `helm upgrade --reuse-values` renders the new templates with the installed chart's defaults.
+#[test]
+fn defaults_of_released_charts_render() {
+    if !has_helm() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let chart = format!("{}/corten", directory.path().display());
+    assert!(
+        Command::new("cp")
+            .args(["-r", CHART, &chart])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let current = HelmRelease::render(&json!({}));
+
+    let released = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/consistency/compatibility/baseline/values"
+    );
+    for entry in std::fs::read_dir(released).unwrap() {
+        std::fs::copy(entry.unwrap().path(), format!("{chart}/values.yaml")).unwrap();
+        let values = json!({"admin": {"auth": {"enabled": false}}});
+        let release = HelmRelease::render_chart(&chart, &values);
+
+        assert_eq!(release.get("StatefulSet")["spec"]["replicas"], 3);
+        assert_eq!(
+            release.pod()["securityContext"],
+            current.pod()["securityContext"]
+        );
+        assert_eq!(release.get("ClusterRole"), current.get("ClusterRole"));
+        assert!(release.get("Secret").is_null());
+    }
+}
+
+#[test]
+fn quoted_numbers_and_extra_keys_are_accepted() {
+    if !has_helm() {
+        return;
+    }
+    let release = HelmRelease::render(&json!({
+        "drainTimeout": 0,
+        "image": {"registry": "unused"},
+        "ports": [{"name": "otlp", "port": "4317", "targetPort": 4317}],
+        "replicas": "5",
+        "terminationGracePeriodSeconds": "900",
+        "x-team": {"team": "platform"},
+    }));
+    assert_eq!(release.get("StatefulSet")["spec"]["replicas"], 5);
+    assert_eq!(release.pod()["terminationGracePeriodSeconds"], 900);
+    assert!(release.arguments().contains(&"--storage.drain-timeout=0"));
 }

@@ -66,7 +66,8 @@ admin:
     # the chart without cluster access, as Argo CD does, or the token changes on every render.
     existingSecret: ""
     # Path prefixes that need no authentication. The readiness probe needs /-/ready.
-    publicPaths: [/-/ready, /-/healthy, /metrics]
+    # /api/v0/component/ has only the metrics of built-in exporters.
+    publicPaths: [/-/ready, /-/healthy, /metrics, /api/v0/component/]
 
 # Additional arguments for `corten run`.
 extraArgs: []
@@ -172,7 +173,7 @@ networkPolicy:
   adminFrom: []
 
 rbac:
-  # Grant read access for discovery, k8sattributes, events and Prometheus Operator resources.
+  # Grant read access for discovery, k8sattributes, k8s_cluster, events and Prometheus Operator resources.
   create: true
   # Grant that access only in these namespaces. Nodes and kubelets are then inaccessible.
   namespaces: []
@@ -182,6 +183,8 @@ rbac:
   kubelet: true
   # Allow reading Secrets and ConfigMaps in these namespaces, for remote.kubernetes.* and for monitors with credentials.
   secretNamespaces: []
+  # Allow writing Leases in the release's namespace, for leader_election.
+  leaderElection: true
   extraRules: []
 
 serviceAccount:

@@ -41,7 +41,7 @@ ALL_FEATURES = {
     "podSecurityContext": {"runAsUser": None, "fsGroup": None},
     "ports": [{"name": "otlp", "port": 4317, "appProtocol": "grpc"}],
     "rbac": {
-        "extraRules": [{"apiGroups": ["batch"], "resources": ["cronjobs"], "verbs": ["get"]}],
+        "extraRules": [{"apiGroups": [""], "resources": ["limitranges"], "verbs": ["get"]}],
         "namespaces": ["default"],
         "secretNamespaces": ["features"],
     },
@@ -124,7 +124,7 @@ def check_permissions() -> None:
         ("tier", "watch pods -A", "yes"),
         ("tier", "get secrets -n tier", "no"),
         ("features", "watch pods -A", "no"),
-        ("features", "get cronjobs -n default", "yes"),
+        ("features", "get limitranges -n default", "yes"),
         ("features", "get secrets -n features", "yes"),
     ]:
         command = f"kubectl auth can-i {request} --as=system:serviceaccount:{namespace}:corten"

@@ -1,3 +1,25 @@
+{{/*
+`helm upgrade --reuse-values` replaces values.yaml with that of the installed chart, so every template starts by adding
+the defaults that are missing. With current defaults this is skipped, because a missing value was then set to null.
+*/}}
+{{- define "corten.addDefaults" -}}
+{{- if not (and (hasKey .Values "mode") (hasKey .Values "ipv6") (hasKey .Values "daemonSet")) -}}
+{{- include "corten.addMissing" (list .Values (.Files.Get "added-values.yaml" | fromYaml)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Adds the keys of the second map that the first one lacks. Unlike `merge`, it keeps false and empty values. */}}
+{{- define "corten.addMissing" -}}
+{{- $values := first . -}}
+{{- range $key, $default := last . -}}
+{{- if not (hasKey $values $key) -}}
+{{- $_ := set $values $key $default -}}
+{{- else if and (kindIs "map" $default) (kindIs "map" (get $values $key)) -}}
+{{- include "corten.addMissing" (list (get $values $key) $default) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "corten.name" -}}
 {{- $default := printf "%s-%s" .Release.Name .Chart.Name | trimPrefix (printf "%s-" .Chart.Name) -}}
 {{- .Values.fullnameOverride | default $default | trunc 50 | trimSuffix "-" -}}
@@ -89,7 +111,7 @@ cluster and closing the write-ahead log. A hand-off adds its timeout and a margi
 {{- define "corten.gracePeriod" -}}
 {{- $units := dict "h" 3600 "m" 60 "s" 1 "ms" 0.001 -}}
 {{- $seconds := 15.0 -}}
-{{- $durations := .Values.drainTimeout | default "20s" -}}
+{{- $durations := .Values.drainTimeout | default "20s" | toString -}}
 {{- if include "corten.handoff" . }}{{ $durations = print $durations .Values.handoffTimeout "30s" }}{{ end -}}
 {{- range regexFindAll "[0-9.]+[a-z]+" $durations -1 -}}
 {{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" .) (get $units (regexFind "[a-z]+" .))) -}}

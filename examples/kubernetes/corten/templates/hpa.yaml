@@ -1,3 +1,4 @@
+{{- include "corten.addDefaults" . -}}
 {{- if .Values.autoscaling.enabled }}
 {{- if ne .Values.mode "statefulset" }}
 {{- fail "autoscaling.enabled requires mode=statefulset" }}

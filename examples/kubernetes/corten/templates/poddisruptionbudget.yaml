@@ -1,3 +1,4 @@
+{{- include "corten.addDefaults" . -}}
 {{- if eq .Values.mode "statefulset" }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

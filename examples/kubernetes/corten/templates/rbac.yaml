@@ -1,3 +1,4 @@
+{{- include "corten.addDefaults" . -}}
 {{- define "corten.subjects" -}}
 subjects:
   - kind: ServiceAccount
@@ -7,7 +8,7 @@ subjects:
 
 {{- if .Values.rbac.create }}
 {{- $name := printf "%s-%s" .Release.Namespace (include "corten.name" .) }}
-# Read access for discovery, Kubernetes log sources, k8sattributes, prometheus.operator.* and the ruler components.
+# Read access for discovery, Kubernetes log sources, k8sattributes, k8s_cluster, prometheus.operator.* and the ruler components.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -15,7 +16,7 @@ metadata:
   labels: {{- include "corten.labels" . | nindent 4 }}
 rules:
   - apiGroups: [""]
-    resources: ["endpoints", "events", "namespaces", "nodes", "pods", "services"]
+    resources: ["endpoints", "events", "namespaces", "nodes", "pods", "replicationcontrollers", "resourcequotas", "services"]
     verbs: ["get", "list", "watch"]
   {{- if .Values.rbac.podLogs }}
   - apiGroups: [""]
@@ -30,8 +31,11 @@ rules:
   - apiGroups: ["apps"]
     resources: ["daemonsets", "deployments", "replicasets", "statefulsets"]
     verbs: ["get", "list", "watch"]
+  - apiGroups: ["autoscaling"]
+    resources: ["horizontalpodautoscalers"]
+    verbs: ["get", "list", "watch"]
   - apiGroups: ["batch"]
-    resources: ["jobs"]
+    resources: ["cronjobs", "jobs"]
     verbs: ["get", "list", "watch"]
   - apiGroups: ["discovery.k8s.io"]
     resources: ["endpointslices"]
@@ -79,6 +83,32 @@ roleRef:
   kind: ClusterRole
   name: {{ $name }}
 {{ include "corten.subjects" $ }}
+{{- end }}
+{{- if dig "leaderElection" true .Values.rbac }}
+---
+# Not part of the ClusterRole, which would allow taking over the control plane's Leases.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-leases
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "corten.labels" . | nindent 4 }}
+rules:
+  - apiGroups: ["coordination.k8s.io"]
+    resources: ["leases"]
+    verbs: ["get", "create", "update"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-leases
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "corten.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $name }}-leases
+{{ include "corten.subjects" . }}
 {{- end }}
 {{- range .Values.rbac.secretNamespaces }}
 ---

@@ -1,3 +1,4 @@
+{{- include "corten.addDefaults" . -}}
 {{- if .Values.ports }}
 apiVersion: v1
 kind: Service

@@ -1,3 +1,4 @@
+{{- include "corten.addDefaults" . -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

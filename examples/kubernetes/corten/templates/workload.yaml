@@ -1,3 +1,4 @@
+{{- include "corten.addDefaults" . -}}
 {{- $name := include "corten.name" . }}
 {{- $isAgent := eq .Values.mode "daemonset" }}
 {{- $clustered := include "corten.clustered" . }}
@@ -94,8 +95,8 @@ spec:
             {{- with ternary .Values.daemonSet.storageBudget .Values.storage.budget $isAgent }}
             - --storage.budget={{ . }}
             {{- end }}
-            {{- with .Values.drainTimeout }}
-            - --storage.drain-timeout={{ . }}
+            {{- if or .Values.drainTimeout (eq (toString .Values.drainTimeout) "0") }}
+            - --storage.drain-timeout={{ .Values.drainTimeout }}
             {{- end }}
             - --server.http.listen-addr={{ $host }}:12345
             {{- if $clustered }}
