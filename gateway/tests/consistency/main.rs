@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod arguments;
+mod compatibility;
 mod docs;
 mod durability;
 mod layering;
