@@ -34,7 +34,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, BatchContext, Payload, Signal},
-    delivery::Intake,
+    delivery::{Intake, classify::rejections::DEDUPLICATED},
     graph::{self, ComponentContext, ComponentError},
     ledger::LedgerAccount,
     net::response::{HttpResponse, plain},
@@ -102,7 +102,12 @@ const EXPORTER_COUNTERS: &[ItemCounter] = &[
         |account| {
             // Moved items are in the queue of another exporter.
             let moved = account.dropped.get("moved").copied().unwrap_or_default();
-            let dropped = account.lost() - not_enqueued(account) - moved;
+            let deduplicated = account
+                .dropped
+                .get(DEDUPLICATED)
+                .copied()
+                .unwrap_or_default();
+            let dropped = account.lost() - not_enqueued(account) - moved - deduplicated;
             account.dead_lettered.values().sum::<u64>() + dropped
         },
     ),
