@@ -4,6 +4,7 @@ pub(crate) mod appender;
 pub(crate) mod cleaner;
 pub(crate) mod counter;
 pub(crate) mod eviction;
+mod expendable;
 pub(crate) mod fair_share;
 pub(crate) mod fetch;
 pub(crate) mod group;
@@ -399,9 +400,17 @@ impl Wal {
     }
 
     /// The pending bytes, and the remaining capacity or `None` if it is unlimited.
+    /// The space of [expendable](Queue::make_expendable) queues counts as remaining.
     pub fn room(&self) -> (u64, Option<u64>) {
-        let pending = self.inner.shared.index().live_bytes();
-        (pending, self.room_bytes(pending))
+        let index = self.inner.shared.index();
+        let live = index.live_bytes();
+        let expendable = index.expendable_bytes(None);
+        drop(index);
+
+        let remaining = self
+            .room_bytes(live)
+            .map(|free| free.saturating_add(expendable));
+        (live.saturating_sub(expendable), remaining)
     }
 
     /// Whether a new queue in `pool` could hold `bytes` while an eighth of the WAL stays free, and

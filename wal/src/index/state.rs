@@ -20,6 +20,8 @@ pub(crate) struct QueueState {
     pub(crate) limits: QueueLimits,
     /// The pool whose share of the WAL it uses.
     pub(crate) pool: Option<Pool>,
+    /// The pool whose free share it uses, if it is expendable.
+    pub(crate) expendable_in: Option<Pool>,
     /// Its share of its pool, relative to the other queues. At least 1.
     pub(crate) weight: u32,
     /// Whether its records are evicted first when space runs out.
@@ -66,6 +68,7 @@ impl QueueState {
             name: name.into(),
             limits: QueueLimits::default(),
             pool: None,
+            expendable_in: None,
             weight: 1,
             is_orphaned: false,
             beside: None,

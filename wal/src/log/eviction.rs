@@ -14,6 +14,7 @@ use crate::index::counts::Counts;
 use crate::index::ledger::Outcome;
 use crate::index::pool::Pool;
 use crate::index::state::QueueState;
+use crate::log::fair_share::is_short_of_space;
 use crate::log::fetch;
 use crate::log::group::{CommitGroup, CommitRefusal, CommitSubmission};
 use crate::log::writer::WalWriter;
@@ -153,7 +154,7 @@ impl WalWriter {
 
     /// Makes space in a WAL that is over its budget.
     fn evict_for_budget(&mut self, over: u64) -> Result<(), CommitError> {
-        if self.evict_orphan(over) {
+        if self.evict_expendable(None, over) || self.evict_orphan(over) {
             return Ok(());
         }
         let may_drop = self.shared.options.policy == Policy::DropOldest;
@@ -164,16 +165,29 @@ impl WalWriter {
         }
     }
 
-    /// Drops at least `bytes` for a queue whose share is used up: from an orphaned queue if the WAL
-    /// is short of space, or from the queue's own destination if its policy allows that.
+    /// Drops at least `bytes` for a queue whose share is used up: from an expendable queue, from an
+    /// orphaned queue if the WAL is short of space, or from the queue's own destination if its policy
+    /// allows that.
     fn evict_for_share(
         &mut self,
         id: u32,
         bytes: u64,
         group: &CommitGroup,
     ) -> Result<(), CommitError> {
-        let is_short = self.shared.index().is_short_of_space(bytes, group);
-        if is_short && self.evict_orphan(bytes) {
+        let index = self.shared.index();
+        let Some(queue) = index.queue(id) else {
+            return Ok(());
+        };
+        let is_expendable = queue.expendable_in.is_some();
+        let pool = queue.pool.clone().or_else(|| queue.expendable_in.clone());
+        let evicts_any_pool = is_short_of_space(bytes, index.expendable_bytes(None), group);
+        let evicts_orphans =
+            !is_expendable && is_short_of_space(bytes, index.orphaned_bytes(), group);
+        drop(index);
+
+        let pool = pool.filter(|_| !evicts_any_pool);
+        if self.evict_expendable(pool.as_ref(), bytes) || evicts_orphans && self.evict_orphan(bytes)
+        {
             return Ok(());
         }
         let index = self.shared.index();
@@ -190,6 +204,33 @@ impl WalWriter {
         } else {
             Err(CommitError::LogFull)
         }
+    }
+
+    /// Drops the oldest records of the largest expendable queues of one pool, or of all. Returns
+    /// whether that freed `bytes`.
+    pub(crate) fn evict_expendable(&self, pool: Option<&Pool>, bytes: u64) -> bool {
+        let mut freed = 0;
+        while freed < bytes {
+            let index = self.shared.index();
+            let Some((id, held)) = index.largest_expendable(pool) else {
+                return false;
+            };
+            let before = index.expendable_bytes(pool);
+            drop(index);
+            // Dropping records is pointless if the commit is refused all the same.
+            if freed + before < bytes {
+                return false;
+            }
+
+            let mut plan = EvictionPlan::of_log(bytes);
+            plan.wanted.bytes = (held / DROP_PART).clamp(1, DROP_BYTES);
+            if !self.drop_oldest(id, plan) {
+                return false;
+            }
+            self.shared.nudge();
+            freed += before.saturating_sub(self.shared.index().expendable_bytes(pool));
+        }
+        true
     }
 
     /// Drops the oldest records of an orphaned queue. Returns whether that freed `bytes`.

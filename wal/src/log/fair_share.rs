@@ -110,6 +110,14 @@ fn allowance(free: u64, held: u64, headroom: f64) -> u64 {
     free.saturating_sub(reserved as u64)
 }
 
+/// Whether a commit of `bytes` justifies evicting queues of other pools that hold `evictable` bytes:
+/// the WAL is nearly full, or they hold more than is free. A share can be used up while most of the
+/// WAL is free.
+pub(crate) fn is_short_of_space(bytes: u64, evictable: u64, group: &CommitGroup) -> bool {
+    let capacity = group.free_bytes().saturating_add(group.live_bytes_max());
+    group.free_bytes().saturating_sub(bytes) <= evictable.max(capacity / NEARLY_FULL_DIVISOR)
+}
+
 impl WalIndex {
     /// The usage of all pools, including the commits already admitted to `group`.
     pub(crate) fn usage<'g>(&self, group: &'g mut CommitGroup) -> &'g UsageByPool {
@@ -130,11 +138,16 @@ impl WalIndex {
         let Some(queue) = self.queue(id) else {
             return true;
         };
-        let Some(pool) = &queue.pool else { return true };
+        let Some(pool) = queue.pool.as_ref().or(queue.expendable_in.as_ref()) else {
+            return true;
+        };
         let free = group.free_bytes();
         // With the largest headroom at both levels, the allowance is (free - 3 * held) / 4.
         if group.live_bytes_max().saturating_add(bytes) <= free / 4 {
             return true;
+        }
+        if queue.expendable_in.is_some() {
+            return self.fits_free_share(pool, bytes, group);
         }
         let held_by = |(id, queue)| self.held_bytes(queue) + group.added_to(id).bytes;
         let held = held_by((id, queue)) + self.stream_sibling(queue).map_or(0, held_by);
@@ -155,6 +168,20 @@ impl WalIndex {
         let queue_headroom =
             weighted(headroom(of_pool.queues), queue.weight).max(QUEUE_HEADROOM_MIN);
         bytes <= allowance(pool_free, held, queue_headroom)
+    }
+
+    /// Whether a pool's share has space for `bytes` more in its expendable queues.
+    fn fits_free_share(&self, pool: &Pool, bytes: u64, group: &mut CommitGroup) -> bool {
+        let free = group.free_bytes();
+        let expendable = self.expendable_bytes(Some(pool));
+        // The first records may replace those of a member that has used up the share.
+        if expendable < bytes {
+            return bytes <= free;
+        }
+
+        let usage = self.usage(group);
+        let headroom = usage.headroom_of(pool).max(QUEUE_HEADROOM_MIN);
+        bytes <= allowance(free, usage.of(pool).held_bytes + expendable, headroom)
     }
 
     /// See [`crate::Wal::has_spare_space`].
@@ -193,13 +220,10 @@ impl WalIndex {
         ids.flat_map(|(_, id)| self.oldest_first(id)).collect()
     }
 
-    /// Whether a commit of `bytes` justifies evicting orphaned queues: the WAL is nearly full, or they
-    /// hold more than is free. A share can be used up while most of the WAL is free.
-    pub(crate) fn is_short_of_space(&self, bytes: u64, group: &CommitGroup) -> bool {
+    /// The bytes that orphaned queues hold.
+    pub(crate) fn orphaned_bytes(&self) -> u64 {
         let orphans = self.queues.values().filter(|queue| queue.is_orphaned);
-        let orphaned: u64 = orphans.map(|queue| self.held_bytes(queue)).sum();
-        let capacity = group.free_bytes().saturating_add(group.live_bytes_max());
-        group.free_bytes().saturating_sub(bytes) <= orphaned.max(capacity / NEARLY_FULL_DIVISOR)
+        orphans.map(|queue| self.held_bytes(queue)).sum()
     }
 
     /// An orphaned queue whose oldest records no other queue needs, so that dropping them frees space.
@@ -223,7 +247,7 @@ impl WalIndex {
     }
 
     /// Bytes above a queue's cursor.
-    fn held_bytes(&self, queue: &QueueState) -> u64 {
+    pub(crate) fn held_bytes(&self, queue: &QueueState) -> u64 {
         let streams = queue.below.iter();
         let held = streams.filter_map(|(id, place)| {
             let total = self.streams.get(id)?.head.total.bytes;

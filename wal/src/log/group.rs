@@ -182,7 +182,7 @@ impl WalIndex {
         for (queues, draft) in appends {
             for &Queue { id, admission, .. } in queues.queues() {
                 let queue = self.queue(id).ok_or(CommitRefusal::Removed { id })?;
-                needs_budget |= queue.pool.is_none();
+                needs_budget |= queue.pool.is_none() && queue.expendable_in.is_none();
                 match (admission, appends.len()) {
                     (AdmissionMode::Unlimited, _) => {}
                     // Most commits have one append, and need no totals.

@@ -97,6 +97,16 @@ impl Queue {
         Ok(())
     }
 
+    /// Lets the queue use what the members of `pool` leave of its share, until the WAL is closed.
+    ///
+    /// Its oldest records are dropped, with the reason `budget_log`, when the pool needs the space or
+    /// the WAL is nearly full. The expendable queue that holds the most for its weight drops first.
+    pub fn make_expendable(&self, pool: Pool) {
+        if let Some(queue) = self.shared.index().queues.get_mut(&self.id) {
+            queue.expendable_in = Some(pool);
+        }
+    }
+
     /// Lets the queue hold `weight` times as much as other queues of its pool when they compete for
     /// space, until the WAL is closed.
     pub fn set_weight(&self, weight: u32) {

@@ -248,7 +248,7 @@ impl WalWriter {
 
     fn commit(&mut self, submissions: Vec<CommitSubmission>) {
         if let Err(error) = self.ready() {
-            if error == CommitError::DiskFull {
+            if error == CommitError::DiskFull && !self.evict_expendable(None, 1) {
                 self.evict_orphan(0);
             }
             for submission in submissions {
