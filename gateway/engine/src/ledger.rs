@@ -498,21 +498,21 @@ impl LedgerState {
     /// Exposes the dead letter metrics.
     fn encode_dead_letters(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let queues = self.log.get().into_iter().flat_map(wal::Wal::iter_queues);
-        let queues: Vec<_> = queues
-            .filter(|stats| dead_letters_of(&stats.name).is_some())
-            .collect();
-        let letters: Vec<_> = queues
-            .iter()
-            .filter_map(|stats| Some((dead_letters_of(&stats.name)?, stats)))
-            .collect();
+        let mut letters: BTreeMap<String, Vec<wal::QueueStats>> = BTreeMap::new();
+        for stats in queues {
+            if let Some(component) = dead_letters_of(&stats.name) {
+                letters.entry(component.to_owned()).or_default().push(stats);
+            }
+        }
         let mut family = |name, help, kind, value: &dyn Fn(&wal::QueueStats) -> u64| {
             let mut family = encoder.encode_descriptor(name, help, None, kind)?;
-            for (component, stats) in &letters {
-                let labels = [("component", *component)];
+            for (component, queues) in &letters {
+                let total: u64 = queues.iter().map(value).sum();
+                let labels = [("component", component.as_str())];
                 let row = family.encode_family(&labels)?;
                 match kind {
-                    MetricType::Counter => ConstCounter::new(value(stats)).encode(row)?,
-                    _ => ConstGauge::new(value(stats) as f64).encode(row)?,
+                    MetricType::Counter => ConstCounter::new(total).encode(row)?,
+                    _ => ConstGauge::new(total as f64).encode(row)?,
                 }
             }
             fmt::Result::Ok(())
@@ -532,7 +532,7 @@ impl LedgerState {
         )?;
         family(
             "corten_dead_letter_evicted_items",
-            "Number of dead-lettered items that were evicted to make space for newer ones",
+            "Number of dead-lettered items that were evicted to make space for newer data",
             MetricType::Counter,
             // The only other way to lose dead letters is an operator's command.
             &|stats| {

@@ -145,6 +145,7 @@ impl Services {
     pub fn open(&self, log: wal::Wal) {
         storage::register_metrics(&log, &self.metrics);
         self.shared.ledger.follow(log.clone());
+        crate::delivery::DeadLetters::new(log.clone()).make_expendable();
         let already = self.shared.log.set(log).is_err();
         debug_assert!(!already, "the WAL is opened once");
     }

@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use axum::{
     Json,
+    body::Body,
     extract::{Query, State},
-    http::{HeaderMap, StatusCode},
+    http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use futures::{Stream, StreamExt, stream};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
     app::App,
     batch::component_of,
-    delivery::{DeadLetterError, DeadLetterSelection, DeadLetters, MovedTotals},
+    delivery::{DeadLetterError, DeadLetterScan, DeadLetterSelection, DeadLetters, MovedTotals},
 };
 
 /// Query parameters that select dead letters.
@@ -81,21 +83,28 @@ pub(super) async fn list(
         Ok(selection) => selection,
         Err(reason) => return refused(reason),
     };
-    match letters(&app).list(&selection).await {
-        Ok(kept) => {
-            let shown = |component: &str, letter: &crate::delivery::DeadLetter| {
-                letter.to_json(component, choice.body)
-            };
-            let letters = kept.iter().flat_map(|kept| {
-                let component = &kept.component;
-                kept.letters
-                    .iter()
-                    .map(move |letter| shown(component, letter))
-            });
-            Json(letters.collect::<Vec<Value>>()).into_response()
-        }
-        Err(reason) => later(&reason),
-    }
+    let array = stream_array(letters(&app).scan(&selection), choice.body);
+    (
+        [(header::CONTENT_TYPE, "application/json")],
+        Body::from_stream(array),
+    )
+        .into_response()
+}
+
+/// Streams the letters as a JSON array with one letter per line, because they may not fit in memory.
+fn stream_array(
+    scan: DeadLetterScan,
+    with_body: bool,
+) -> impl Stream<Item = Result<String, DeadLetterError>> {
+    let elements = stream::try_unfold((scan, ""), move |(mut scan, separator)| async move {
+        let Some((destination, letter)) = scan.next_letter().await? else {
+            return Ok(None);
+        };
+        let element = format!("{separator}{}", letter.to_json(&destination, with_body));
+        Ok(Some((element, (scan, ",\n"))))
+    });
+    let bracket = |text: &str| stream::iter([Ok(text.to_owned())]);
+    bracket("[").chain(elements).chain(bracket("]"))
 }
 
 pub(super) async fn replay(
@@ -122,7 +131,7 @@ pub(super) async fn requeue(
 ) -> Result<(MovedTotals, Option<String>), DeadLetterError> {
     let (store, queues) = (letters(app), app.services().queues());
     let before = store.items();
-    let moved = store.replay(selection).await;
+    let moved = store.replay_waking(selection, &|| queues.rescan()).await;
     queues.rescan();
     let (after, running) = (store.items(), queues.destinations());
     let is_running = |name: &str| {

@@ -107,7 +107,7 @@ fn flags() -> String {
         })
 }
 
-/// Lists the dead letters without their payloads.
+/// Lists the newest dead letters without their payloads.
 async fn dead_letters(app: &App) -> Json {
     let letters = DeadLetters::new(app.services().wal().clone());
     let kept = letters

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use super::{fail, write_out};
 use crate::{
     cli::{DeadLetterFilter, DeadLettersCommand},
-    delivery::{DeadLetter, DeadLetterSelection, DeadLetterStats, DeadLetters},
+    delivery::{DeadLetter, DeadLetterScan, DeadLetterSelection, DeadLetters},
 };
 
 /// Lists, exports, replays or removes dead letters.
@@ -46,23 +46,27 @@ async fn run(command: &DeadLettersCommand) -> Result<(), super::CommandError> {
     }
     let log = open(options)?;
     let letters = DeadLetters::new(log.clone());
-    let text = match command {
-        DeadLettersCommand::List(_) => lines(&letters.list(&selection).await?, line),
-        DeadLettersCommand::Export(_) => lines(&letters.list(&selection).await?, object),
+    let written = match command {
+        DeadLettersCommand::List(_) => print_letters(letters.scan(&selection), line).await,
+        DeadLettersCommand::Export(_) => print_letters(letters.scan(&selection), object).await,
         DeadLettersCommand::Replay(_) => {
             let _shown = super::progress::spinner("replaying");
             let moved = letters.replay(&selection).await?;
             let (letters, items) = (moved.letters, moved.items);
-            format!("{letters} dead letters with {items} items were requeued\n")
+            write_out(&format!(
+                "{letters} dead letters with {items} items were requeued\n"
+            ))
         }
         DeadLettersCommand::Remove(_) => {
             let moved = letters.remove(&selection).await?;
             let (letters, items) = (moved.letters, moved.items);
-            format!("{letters} dead letters with {items} items were removed\n")
+            write_out(&format!(
+                "{letters} dead letters with {items} items were removed\n"
+            ))
         }
     };
     log.close();
-    write_out(&text)
+    written
 }
 
 /// Opens an existing WAL.
@@ -81,15 +85,14 @@ fn open(options: &DeadLetterFilter) -> Result<wal::Wal, String> {
     })
 }
 
-fn lines(kept: &[DeadLetterStats], show: fn(&str, &DeadLetter) -> String) -> String {
-    let mut text = String::new();
-    for DeadLetterStats { component, letters } in kept {
-        for letter in letters {
-            text.push_str(&show(component, letter));
-            text.push('\n');
-        }
+async fn print_letters(
+    mut scan: DeadLetterScan,
+    format_letter: fn(&str, &DeadLetter) -> String,
+) -> Result<(), super::CommandError> {
+    while let Some((destination, letter)) = scan.next_letter().await? {
+        write_out(&format!("{}\n", format_letter(&destination, &letter)))?;
     }
-    text
+    Ok(())
 }
 
 /// Formats a dead letter as one tab-separated line.

@@ -2,9 +2,11 @@
 
 use std::process::ExitCode;
 
+use http_body_util::BodyExt;
 use serde_json::Value;
 
 use super::{
+    CommandError,
     admin::{AdminClient, wait},
     fail,
     offline::table,
@@ -13,12 +15,15 @@ use super::{
 };
 use crate::cli::{LiveDeadLetterFilter, LiveDeadLettersCommand, LiveDeadLettersOptions};
 
+/// The rows after which a new table starts, so that a long list need not fit in memory.
+const TABLE_ROWS_MAX: usize = 10_000;
+
 /// Runs a subcommand of `corten dead-letters`.
 pub fn live_dead_letters(options: &LiveDeadLettersOptions) -> ExitCode {
     wait(run(&options.command)).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-async fn run(command: &LiveDeadLettersCommand) -> Result<(), super::CommandError> {
+async fn run(command: &LiveDeadLettersCommand) -> Result<(), CommandError> {
     use LiveDeadLettersCommand::{List, Remove, Replay, Show};
     let (List(filter) | Show(filter) | Replay(filter) | Remove { filter, .. }) = command;
     let admin = AdminClient::at(&filter.filter.node.server).without_timeout();
@@ -30,10 +35,10 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), super::CommandError
     }
     let path = format!("/api/v0/dead-letters?{selection}");
     match command {
-        List(_) => write_out(&letter_table(&admin.get(&path).await?)),
+        List(_) => print_tables(&admin, &path).await,
         Show(_) => {
-            let response = admin.get(&format!("{path}&body=true")).await?;
-            letters(&response).try_for_each(|letter| write_out(&format!("{letter}\n")))
+            let print_letter = |letter| write_out(&format!("{letter}\n"));
+            fetch_letters(&admin, &format!("{path}&body=true"), print_letter).await
         }
         Replay(_) => {
             let path = format!("/api/v0/dead-letters/replay?{selection}");
@@ -41,7 +46,7 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), super::CommandError
         }
         Remove { yes: true, .. } => write_out(&summary("deleted", &admin.delete(&path).await?)),
         Remove { yes: false, .. } => {
-            write_out(&letter_table(&admin.get(&path).await?))?;
+            print_tables(&admin, &path).await?;
             Err(
                 "the listed dead letters would be deleted; nothing has changed, add --yes to proceed".into(),
             )
@@ -59,11 +64,50 @@ fn selection(filter: &LiveDeadLetterFilter) -> String {
     query(filter.component.as_deref(), &filter.filter, &more)
 }
 
-fn letters(response: &Value) -> impl Iterator<Item = &Value> {
-    response.as_array().into_iter().flatten()
+/// Passes each letter to `visit` as it arrives. Every line of the JSON array holds whole letters.
+async fn fetch_letters(
+    admin: &AdminClient<'_>,
+    path: &str,
+    mut visit: impl FnMut(Value) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let mut body = admin.open(path).await?;
+    let mut line = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| format!("failed to read the dead letters: {error}"))?;
+        let data = frame.into_data().unwrap_or_default();
+        for part in data.split_inclusive(|byte| *byte == b'\n') {
+            line.extend_from_slice(part);
+            if line.ends_with(b"\n") {
+                parse_line(&line)?.into_iter().try_for_each(&mut visit)?;
+                line.clear();
+            }
+        }
+    }
+    parse_line(&line)?.into_iter().try_for_each(visit)
 }
 
-fn letter_table(response: &Value) -> String {
+fn parse_line(line: &[u8]) -> Result<Vec<Value>, String> {
+    let line = String::from_utf8_lossy(line);
+    let elements = line.trim_matches(['[', ']', ',', '\n']);
+    serde_json::from_str(&format!("[{elements}]"))
+        .map_err(|error| format!("the list of dead letters is not valid JSON: {error}"))
+}
+
+async fn print_tables(admin: &AdminClient<'_>, path: &str) -> Result<(), CommandError> {
+    let mut letters = Vec::new();
+    let add_letter = |letter| {
+        if letters.len() == TABLE_ROWS_MAX {
+            write_out(&letter_table(&letters))?;
+            letters.clear();
+        }
+        letters.push(letter);
+        Ok(())
+    };
+    fetch_letters(admin, path, add_letter).await?;
+    write_out(&letter_table(&letters))
+}
+
+fn letter_table(letters: &[Value]) -> String {
     let header = [
         "ID",
         "REJECTED",
@@ -85,7 +129,7 @@ fn letter_table(response: &Value) -> String {
         "message",
     ];
     let row = |letter: &Value| fields.map(|field| cell(&letter[field]));
-    table(header, letters(response).map(row).collect())
+    table(header, letters.iter().map(row).collect())
 }
 
 fn summary(effect: &str, response: &Value) -> String {

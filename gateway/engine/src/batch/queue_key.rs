@@ -128,14 +128,26 @@ pub fn component_of(destination: &str) -> &str {
 /// The name prefix of dead-letter queues.
 const DEAD_LETTERS: &str = "dead-letters/";
 
-/// Returns the name of the queue for data that a component's backend rejected permanently.
-pub fn dead_letters_name(component: &str) -> String {
-    format!("{DEAD_LETTERS}{component}")
+/// Returns the name of the queue for a tenant's data that a component's backend rejected permanently.
+/// No component ID starts with `@`.
+pub fn dead_letters_name(component: &str, tenant: &str) -> String {
+    match tenant {
+        "" => format!("{DEAD_LETTERS}{component}"),
+        _ => format!("{DEAD_LETTERS}@{tenant}/{component}"),
+    }
+}
+
+/// Returns the tenant and the component of a dead-letter queue. A queue without a tenant can hold
+/// letters of any tenant.
+pub(crate) fn parse_dead_letters_name(name: &str) -> Option<(&str, &str)> {
+    let name = name.strip_prefix(DEAD_LETTERS)?;
+    name.strip_prefix('@')
+        .map_or(Some(("", name)), |rest| rest.split_once('/'))
 }
 
 /// Returns the component of a dead-letter queue.
 pub fn dead_letters_of(name: &str) -> Option<&str> {
-    name.strip_prefix(DEAD_LETTERS)
+    parse_dead_letters_name(name).map(|(_, component)| component)
 }
 
 /// The name prefix of journals.
@@ -185,9 +197,11 @@ mod tests {
             "otelcol.exporter.otlp.y",
             "module.x/otelcol.exporter.otlp.y",
         ] {
-            let name = dead_letters_name(component);
-            assert_eq!(dead_letters_of(&name), Some(component));
-            assert!(QueueKey::parse(&name).is_none(), "{name}");
+            for tenant in ["", "logs"] {
+                let name = dead_letters_name(component, tenant);
+                assert_eq!(parse_dead_letters_name(&name), Some((tenant, component)));
+                assert!(QueueKey::parse(&name).is_none(), "{name}");
+            }
             let key = QueueKey {
                 signal: Signal::Traces,
                 tenant: Tenant::new("a").unwrap(),

@@ -1,8 +1,9 @@
 //! A dead letter: data that a backend rejected permanently, with the reason, stored as a WAL
 //! record.
 
-mod eviction;
+pub(super) mod scan;
 pub(super) mod store;
+mod sweep;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -37,6 +37,7 @@ mod uplink;
 pub use backlog::{InputBacklog, batch_of, body_of, record_of};
 pub use dead_letter::{
     DeadLetter,
+    scan::DeadLetterScan,
     store::{DeadLetterError, DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
 pub use dedup::REQUEST_ID_WINDOW;

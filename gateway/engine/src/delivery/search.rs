@@ -123,17 +123,16 @@ pub async fn dead_lettered(
         ..DeadLetterSelection::default()
     };
     let mut found = Vec::new();
-    for kept in DeadLetters::new(log.clone()).list(&selection).await? {
-        for letter in kept.letters {
-            let spans = letter.plain().map_or(0, |body| count(&body, trace));
-            if spans > 0 {
-                found.push(DeadLettered {
-                    component: kept.component.clone(),
-                    spans,
-                    words: letter.words,
-                    at: letter.refused_at,
-                });
-            }
+    let mut scan = DeadLetters::new(log.clone()).scan(&selection);
+    while let Some((component, letter)) = scan.next_letter().await? {
+        let spans = letter.plain().map_or(0, |body| count(&body, trace));
+        if spans > 0 {
+            found.push(DeadLettered {
+                component,
+                spans,
+                words: letter.words,
+                at: letter.refused_at,
+            });
         }
     }
     Ok(found)

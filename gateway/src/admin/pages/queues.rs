@@ -76,7 +76,6 @@ pub(super) async fn page(
     let letters = DeadLetters::new(services.wal().clone());
     let (listed, kept) = match wanted.only {
         Some(_) => (Vec::new(), Vec::new()),
-        // Dead letters cannot be listed during a replay or removal. Their count is still shown.
         None => {
             let listed = letters.list(&DeadLetterSelection::default()).await;
             (listed.unwrap_or_default(), letters.items())

@@ -1,44 +1,30 @@
 //! Stores dead letters in the WAL until they are replayed, removed or evicted.
 //!
-//! Each destination has one bounded queue for them, which its tenants [share
-//! fairly](super::eviction).
-//!
-//! A queue's cursor passes records in order, so removing a letter rewrites the letters before it at
-//! the end of the queue. That is rare enough to be cheap.
+//! Each destination has a queue for each tenant's letters. These queues are
+//! [expendable](wal::Queue::make_expendable): they use the free part of the destination's share of the
+//! WAL, and when space runs out, the tenant with the most for its weight loses its oldest letters.
 
-use std::{
-    collections::{BTreeSet, HashSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     DeadLetter,
-    eviction::{self, StoredSize},
+    scan::{DeadLetterScan, read_newest},
+    sweep::{DeadLetterAction, LetterSweep},
 };
 use crate::{
     batch::{
-        QueueKey, QueueLocation, Signal, TenantWeights, component_of, dead_letters_name,
-        dead_letters_of,
+        Signal, TenantWeights, component_of, dead_letters_name, dead_letters_of,
+        parse_dead_letters_name,
     },
     boxed,
 };
 
-/// The size limit of a destination's dead letters: some thousand requests, and little compared with
-/// the backlog of an outage.
-const BYTES_MAX: u64 = 64 << 20;
+/// The most queues of a destination. Further tenants share the queue without a tenant.
+const QUEUES_MAX: usize = 1000;
 
-/// The most dead letters of a destination, so that they can still be listed.
-const LETTERS_MAX: u64 = 10_000;
-
-/// The bytes and letters that are moved in one commit.
-const STEP_BYTES: usize = 4 << 20;
-const STEP_LETTERS: usize = 1000;
-
-/// How long to wait for a letter before checking whether it still exists.
-const READ_WAIT: Duration = Duration::from_secs(1);
-
-/// The reason for letters that an operator removed.
-const REMOVED: &str = "removed";
+/// The bytes and letters after which a list ends. They are divided equally between the queues.
+const LIST_BYTES_MAX: usize = 16 << 20;
+const LIST_LETTERS_MAX: usize = 10_000;
 
 /// A filter for dead letters. Fields that are not set match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,18 +64,11 @@ pub struct DeadLetters {
     weights: TenantWeights,
 }
 
-/// What to do with the selected letters.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum DeadLetterAction {
-    Replay,
-    Remove,
-}
-
 impl DeadLetterSelection {
     /// Decodes a record of a selected destination if its letter matches. Letters that a newer
     /// version wrote never do.
-    fn select(&self, entry: &wal::Entry) -> Option<DeadLetter> {
-        let letter = DeadLetter::decode(&entry.record)
+    pub(super) fn select(&self, record: &wal::Record) -> Option<DeadLetter> {
+        let letter = DeadLetter::decode(record)
             .inspect_err(|reason| tracing::warn!("skipping a dead letter: {reason}"))
             .ok()?;
         let tenant = letter.key.tenant.as_str();
@@ -103,7 +82,7 @@ impl DeadLetterSelection {
 /// Why dead letters cannot be read or moved.
 #[derive(Debug, thiserror::Error)]
 pub enum DeadLetterError {
-    /// Only one operation at a time can read a destination's dead letters.
+    /// Only one operation at a time can move a queue's dead letters.
     #[error("another operation is using these dead letters; try again in a moment")]
     Busy,
     /// A queue cannot be opened or read.
@@ -151,84 +130,28 @@ impl DeadLetters {
         component: &str,
         letters: &[DeadLetter],
     ) -> Result<(), wal::CommitError> {
-        let queue = self.queue(component).await;
-        let queue = queue.map_err(|error| wal::CommitError::Unavailable(error.to_string()))?;
-        let append = |letter: &DeadLetter| wal::Append {
-            queues: (&queue).into(),
-            record: letter.encode(),
-        };
-        let appends: Vec<wal::Append> = letters.iter().map(append).collect();
-        let bytes = appends.iter().map(|append| size(&append.record)).sum();
-        let made = self.make_room(&queue, bytes, appends.len() as u64).await;
-        made.map_err(|error| wal::CommitError::Unavailable(error.to_string()))?;
+        let mut appends = Vec::new();
+        for letters in letters.chunk_by(has_same_tenant) {
+            let tenant = &letters[0].key.tenant;
+            let queue = self.queue(component, tenant.as_str()).await;
+            let queue = queue.map_err(|error| wal::CommitError::Unavailable(error.to_string()))?;
+            queue.set_weight(self.weights.of(tenant));
+            appends.extend(letters.iter().map(|letter| wal::Append {
+                queues: (&queue).into(),
+                record: letter.encode(),
+            }));
+        }
         self.log.commit(appends).await
     }
 
-    /// Evicts letters of the largest tenants if these new ones would fill the queue to seven eighths
-    /// of a limit. It then frees a quarter, because eviction reads the whole queue. The rest is
-    /// headroom for concurrent writers; at the limit itself the WAL drops the oldest letters.
-    async fn make_room(
-        &self,
-        queue: &wal::Queue,
-        bytes: u64,
-        letters: u64,
-    ) -> Result<(), DeadLetterError> {
-        let stats = queue.stats()?;
-        let excess = |used: u64, limit: u64| {
-            if used > limit / 8 * 7 {
-                used - limit / 4 * 3
-            } else {
-                0
-            }
-        };
-        let wanted = (
-            excess(stats.bytes + bytes, BYTES_MAX),
-            excess(stats.records + letters, LETTERS_MAX),
-        );
-        if wanted == (0, 0) {
-            return Ok(());
-        }
-        let mut reading = QueueSnapshot::new(queue)?;
-        let mut stored = Vec::new();
-        while let Some(entry) = reading.next().await? {
-            if let Ok(letter) = DeadLetter::decode(&entry.record) {
-                stored.push(StoredSize {
-                    position: entry.position,
-                    tenant: letter.key.tenant,
-                    bytes: size(&entry.record),
-                    rejected_at: letter.refused_at,
-                });
-            }
-        }
-        drop(reading);
-        let evicted = eviction::choose(stored, wanted, &self.weights);
-        let Some(last) = evicted.iter().copied().max() else {
-            return Ok(());
-        };
-        let reason = if wanted.0 > 0 {
-            "budget_bytes"
-        } else {
-            "budget_records"
-        };
-        let (mut reading, target) = (QueueSnapshot::new(queue)?, queue.unlimited());
-        loop {
-            let (step, mut plan) = (reading.step(last).await?, MovePlan::default());
-            if step.is_empty() {
-                return Ok(());
-            }
-            for entry in step {
-                if evicted.contains(&entry.position) {
-                    plan.ends.push((entry.position, Some(reason)));
-                } else {
-                    plan.append(&target, entry, None);
-                }
-            }
-            self.apply(queue, plan, &mut MovedTotals::default()).await?;
-            reading.settled();
+    /// Makes the letters of an earlier run yield to live data.
+    pub(crate) fn make_expendable(&self) {
+        for (destination, queue) in self.queues(&DeadLetterSelection::default()) {
+            queue.make_expendable(wal::Pool::Destination(destination.into()));
         }
     }
 
-    /// Lists the selected letters by destination.
+    /// Lists the newest of the selected letters by destination. [`DeadLetters::scan`] reads them all.
     ///
     /// # Errors
     /// Fails if they cannot be read at the moment.
@@ -237,32 +160,45 @@ impl DeadLetters {
         &self,
         selection: &DeadLetterSelection,
     ) -> Result<Vec<DeadLetterStats>, DeadLetterError> {
-        let mut kept = Vec::new();
-        for (component, queue) in self.queues(selection) {
-            let mut reading = QueueSnapshot::new(&queue)?;
-            let (mut letters, mut seen) = (Vec::new(), HashSet::new());
-            while let Some(entry) = reading.next().await? {
-                // A crash can duplicate a letter.
-                if let Some(letter) = selection.select(&entry)
-                    && seen.insert(letter.fingerprint())
-                {
-                    letters.push(letter);
-                }
-            }
-            letters.sort_by_key(|letter| letter.refused_at);
+        let queues = self.queues(selection);
+        let mut by_destination: BTreeMap<String, Vec<DeadLetter>> = BTreeMap::new();
+        for (destination, queue) in &queues {
+            let letters = read_newest(
+                queue,
+                selection,
+                LIST_LETTERS_MAX / queues.len(),
+                LIST_BYTES_MAX / queues.len(),
+            )
+            .await?;
             if !letters.is_empty() {
-                kept.push(DeadLetterStats { component, letters });
+                by_destination
+                    .entry(destination.clone())
+                    .or_default()
+                    .extend(letters);
             }
         }
-        Ok(kept)
+
+        let lists = by_destination.into_iter().map(|(component, mut letters)| {
+            letters.sort_by_key(|letter| letter.refused_at);
+            DeadLetterStats { component, letters }
+        });
+        Ok(lists.collect())
+    }
+
+    /// Reads the selected letters one by one.
+    pub fn scan(&self, selection: &DeadLetterSelection) -> DeadLetterScan {
+        DeadLetterScan::new(self.queues(selection), selection.clone())
     }
 
     /// The number of dead-lettered items of each destination.
     pub fn items(&self) -> Vec<(String, u64)> {
-        let stats = self.log.queues().into_iter();
-        let kept = stats.filter(|stats| stats.items > 0);
-        kept.filter_map(|stats| Some((dead_letters_of(&stats.name)?.to_owned(), stats.items)))
-            .collect()
+        let mut items: BTreeMap<String, u64> = BTreeMap::new();
+        for stats in self.log.iter_queues().filter(|stats| stats.items > 0) {
+            if let Some(destination) = dead_letters_of(&stats.name) {
+                *items.entry(destination.to_owned()).or_default() += stats.items;
+            }
+        }
+        items.into_iter().collect()
     }
 
     /// Moves the selected letters back to the queues of their destinations.
@@ -274,7 +210,20 @@ impl DeadLetters {
         &self,
         selection: &DeadLetterSelection,
     ) -> Result<MovedTotals, DeadLetterError> {
-        self.sweep(selection, DeadLetterAction::Replay).await
+        self.replay_waking(selection, &|| ()).await
+    }
+
+    /// Like [`DeadLetters::replay`], and calls `wake` when an empty queue has received letters, so that
+    /// delivery can make space for the rest.
+    ///
+    /// # Errors
+    /// As [`DeadLetters::replay`].
+    pub async fn replay_waking(
+        &self,
+        selection: &DeadLetterSelection,
+        wake: &(dyn Fn() + Sync),
+    ) -> Result<MovedTotals, DeadLetterError> {
+        Box::pin(self.sweep(selection, DeadLetterAction::Replay(wake))).await
     }
 
     /// Removes the selected letters.
@@ -292,204 +241,86 @@ impl DeadLetters {
     async fn sweep(
         &self,
         selection: &DeadLetterSelection,
-        action: DeadLetterAction,
+        action: DeadLetterAction<'_>,
     ) -> Result<MovedTotals, DeadLetterError> {
-        let mut moved = MovedTotals::default();
-        for (component, queue) in self.queues(selection) {
-            let last = last_selected(&queue, selection).await?;
-            let Some(last) = last else { continue };
-            let mut reading = QueueSnapshot::new(&queue)?;
-            let mut seen = HashSet::new();
-            loop {
-                let step = reading.step(last).await?;
-                if step.is_empty() {
-                    break;
-                }
-                let mut plan = MovePlan::default();
-                for entry in step {
-                    let Some(letter) = selection.select(&entry) else {
-                        plan.append(&queue, entry, None);
-                        continue;
-                    };
-                    let twice = !seen.insert(letter.fingerprint());
-                    if !twice {
-                        plan.moved.letters += 1;
-                        plan.moved.items += letter.items;
-                    }
-                    if twice || action == DeadLetterAction::Remove {
-                        plan.ends.push((entry.position, Some(REMOVED)));
-                    } else {
-                        let target = self.target(&component, &letter.key).await?;
-                        plan.append(&target, entry, Some(letter.revive()));
-                    }
-                }
-                self.apply(&queue, plan, &mut moved).await?;
-                reading.settled();
-            }
+        let queues = self.queues(selection);
+        let mut sweep = LetterSweep {
+            wal: &self.log,
+            selection,
+            action,
+            end: queues
+                .first()
+                .map(|(_, queue)| queue.end())
+                .unwrap_or_default(),
+            moved: MovedTotals::default(),
+        };
+        for (destination, queue) in &queues {
+            sweep.sweep_queue(destination, queue).await?;
         }
-        Ok(moved)
+        Ok(sweep.moved)
     }
 
-    async fn apply(
-        &self,
-        queue: &wal::Queue,
-        plan: MovePlan,
-        moved: &mut MovedTotals,
-    ) -> Result<(), DeadLetterError> {
-        let committed = self.log.commit(plan.appends).await;
-        committed.map_err(|source| DeadLetterError::Commit {
-            source,
-            moved: moved.letters,
-        })?;
-        for (position, reason) in plan.ends {
-            let outcome = match reason {
-                None => wal::Outcome::Delivered,
-                Some(reason) => wal::Outcome::Dropped { reason },
-            };
-            queue.ack(position, outcome);
-        }
-        moved.letters += plan.moved.letters;
-        moved.items += plan.moved.items;
-        Ok(())
-    }
-
-    /// The dead letter queues of the selected destinations.
+    /// The queues that may hold selected letters, each with its destination. The queue without a
+    /// tenant is the first of its destination, because it has the letters of earlier versions.
     fn queues(&self, selection: &DeadLetterSelection) -> Vec<(String, wal::Queue)> {
-        let stats = self.log.queues().into_iter();
-        let queue = |stats: wal::QueueStats| {
-            let component = dead_letters_of(&stats.name)?;
-            let other = selection
-                .component
-                .as_deref()
-                .is_some_and(|wanted| wanted != component && wanted != component_of(component));
-            let queue = self.log.find_queue(&stats.name)?;
-            (!other).then(|| (component.to_owned(), queue))
-        };
-        stats.filter_map(queue).collect()
-    }
-
-    /// Opens a destination's dead letter queue.
-    pub(crate) async fn queue(&self, component: &str) -> Result<wal::Queue, wal::Error> {
-        let limits = wal::QueueLimits {
-            bytes: Some(BYTES_MAX),
-            records: Some(LETTERS_MAX),
-            policy: wal::Policy::DropOldest,
-            ..wal::QueueLimits::default()
-        };
-        self.open(dead_letters_name(component), limits).await
-    }
-
-    /// Opens the queue that a letter came from.
-    async fn target(&self, component: &str, key: &QueueKey) -> Result<wal::Queue, DeadLetterError> {
-        let name = key.queue_name(component, QueueLocation::First);
-        if let Some(queue) = self.log.find_queue(&name) {
-            return Ok(queue);
-        }
-        Ok(self.open(name, wal::QueueLimits::default()).await?)
-    }
-
-    async fn open(&self, name: String, limits: wal::QueueLimits) -> Result<wal::Queue, wal::Error> {
-        let log = self.log.clone();
-        // Creating a queue blocks for an fsync.
-        let opened = tokio::task::spawn_blocking(move || log.queue(&name, limits)).await;
-        opened.unwrap_or(Err(wal::Error::Closed))
-    }
-}
-
-fn size(record: &wal::Record) -> u64 {
-    (record.payload.len() + record.attributes.len()) as u64
-}
-
-/// The position of the last selected letter.
-async fn last_selected(
-    queue: &wal::Queue,
-    selection: &DeadLetterSelection,
-) -> Result<Option<wal::Position>, DeadLetterError> {
-    let mut reading = QueueSnapshot::new(queue)?;
-    let mut last = None;
-    while let Some(entry) = reading.next().await? {
-        if selection.select(&entry).is_some() {
-            last = Some(entry.position);
-        }
-    }
-    Ok(last)
-}
-
-/// The records to append and to acknowledge in one step.
-#[derive(Default)]
-struct MovePlan {
-    appends: Vec<wal::Append>,
-    /// The records to acknowledge, each with a reason if it is dropped and not moved.
-    ends: Vec<(wal::Position, Option<&'static str>)>,
-    moved: MovedTotals,
-}
-
-impl MovePlan {
-    /// Moves an entry to a queue, optionally as another record.
-    fn append(&mut self, queue: &wal::Queue, entry: wal::Entry, other: Option<wal::Record>) {
-        self.ends.push((entry.position, None));
-        self.appends.push(wal::Append {
-            queues: queue.into(),
-            record: other.unwrap_or(entry.record),
-        });
-    }
-}
-
-/// Reads the records that a queue holds when the reading starts.
-struct QueueSnapshot {
-    reader: wal::Reader,
-    /// Records that are not read yet.
-    left: u64,
-    /// Records that are read and not acknowledged.
-    open: u64,
-}
-
-impl QueueSnapshot {
-    fn new(queue: &wal::Queue) -> Result<Self, DeadLetterError> {
-        let left = queue.stats()?.records;
-        let reader = queue.reader()?;
-        Ok(Self {
-            reader,
-            left,
-            open: 0,
-        })
-    }
-
-    /// The next record, or `None` at the end.
-    async fn next(&mut self) -> Result<Option<wal::Entry>, DeadLetterError> {
-        while self.left > 0 {
-            if let Ok(entry) = tokio::time::timeout(READ_WAIT, self.reader.next()).await {
-                self.left -= 1;
-                self.open += 1;
-                return Ok(Some(entry?));
-            }
-            // Records may have been evicted in the meantime.
-            let owed = self.reader.queue().stats()?.records;
-            self.left = self.left.min(owed.saturating_sub(self.open));
-        }
-        Ok(None)
-    }
-
-    /// The records of one commit, up to `last`; empty once that has been read.
-    async fn step(&mut self, last: wal::Position) -> Result<Vec<wal::Entry>, DeadLetterError> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        while entries.len() < STEP_LETTERS && bytes < STEP_BYTES {
-            let Some(entry) = self.next().await? else {
-                break;
+        let mut queues = BTreeMap::new();
+        for stats in self.log.iter_queues().filter(|stats| stats.records > 0) {
+            let Some((tenant, destination)) = parse_dead_letters_name(&stats.name) else {
+                continue;
             };
-            bytes += entry.record.payload.len();
-            if entry.position >= last {
-                self.left = 0;
+            let is_destination = |name| name == destination || name == component_of(destination);
+            let is_tenant = |name| name == tenant || tenant.is_empty();
+            if selection.component.as_deref().is_none_or(is_destination)
+                && selection.tenant.as_deref().is_none_or(is_tenant)
+                && let Some(queue) = self.log.find_queue(&stats.name)
+            {
+                queues.insert((destination.to_owned(), tenant.to_owned()), queue);
             }
-            entries.push(entry);
         }
-        Ok(entries)
+        queues
+            .into_iter()
+            .map(|((destination, _), queue)| (destination, queue))
+            .collect()
     }
 
-    /// Notes that all records read so far are acknowledged.
-    fn settled(&mut self) {
-        self.open = 0;
+    /// Opens the queue for a tenant's dead letters.
+    pub(crate) async fn queue(
+        &self,
+        destination: &str,
+        tenant: &str,
+    ) -> Result<wal::Queue, wal::Error> {
+        let mut name = dead_letters_name(destination, tenant);
+        if self.log.find_queue(&name).is_none() && self.count_queues(destination) >= QUEUES_MAX {
+            name = dead_letters_name(destination, "");
+        }
+
+        let queue = open_queue(&self.log, name).await?;
+        queue.make_expendable(wal::Pool::Destination(destination.into()));
+        Ok(queue)
     }
+
+    fn count_queues(&self, destination: &str) -> usize {
+        let queues = self.log.iter_queues();
+        queues
+            .filter(|stats| dead_letters_of(&stats.name) == Some(destination))
+            .count()
+    }
+}
+
+fn has_same_tenant(letter: &DeadLetter, other: &DeadLetter) -> bool {
+    letter.key.tenant == other.key.tenant
+}
+
+/// Finds a queue without changing its limits, or creates it.
+pub(super) async fn open_queue(wal: &wal::Wal, name: String) -> Result<wal::Queue, wal::Error> {
+    if let Some(queue) = wal.find_queue(&name) {
+        return Ok(queue);
+    }
+
+    let wal = wal.clone();
+    // Creating a queue blocks for an fsync.
+    let opened = tokio::task::spawn_blocking(move || wal.queue(&name, wal::QueueLimits::default()));
+    opened.await.unwrap_or(Err(wal::Error::Closed))
 }
 
 #[cfg(test)]
@@ -497,7 +328,13 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::batch::{Codec, OtlpFrame, RequestMetadata, Tenant};
+    use crate::{
+        batch::{Codec, MemoryBudget, OtlpFrame, QueueKey, RequestMetadata, Tenant},
+        services::Services,
+        telemetry::LogHandle,
+    };
+
+    const BUDGET: u64 = 1 << 20;
 
     fn letter(origin: u64) -> DeadLetter {
         DeadLetter {
@@ -511,7 +348,7 @@ mod tests {
             reason: "invalid".to_owned(),
             words: "bad".to_owned(),
             refused_at: SystemTime::now(),
-            accepted_at: SystemTime::now(),
+            accepted_at: SystemTime::UNIX_EPOCH,
             frame: OtlpFrame {
                 codec: Codec::Identity,
                 bytes: "body".into(),
@@ -522,50 +359,177 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn oldest_letters_are_evicted_and_counted() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let letters = DeadLetters::new(log.clone());
-        let many: Vec<_> = (0..LETTERS_MAX + 3).map(letter).collect();
-        for some in many.chunks(500) {
-            letters.write_dead_letters("x", some).await.unwrap();
+    fn open_store(directory: &tempfile::TempDir, budget: u64) -> DeadLetters {
+        let mut options = wal::Options::new(directory.path());
+        options.budget_bytes = Some(budget);
+        DeadLetters::new(wal::Wal::open(options).unwrap())
+    }
+
+    /// A letter of 8 kB whose item count is its origin, so that a replayed record can be identified.
+    fn large_letter(tenant: &str, origin: u64) -> DeadLetter {
+        let mut letter = letter(origin);
+        letter.key.tenant = Tenant::new(tenant).unwrap();
+        letter.items = origin;
+        letter.frame.bytes = vec![0; 8000].into();
+        letter
+    }
+
+    async fn write_each(store: &DeadLetters, tenant: &str, origins: impl IntoIterator<Item = u64>) {
+        for origin in origins {
+            store
+                .write_dead_letters("x", &[large_letter(tenant, origin)])
+                .await
+                .unwrap();
         }
-        let stats = log.queues().remove(0);
-        let pushed_out = stats.dropped["budget_records"];
-        assert!(pushed_out >= 3 && stats.records + pushed_out == LETTERS_MAX + 3);
-        let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
-        assert_eq!(kept[0].letters[0].origin, pushed_out);
-        log.close();
+    }
+
+    async fn scan_origins(store: &DeadLetters, tenant: &str) -> Vec<u64> {
+        let mut scan = store.scan(&DeadLetterSelection {
+            tenant: Some(tenant.to_owned()),
+            ..DeadLetterSelection::default()
+        });
+        let mut origins = Vec::new();
+        while let Some((_, letter)) = scan.next_letter().await.unwrap() {
+            origins.push(letter.origin);
+        }
+        origins
+    }
+
+    async fn assert_delivers(
+        store: &DeadLetters,
+        queue: &str,
+        origins: impl IntoIterator<Item = u64>,
+    ) {
+        let queue = store.log.find_queue(queue).unwrap();
+        let mut reader = queue.reader().unwrap();
+        for origin in origins {
+            let entry = reader.next().await.unwrap();
+            assert_eq!(entry.record.items, origin);
+            queue.ack(entry.position, wal::Outcome::Delivered);
+        }
+        assert_eq!(queue.pending_records(), 0);
     }
 
     #[tokio::test]
-    async fn one_tenant_does_not_evict_the_letters_of_another() {
-        for (bytes, count) in [(4, LETTERS_MAX + 500), (1 << 20, 80)] {
-            let directory = tempfile::tempdir().unwrap();
-            let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-            let letters = DeadLetters::new(log.clone());
-            let mut quiet = letter(0);
-            quiet.key.tenant = Tenant::new("quiet").unwrap();
-            letters.write_dead_letters("x", &[quiet]).await.unwrap();
-            let body = bytes::Bytes::from(vec![0; bytes]);
-            let mut noisy: Vec<_> = (1..=count).map(letter).collect();
-            noisy
-                .iter_mut()
-                .for_each(|letter| letter.frame.bytes = body.clone());
-            for some in noisy.chunks(count as usize / 20) {
-                letters.write_dead_letters("x", some).await.unwrap();
-            }
-            let kept = letters
-                .list(&DeadLetterSelection::default())
-                .await
-                .unwrap()
-                .remove(0)
-                .letters;
-            let origins: BTreeSet<u64> = kept.iter().map(|letter| letter.origin).collect();
-            assert!(origins.contains(&0) && origins.contains(&count) && !origins.contains(&1));
-            log.close();
+    async fn backlog_that_fills_most_of_the_wal_is_kept_and_replayed_in_order() {
+        const LETTERS: u64 = 10_500;
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(&directory, 96 << 20);
+        let letters: Vec<_> = (1..=LETTERS)
+            .map(|origin| large_letter("", origin))
+            .collect();
+        for chunk in letters.chunks(250) {
+            store.write_dead_letters("x", chunk).await.unwrap();
         }
+        assert!(scan_origins(&store, "").await.into_iter().eq(1..=LETTERS));
+
+        let all = DeadLetterSelection::default();
+        let listed = store.list(&all).await.unwrap().remove(0).letters;
+        assert_eq!(listed.len(), LIST_BYTES_MAX.div_ceil(8000));
+        assert_eq!(listed.last().unwrap().origin, LETTERS);
+
+        assert_eq!(store.replay(&all).await.unwrap().letters, LETTERS);
+        assert_delivers(&store, "x/logs/", 1..=LETTERS).await;
+        store.log.close();
+    }
+
+    #[tokio::test]
+    async fn tenants_divide_the_share_of_their_destination_by_weight() {
+        let directory = tempfile::tempdir().unwrap();
+        let weights = TenantWeights::new(|tenant| if tenant.as_str() == "heavy" { 3 } else { 1 });
+        let store = open_store(&directory, BUDGET).weighted(weights);
+        let _shares =
+            ["x", "y"].map(|name| store.log.reserve_share(wal::Pool::Destination(name.into())));
+        write_each(&store, "quiet", [1]).await;
+        write_each(&store, "light", 1..=120).await;
+        write_each(&store, "heavy", 1..=120).await;
+
+        let light = scan_origins(&store, "light").await;
+        let heavy = scan_origins(&store, "heavy").await;
+        assert_eq!(scan_origins(&store, "quiet").await, [1]);
+        assert!(light.ends_with(&[120]) && heavy.ends_with(&[120]));
+        assert!((2..4).contains(&(heavy.len() / light.len())));
+        assert!((BUDGET / 2..=BUDGET * 3 / 4).contains(&store.log.stats().owed_bytes));
+
+        let stats = store.queue("x", "light").await.unwrap().stats().unwrap();
+        assert_eq!(stats.dropped["budget_log"], (1..light[0]).sum::<u64>());
+        store.log.close();
+    }
+
+    #[tokio::test]
+    async fn letters_yield_to_live_data_after_a_restart() {
+        for destination in ["x", "y"] {
+            let directory = tempfile::tempdir().unwrap();
+            let store = open_store(&directory, BUDGET);
+            write_each(&store, "quiet", [1]).await;
+            write_each(&store, "noisy", 1..=110).await;
+            store.log.close();
+
+            let store = open_store(&directory, BUDGET);
+            let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+            services.open(store.log.clone());
+            let live = open_queue(&store.log, "live".to_owned()).await.unwrap();
+            live.join_pool(wal::Pool::Destination(destination.into()))
+                .unwrap();
+            for origin in 1..=110 {
+                let append = wal::Append {
+                    queues: (&live).into(),
+                    record: large_letter("", origin).revive(),
+                };
+                store.log.commit(vec![append]).await.unwrap();
+            }
+
+            assert_eq!(scan_origins(&store, "quiet").await, [1]);
+            assert!(store.log.stats().owed_bytes <= BUDGET);
+            store.log.close();
+        }
+    }
+
+    #[tokio::test]
+    async fn replay_does_not_overflow_a_limited_queue() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(&directory, BUDGET);
+        let limits = wal::QueueLimits {
+            records: Some(8),
+            policy: wal::Policy::DropOldest,
+            ..wal::QueueLimits::default()
+        };
+        let target = store.log.queue("x/logs/", limits).unwrap();
+        write_each(&store, "", (1..=20).rev()).await;
+
+        let all = DeadLetterSelection::default();
+        let check_size = || assert!(target.pending_records() <= 4);
+        let (moved, ()) = tokio::join!(
+            store.replay_waking(&all, &check_size),
+            assert_delivers(&store, "x/logs/", 1..=20)
+        );
+        assert_eq!(moved.unwrap().letters, 20);
+        store.log.close();
+    }
+
+    #[tokio::test]
+    async fn shared_queue_of_an_earlier_version_keeps_its_order() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(&directory, BUDGET);
+        let shared = open_queue(&store.log, "dead-letters/x".to_owned())
+            .await
+            .unwrap();
+        let appends = [("a", 1), ("b", 2), ("a", 3)].map(|(tenant, origin)| wal::Append {
+            queues: (&shared).into(),
+            record: large_letter(tenant, origin).encode(),
+        });
+        store.log.commit(Vec::from(appends)).await.unwrap();
+        write_each(&store, "b", [4]).await;
+        assert_eq!(store.items(), [("x".to_owned(), 10)]);
+
+        let selection = DeadLetterSelection {
+            tenant: Some("b".to_owned()),
+            ..DeadLetterSelection::default()
+        };
+        store.replay(&selection).await.unwrap();
+        assert_delivers(&store, "x/logs/b", [2, 4]).await;
+        assert_eq!(scan_origins(&store, "a").await, [1, 3]);
+        store.log.close();
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::wire::{EndpointReference, HANDLER, HandoffChunk, HandoffRecord};
 use crate::{
-    batch::{MemoryReservation, QueueKey, QueueLocation, Refusal, dead_letters_of},
+    batch::{MemoryReservation, QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
     cluster::{HandlerGuard, PeerAck, PeerFuture, PeerHandler, PeerRequest},
     delivery::DeadLetters,
     services::Services,
@@ -147,12 +147,19 @@ impl HandoffInbox {
         records: &[HandoffRecord],
     ) -> Result<wal::Queue, InboxError> {
         let wal = self.services.wal().clone();
-        if let Some(destination) = dead_letters_of(&chunk.queue) {
+        if let Some((tenant, destination)) = parse_dead_letters_name(&chunk.queue) {
             // Dead letters outlive their component, so it does not have to be running.
             let name = self.local_name(destination, chunk.endpoint)?;
-            let queue = DeadLetters::new(wal).queue(&name).await?;
-            reserve(&mut queue.stats()?, records)?;
-            return Ok(queue);
+            // They evict nothing while half of the WAL is free. Another node may have more space.
+            let stats = wal.stats();
+            let bytes: u64 = records.iter().map(stored_bytes).sum();
+            if stats
+                .room_bytes
+                .is_some_and(|free| free < stats.owed_bytes + 2 * bytes)
+            {
+                return Err(InboxError::NoSpace);
+            }
+            return Ok(DeadLetters::new(wal).queue(&name, tenant).await?);
         }
         let (destination, key) = QueueKey::parse(&chunk.queue)
             .ok_or_else(|| InboxError::UnknownQueue(chunk.queue.clone()))?;
