@@ -31,6 +31,27 @@ impl<'a> Encoded<'a> {
         Self::of(5, &list)
     }
 
+    /// Encodes an array.
+    pub fn array(elements: &[Self]) -> Self {
+        let mut list = Vec::new();
+        for element in elements {
+            write_bytes(&mut list, 1, &element.0);
+        }
+        Self::of(5, &list)
+    }
+
+    /// Encodes a map.
+    pub fn map(entries: &[(&str, Self)]) -> Self {
+        let mut list = Vec::new();
+        for (key, value) in entries {
+            let mut pair = Vec::new();
+            write_bytes(&mut pair, 1, key.as_bytes());
+            write_bytes(&mut pair, 2, &value.0);
+            write_bytes(&mut list, 1, &pair);
+        }
+        Self::of(6, &list)
+    }
+
     fn of(number: u32, bytes: &[u8]) -> Self {
         let mut out = Vec::with_capacity(bytes.len() + 4);
         write_bytes(&mut out, number, bytes);

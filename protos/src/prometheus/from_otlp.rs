@@ -12,6 +12,7 @@ mod point_fields;
 mod point_labels;
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,18 +21,21 @@ use crate::attribute::write_value;
 use crate::{Attribute, AttributeValue, Metric, MetricKind as Kind, Resource, Scope, resources};
 use buckets::BucketBuffers;
 use label_order::{EncodedAttribute, LabelOrderCache};
-use name::{LabelNameCache, MetricNameCache, label_name};
+use name::{LabelNameCache, MetricNameCache, NameRules};
 use point_labels::PointLabels;
 
 pub use crate::deprecated::from_otlp::*;
 pub use buckets::native_histogram;
-pub use name::unit_words;
+pub use name::{NameTranslator, unit_words};
 
 /// Attributes that map to the `job` and `instance` labels.
 const IDENTIFYING: [&str; 3] = ["service.name", "service.namespace", "service.instance.id"];
 
 /// The number of labels that are derived from a resource: `job` and `instance`.
 const RESOURCE_LABELS: usize = 2;
+
+/// The resource labels, and the name and version of the scope.
+const FIXED_LABELS: usize = RESOURCE_LABELS + 2;
 
 /// The cumulative `AggregationTemporality`.
 const CUMULATIVE: i32 = 2;
@@ -150,6 +154,7 @@ pub struct Converter {
     point_labels: PointLabels,
     /// The encoded labels of the current series.
     labels: Vec<u8>,
+    name_rules: NameRules,
     label_names: LabelNameCache,
     metric_names: MetricNameCache,
     /// Labels shared by all points of the current resource and scope.
@@ -182,6 +187,23 @@ impl Converter {
     /// Creates a converter.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates a converter that follows the Collector's remote write exporter. Names come from
+    /// `translator`, scope labels include the scope's attributes, and `target_info` is written only
+    /// for a resource that has both an identity and other attributes.
+    pub fn like_collector(translator: Arc<dyn NameTranslator>) -> Self {
+        let mut converter = Self {
+            name_rules: NameRules(Some(translator)),
+            ..Self::default()
+        };
+        converter.metric_names.rules = converter.name_rules.clone();
+        converter.label_orders.rules = converter.name_rules.clone();
+        converter
+    }
+
+    fn follows_collector(&self) -> bool {
+        self.name_rules.0.is_some()
     }
 
     /// Makes [`convert`](Self::convert) fail before its output exceeds `bytes`, instead of [`OUTPUT_BYTES_MAX`].
@@ -263,7 +285,11 @@ impl Converter {
         now: i64,
     ) -> Result<(), OutputLimitError> {
         self.identify(&request.attributes);
-        if request.options.target_info {
+        let has_identity = self.shared.iter().any(|(_, value)| !value.is_empty());
+        let is_descriptive = |attribute: &Attribute<'_>| !IDENTIFYING.contains(&attribute.key);
+        let needs_info = !self.follows_collector()
+            || has_identity && request.attributes.iter().any(is_descriptive);
+        if request.options.target_info && needs_info {
             self.set.clear();
             self.push_resource();
             let takes_known = request.options.identifying_attributes;
@@ -272,6 +298,11 @@ impl Converter {
                 attributes.filter(|attribute| takes_known || !IDENTIFYING.contains(&attribute.key)),
             );
             self.info("target_info", "Target metadata", request, now)?;
+        }
+        if let Some(translator) = &self.name_rules.0 {
+            request
+                .attributes
+                .retain(|attribute| translator.is_resource_label(attribute.key));
         }
         for scope in request.resource.scopes() {
             self.scope(request, scope, now)?;
@@ -325,10 +356,27 @@ impl Converter {
         if request.options.scope_labels {
             let owned = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
             self.shared.extend(owned);
+            if self.follows_collector() {
+                self.share_scope_attributes(scope);
+            }
         }
         scope
             .entries()
             .try_for_each(|metric| self.metric(request, Metric::new(metric)))
+    }
+
+    fn share_scope_attributes(&mut self, scope: Scope<'_>) {
+        for attribute in scope.attributes() {
+            let value = attribute.value.to_text();
+            if value.is_empty() || matches!(attribute.key, "name" | "version" | "schema_url") {
+                continue;
+            }
+            let key = format!("otel_scope_{}", attribute.key);
+            self.shared.push((
+                self.name_rules.label_name(&key).into_owned(),
+                value.to_string(),
+            ));
+        }
     }
 
     /// Writes an info series with the current labels.
@@ -339,6 +387,7 @@ impl Converter {
         request: &mut ResourceContext<'_, '_>,
         now: i64,
     ) -> Result<(), OutputLimitError> {
+        let name = &*self.name_rules.info_name(name);
         self.point_labels.reset(&self.set, "le");
         self.point_labels.set_name(name);
         self.encode()?;
@@ -428,7 +477,7 @@ impl Converter {
         let by_key: BTreeMap<&str, AttributeValue<'_>> = by_key.collect();
         let mut by_name: BTreeMap<_, (usize, String, HashSet<_>)> = BTreeMap::new();
         for (key, value) in by_key {
-            let (keys, joined, known) = by_name.entry(label_name(key)).or_default();
+            let (keys, joined, known) = by_name.entry(self.name_rules.label_name(key)).or_default();
             *keys += 1;
             let value = value.to_text();
             if !value.is_empty() && known.insert(value.clone()) {
@@ -444,7 +493,7 @@ impl Converter {
     }
 
     fn push(&mut self, key: &str, value: &AttributeValue<'_>) {
-        let name = self.label_names.get(self.set.len(), key);
+        let name = self.label_names.get(self.set.len(), key, &self.name_rules);
         if name.is_empty() {
             return;
         }

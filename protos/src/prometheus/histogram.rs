@@ -107,6 +107,27 @@ pub(super) fn translate(client: &[u8], is_gauge: bool, out: &mut Vec<u8>) {
     }
 }
 
+/// Validates a scraped histogram. Like Prometheus, it reduces a schema that is too fine to store.
+pub(super) fn accept_scraped(encoded: &mut Vec<u8>) -> Result<(), HistogramError> {
+    const RESERVED: std::ops::RangeInclusive<i32> = 9..=52;
+    if !RESERVED.contains(&super::schema_of(encoded)) {
+        return check_histogram(encoded);
+    }
+
+    // The buckets must be valid before they are merged. The last value of a field applies.
+    let finest = *EXPONENTIAL.end();
+    let mut with_valid_schema = encoded.clone();
+    write_varint(
+        &mut with_valid_schema,
+        4,
+        super::spans::zigzag(finest.into()),
+    );
+    check_histogram(&with_valid_schema)?;
+
+    *encoded = super::coarser(encoded, finest).ok_or(HistogramError::Schema)?;
+    Ok(())
+}
+
 pub(super) fn write_double(out: &mut Vec<u8>, number: u32, value: f64) {
     varint::write(out, u64::from(number) << 3 | 1);
     out.extend_from_slice(&value.to_bits().to_le_bytes());

@@ -325,8 +325,8 @@ fn check(settings: &RuleSettings) -> Result<(), RuleError> {
     }
 }
 
-/// Validates a label name template: letters, digits, underscores and group references, not starting
-/// with a digit.
+/// Validates a label name template. Names may be any UTF-8, but whitespace or a malformed group
+/// reference is a typing error.
 fn check_template(argument: &'static str, template: &str) -> Result<(), RuleError> {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let bytes = template.as_bytes();
@@ -334,7 +334,7 @@ fn check_template(argument: &'static str, template: &str) -> Result<(), RuleErro
     let mut is_good = !bytes.is_empty() && !bytes[0].is_ascii_digit();
     while is_good && at < bytes.len() {
         if bytes[at] != b'$' {
-            is_good = is_word(bytes[at]);
+            is_good = !bytes[at].is_ascii_whitespace();
             at += 1;
             continue;
         }
@@ -353,8 +353,8 @@ fn check_template(argument: &'static str, template: &str) -> Result<(), RuleErro
         Err(RuleError {
             argument,
             message: format!(
-                "is {template:?}, which cannot produce a valid label name; use letters, \
-                 digits, underscores and groups like $1 or ${{1}}"
+                "is {template:?}, which cannot produce a valid label name; remove whitespace, \
+                 and write groups like $1 or ${{1}}"
             ),
         })
     }

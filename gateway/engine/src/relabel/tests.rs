@@ -114,8 +114,8 @@ fn invalid_rules_name_the_argument() {
             "modulus must be above 0",
         ),
         (
-            target(RelabelAction::Replace, "a-$1"),
-            "target_label is \"a-$1\"",
+            target(RelabelAction::Replace, "a $1"),
+            "target_label is \"a $1\"",
         ),
         (
             target(RelabelAction::Replace, "${1"),

@@ -10,7 +10,7 @@ use super::Options;
 use super::entry::{Entry, Exemplar, Exemplars, Histogram, Sample, Series, Text};
 use super::error::{ParseError, Place, Problem};
 use crate::field::{self, Fields, Value};
-use crate::prometheus::{MetricKind, check_histogram, histogram};
+use crate::prometheus::{MetricKind, histogram};
 use crate::varint;
 
 /// Terminates the name in a series key; it never occurs in UTF-8. It is followed by the label
@@ -381,7 +381,7 @@ impl ProtobufParser {
             let is_gauge = self.family.kind == Some(FamilyKind::GaugeHistogram);
             self.histogram.clear();
             histogram::translate(value, is_gauge, &mut self.histogram);
-            let checked = check_histogram(&self.histogram);
+            let checked = histogram::accept_scraped(&mut self.histogram);
             checked.map_err(|fault| self.error(Problem::Histogram(fault.as_str())))?;
         }
         if let Some(metric) = &mut self.metric {

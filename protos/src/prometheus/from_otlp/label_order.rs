@@ -1,7 +1,7 @@
 //! Translates and sorts label names once per list of attribute keys, instead of once per data
 //! point. The points of a metric usually differ only in their attribute values.
 
-use super::name::label_name;
+use super::name::NameRules;
 use super::point_labels::{LabelPosition, PointLabels};
 use crate::attribute::write_value;
 use crate::field::{self, Fields, Value};
@@ -21,6 +21,7 @@ pub(super) type EncodedAttribute<'a> = (&'a [u8], &'a [u8]);
 pub(super) struct LabelOrderCache {
     orders: Vec<LabelOrder>,
     text: String,
+    pub(super) rules: NameRules,
 }
 
 #[derive(Debug)]
@@ -68,7 +69,7 @@ impl LabelOrderCache {
             Some(index) => self.orders[..=index].rotate_right(1),
             None => {
                 self.orders.truncate(ORDERS_MAX - 1);
-                let order = LabelOrder::new(shared, attributes, bound_name);
+                let order = LabelOrder::new(shared, attributes, bound_name, &self.rules);
                 self.orders.insert(0, order);
             }
         }
@@ -97,11 +98,12 @@ impl LabelOrder {
         shared: &[(String, String)],
         attributes: &[EncodedAttribute<'_>],
         bound_name: &'static str,
+        rules: &NameRules,
     ) -> Self {
         let keys: Vec<_> = attributes.iter().map(|(key, _)| key.to_vec()).collect();
         let own = keys
             .iter()
-            .map(|key| label_name(field::utf8(key)).into_owned());
+            .map(|key| rules.label_name(field::utf8(key)).into_owned());
         let names = shared.iter().map(|(name, _)| name.clone()).chain(own);
         let mut labels: Vec<_> = names
             .enumerate()

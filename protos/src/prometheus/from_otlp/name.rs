@@ -3,9 +3,52 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::{fmt::Debug, panic::RefUnwindSafe, sync::Arc};
 
 use crate::{Metric, MetricKind};
+
+/// Naming rules that replace Alloy's. An empty name drops the metric or label.
+pub trait NameTranslator: Debug + RefUnwindSafe + Send + Sync {
+    /// Returns the name of a metric. It may depend only on the name, the unit, and whether the
+    /// metric is a gauge or a monotonic sum, because it is cached.
+    fn metric_name(&self, metric: Metric<'_>) -> String;
+
+    /// Returns the name of a generated metric such as `target_info`.
+    fn info_name(&self, name: &str) -> String;
+
+    /// Returns the label name for an attribute key.
+    fn label_name(&self, key: &str) -> String;
+
+    /// Whether a resource attribute becomes a label if resource labels are enabled.
+    fn is_resource_label(&self, key: &str) -> bool;
+}
+
+/// A translator, or Alloy's rules.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NameRules(pub(super) Option<Arc<dyn NameTranslator>>);
+
+impl NameRules {
+    fn metric_name(&self, metric: Metric<'_>, suffixes: bool) -> String {
+        match &self.0 {
+            Some(translator) => translator.metric_name(metric),
+            None => metric_name(metric, suffixes),
+        }
+    }
+
+    pub(super) fn info_name<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        match &self.0 {
+            Some(translator) => translator.info_name(name).into(),
+            None => name.into(),
+        }
+    }
+
+    pub(super) fn label_name<'a>(&self, key: &'a str) -> Cow<'a, str> {
+        match &self.0 {
+            Some(translator) => translator.label_name(key).into(),
+            None => label_name(key),
+        }
+    }
+}
 
 /// Names for UCUM units.
 const UNITS: &[(&str, &str)] = &[
@@ -107,6 +150,7 @@ fn word_for(unit: &str, table: &[(&str, &str)]) -> String {
 pub(super) struct MetricNameCache {
     names: HashMap<Vec<u8>, Arc<str>>,
     key: Vec<u8>,
+    pub(super) rules: NameRules,
 }
 
 impl MetricNameCache {
@@ -123,7 +167,7 @@ impl MetricNameCache {
     ) -> Arc<str> {
         let (name, unit) = (metric.name(), metric.unit());
         if name.len() + unit.len() > Self::KEY_BYTES_MAX {
-            return metric_name(metric, suffixes).into();
+            return self.rules.metric_name(metric, suffixes).into();
         }
         let is_gauge = metric.kind() == Some(MetricKind::Gauge);
         self.key.clear();
@@ -138,7 +182,7 @@ impl MetricNameCache {
         if self.names.len() == Self::NAMES_MAX {
             self.names.clear();
         }
-        let translated: Arc<str> = metric_name(metric, suffixes).into();
+        let translated: Arc<str> = self.rules.metric_name(metric, suffixes).into();
         self.names.insert(self.key.clone(), translated.clone());
         translated
     }
@@ -151,13 +195,13 @@ pub(super) struct LabelNameCache([(String, String); 32]);
 
 impl LabelNameCache {
     /// Returns the label name for the attribute key at this position.
-    pub(super) fn get(&mut self, position: usize, key: &str) -> &str {
+    pub(super) fn get(&mut self, position: usize, key: &str, rules: &NameRules) -> &str {
         let slot = position % self.0.len();
         let (cached_key, name) = &mut self.0[slot];
         if cached_key.as_str() != key {
             key.clone_into(cached_key);
             name.clear();
-            name.push_str(&label_name(key));
+            name.push_str(&rules.label_name(key));
         }
         name
     }
@@ -302,7 +346,11 @@ mod tests {
         let mut cache = LabelNameCache::default();
         for (key, expected) in table {
             for position in [0, 0, 1, 32] {
-                assert_eq!(cache.get(position, key), expected, "{key}");
+                assert_eq!(
+                    cache.get(position, key, &NameRules::default()),
+                    expected,
+                    "{key}"
+                );
             }
             assert_eq!(label_name(key), expected, "{key}");
         }

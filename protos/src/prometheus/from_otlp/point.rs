@@ -2,7 +2,7 @@
 
 use super::exemplar::{self, EncodedExemplar};
 use super::point_fields::{PointFields, PointTimes};
-use super::{Converter, OutputLimitError, ResourceContext};
+use super::{Converter, FIXED_LABELS, OutputLimitError, ResourceContext};
 use crate::field;
 use crate::prometheus::histogram::fixed64s;
 use crate::prometheus::{STALE_HISTOGRAM, STALE_NAN, without_observations};
@@ -19,7 +19,9 @@ impl Converter {
             _ => "le",
         };
         let (attributes, labels) = (&request.point_attributes, &mut self.point_labels);
+        // The cache identifies the shared labels by their number, which scope attributes defeat.
         if !request.options.resource_labels
+            && self.shared.len() <= FIXED_LABELS
             && self
                 .label_orders
                 .encode(&self.shared, bound_name, attributes, labels)
