@@ -74,17 +74,7 @@ impl ReadOnlyServer {
                 "must be greater than 0",
             ));
         }
-        match self
-            .response_headers
-            .iter()
-            .find(|pair| header(*pair).is_none())
-        {
-            Some((name, _)) => Err(ArgumentError::new(
-                "response_headers",
-                format!("has an invalid name or value for the header {name:?}"),
-            )),
-            None => Ok(()),
-        }
+        parse_response_headers(&self.response_headers).map(drop)
     }
 
     /// Loads the certificates and the auth handler. `build` calls this to reject an invalid reload.
@@ -124,7 +114,7 @@ impl ReadOnlyServer {
     ) -> Result<(), ComponentError> {
         let (server, clients) = self.load()?;
         let clients = Arc::new(clients);
-        let headers: HeaderMap = self.response_headers.iter().filter_map(header).collect();
+        let headers = parse_response_headers(&self.response_headers)?;
         let service = tower::service_fn(move |request: Request<Incoming>| {
             let (handler, clients, headers) = (handler.clone(), clients.clone(), headers.clone());
             let (head, _) = request.into_parts();
@@ -142,8 +132,20 @@ impl ReadOnlyServer {
     }
 }
 
-fn header((name, value): (&String, &String)) -> Option<(HeaderName, HeaderValue)> {
-    Some((name.parse().ok()?, value.parse().ok()?))
+/// Parses a `response_headers` argument.
+pub(crate) fn parse_response_headers(
+    headers: &BTreeMap<String, String>,
+) -> Result<HeaderMap, ArgumentError> {
+    let mut parsed = HeaderMap::new();
+    for (name, value) in headers {
+        let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse::<HeaderValue>())
+        else {
+            let message = format!("has an invalid name or value for the header {name:?}");
+            return Err(ArgumentError::new("response_headers", message));
+        };
+        parsed.append(name, value);
+    }
+    Ok(parsed)
 }
 
 async fn respond(

@@ -93,6 +93,9 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     )
     .runs_in_tests(),
+    component::<processor::resource::Component>("otelcol.processor.resource")
+        .with_profiles()
+        .runs_in_tests(),
     component::<processor::resourcedetection::Component>("otelcol.processor.resourcedetection")
         .with_profiles(),
     component::<processor::span::Component>("otelcol.processor.span").runs_in_tests(),

@@ -106,6 +106,7 @@ impl ComponentPort {
 
     /// Publishes an outgoing batch to subscribers.
     pub(super) fn publish_output(&self, batch: &Batch) {
+        self.flow.forwarded[batch.signal() as usize].inc_by(batch.items());
         publish(&self.handed_on, batch);
         self.trail.record_forwarded(&self.id, batch);
     }
@@ -217,6 +218,7 @@ impl fmt::Debug for ComponentPort {
 /// Item counters by signal and outcome.
 struct FlowCounters {
     counters: [[Counter; 2]; Signal::ALL.len()],
+    forwarded: [Counter; Signal::ALL.len()],
     /// Keeps the component's metrics registered for as long as its ID exists.
     _metrics: MetricsRegistry,
 }
@@ -226,6 +228,12 @@ struct FlowLabels {
     component_id: String,
     signal: &'static str,
     outcome: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OutputLabels {
+    component_id: String,
+    signal: &'static str,
 }
 
 impl FlowCounters {
@@ -244,8 +252,20 @@ impl FlowCounters {
             family.get_or_create(&labels).clone()
         };
         let of_signal = |signal| ["refused", "taken"].map(|outcome| counter(signal, outcome));
+
+        let forwarded: Family<OutputLabels, Counter> = metrics.family(
+            "corten_component_forwarded_items",
+            "Number of items that a component passed to its outputs",
+        );
         Self {
             counters: Signal::ALL.map(of_signal),
+            forwarded: Signal::ALL.map(|signal| {
+                let labels = OutputLabels {
+                    component_id: id.to_owned(),
+                    signal: signal.as_str(),
+                };
+                forwarded.get_or_create(&labels).clone()
+            }),
             _metrics: metrics.clone(),
         }
     }

@@ -17,7 +17,7 @@ pub enum Dimension {
 
 /// Matches `text` against a glob. It backtracks only to the last `*`, so the time is bounded by the
 /// product of the two lengths.
-pub(crate) fn matches(pattern: &str, text: &str) -> bool {
+pub fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut at, mut from) = (0, 0);
     // The pattern offset after the last `*`, and the text offset up to which that `*` has matched.

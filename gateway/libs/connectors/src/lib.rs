@@ -17,7 +17,7 @@ pub mod spanmetrics;
 #[cfg(test)]
 mod testing;
 
-pub use dimension::Dimension;
+pub use dimension::{Dimension, matches as matches_glob};
 pub use histogram::BucketLayout;
 
 use std::sync::Arc;

@@ -299,6 +299,8 @@ impl StatementVisitor<'_, '_> {
 /// Conditions in one context, combined with OR.
 #[derive(Clone, Debug)]
 pub struct ConditionSequence {
+    /// Overrides the filter's error mode.
+    mode: Option<ErrorMode>,
     level: ContextLevel,
     conditions: Vec<(String, Condition)>,
 }
@@ -323,6 +325,11 @@ impl ConditionSequence {
             &texts,
         )?;
         Self::read(level, names, conditions, compile)
+    }
+
+    /// Sets an error mode that overrides the filter's.
+    pub fn set_error_mode(&mut self, mode: ErrorMode) {
+        self.mode = Some(mode);
     }
 
     /// Compiles conditions, inferring the context of each from its paths.
@@ -369,7 +376,11 @@ impl ConditionSequence {
         });
         let conditions = keep(compiled, &mut wrong);
         if wrong.is_empty() {
-            Ok(Self { level, conditions })
+            Ok(Self {
+                mode: None,
+                level,
+                conditions,
+            })
         } else {
             Err(wrong)
         }
@@ -441,7 +452,8 @@ impl ConditionFilter {
     ) -> Result<bool, EvalError> {
         let of_level = self.conditions.iter().filter(|some| some.level == level);
         for conditions in of_level {
-            if matches_any(&conditions.conditions, self.mode, context, report)? {
+            let mode = conditions.mode.unwrap_or(self.mode);
+            if matches_any(&conditions.conditions, mode, context, report)? {
                 return Ok(true);
             }
         }

@@ -363,9 +363,11 @@ impl AggregationArguments for Arguments {
             events_dimensions: events.map(|events| build(&events.dimensions)),
             exclude_dimensions: self.exclude_dimensions.clone(),
             scopes: self.include_instrumentation_scope.clone(),
-            instance: has_instance
-                .then(|| aggregation::instance::<SpanMetrics>(ctx))
-                .or_else(|| ctx.services().cluster().member()),
+            instance: ctx
+                .services()
+                .cluster()
+                .member()
+                .or_else(|| has_instance.then(|| aggregation::instance::<SpanMetrics>(ctx))),
             resource_keys: self.resource_metrics_key_attributes.clone(),
             resources_max: size(self.resource_metrics_cache_size),
             series_max: size(self.aggregation_cardinality_limit),

@@ -10,3 +10,4 @@ pub mod otlp;
 pub mod otlphttp;
 pub mod prometheus;
 pub mod prometheus_pull;
+mod resource_labels;

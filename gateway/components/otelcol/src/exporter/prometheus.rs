@@ -43,7 +43,11 @@ use protos::{
 use tokio_util::sync::CancellationToken;
 
 use self::cache::{CacheTransaction, SeriesCache};
-use super::super::{ConsumerHandle, DebugMetrics};
+use super::{
+    super::{ConsumerHandle, DebugMetrics},
+    prometheus_pull::names::{RemoteWriteNames, TranslationStrategy},
+    resource_labels::ResourceLabelsBlock,
+};
 
 /// The first conversion may write this multiple of the request, up to the size below. Histograms
 /// repeat their labels for every bucket.
@@ -91,6 +95,18 @@ pub struct Arguments {
     /// Whether to write a zero sample at the start time of a new or reset series.
     #[attr(default = false)]
     start_timestamp_zero_ingestion: bool,
+    /// Translates names as the Collector's `prometheus_remote_write` exporter does, and overrides
+    /// `add_metric_suffixes`. Scope labels then include the scope's attributes, and `target_info`
+    /// needs a `job` or `instance` and one other attribute. Specific to Corten.
+    #[attr]
+    translation_strategy: Option<TranslationStrategy>,
+    /// A prefix for all metric names. Requires `translation_strategy`. Specific to Corten.
+    #[attr(default)]
+    namespace: String,
+    /// Adds some resource attributes as labels to every series. Requires `translation_strategy`.
+    /// Specific to Corten.
+    #[block]
+    resource_constant_labels: Option<ResourceLabelsBlock>,
     /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
@@ -100,6 +116,16 @@ impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.gc_frequency.is_zero() {
             Err(ArgumentError::new("gc_frequency", "must be greater than 0"))
+        } else if self.resource_constant_labels.is_some() && self.translation_strategy.is_none() {
+            Err(ArgumentError::new(
+                "resource_constant_labels",
+                "requires translation_strategy",
+            ))
+        } else if !self.namespace.is_empty() && self.translation_strategy.is_none() {
+            Err(ArgumentError::new(
+                "namespace",
+                "requires translation_strategy",
+            ))
         } else {
             Ok(())
         }
@@ -112,7 +138,8 @@ impl Arguments {
             scope_info: self.include_scope_info,
             scope_labels: self.include_scope_labels,
             identifying_attributes: self.keep_identifying_resource_attributes,
-            resource_labels: self.resource_to_telemetry_conversion,
+            resource_labels: self.resource_to_telemetry_conversion
+                || self.resource_constant_labels.is_some(),
             custom_buckets: self.convert_classic_histograms_to_nhcb,
             metadata: self.honor_metadata,
         }
@@ -131,6 +158,7 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     options: Options,
+    names: Option<Arc<RemoteWriteNames>>,
     outputs: Fanout,
     /// Idle converters, pooled to reuse their buffers.
     converters: Mutex<Vec<Converter>>,
@@ -147,6 +175,13 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             options: arguments.options(),
+            names: arguments.translation_strategy.map(|strategy| {
+                Arc::new(RemoteWriteNames {
+                    strategy,
+                    namespace: arguments.namespace,
+                    resource_labels: arguments.resource_constant_labels,
+                })
+            }),
             outputs: fanout(&arguments.forward_to).of(&ctx),
             converters: Mutex::default(),
             cache: SeriesCache::new(
@@ -258,7 +293,11 @@ impl Component {
             charge.cover(limit, memory);
             memory.check()?;
             let mut transaction = self.cache.begin(tenant);
-            let mut converter = lock(&self.converters).pop().unwrap_or_default();
+            let idle = lock(&self.converters).pop();
+            let mut converter = idle.unwrap_or_else(|| match &self.names {
+                Some(names) => Converter::like_collector(names.clone()),
+                None => Converter::new(),
+            });
             converter.set_output_limit(limit);
             let now = clock::milliseconds();
             let converted = converter.convert(&bytes, self.options, now, &mut transaction);

@@ -33,7 +33,7 @@
 //! ```
 
 mod message;
-mod names;
+pub(super) mod names;
 mod scrape;
 mod store;
 mod text;

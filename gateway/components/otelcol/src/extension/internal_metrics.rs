@@ -11,11 +11,14 @@
 //! | `otelcol_exporter_send_failed_ITEMS` | `exporter` | Items dead-lettered, or dropped after they were queued. |
 //! | `otelcol_exporter_enqueue_failed_ITEMS` | `exporter` | Items dropped because the queue was full. |
 //! | `otelcol_exporter_queue_size` | `data_type`, `exporter` | Queued items. The Collector counts requests by default. |
+//! | `otelcol_exporter_queue_capacity` | `data_type`, `exporter` | Estimated number of items at which the queue or the WAL is full. |
+//! | `otelcol_processor_incoming_items`, `otelcol_processor_outgoing_items` | `otel_signal`, `processor` | Items received and forwarded since the processor was added. |
+//! | `otelcol_processor_filter_KIND_filtered` | `filter` | Items dropped by a filter. `KIND` is `logs`, `datapoints` or `spans`. |
 //! | `otelcol_process_cpu_seconds` | | CPU time. |
 //! | `otelcol_process_memory_rss` | | Resident memory in bytes. |
 //! | `otelcol_process_uptime` | | Seconds since the process started. |
 //!
-//! The Collector's other metrics, such as `otelcol_exporter_queue_capacity` and those of the Go
+//! The Collector's other metrics, such as those of batching, the memory limiter and the Go
 //! runtime, do not exist. There is no `transport` label and no `target_info`.
 //!
 //! With an `output` block, the metrics in the table are also pushed as OTLP, with the `service.name`
@@ -27,6 +30,7 @@
 //! }
 //! ```
 
+mod processors;
 mod samples;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -36,7 +40,7 @@ use engine::{
     batch::{Batch, BatchContext, Payload, Signal},
     delivery::{Intake, classify::rejections::DEDUPLICATED},
     graph::{self, ComponentContext, ComponentError},
-    ledger::LedgerAccount,
+    ledger::{LedgerAccount, QueueBacklog},
     net::response::{HttpResponse, plain},
     telemetry::{CLASSIC, classic},
 };
@@ -61,6 +65,10 @@ pub struct Arguments {
     /// listed is labelled with its ID.
     #[attr(default)]
     exporter_names: BTreeMap<String, String>,
+    /// Values of the `processor` label by component ID. An `otelcol.processor` component that is not
+    /// listed is labelled with its ID.
+    #[attr(default)]
+    processor_names: BTreeMap<String, String>,
     /// Values of the `receiver` label by component ID. An `otelcol.receiver` component that is not
     /// listed is labelled with its ID.
     #[attr(default)]
@@ -126,6 +134,27 @@ fn not_enqueued(account: &LedgerAccount) -> u64 {
         .unwrap_or_default()
 }
 
+/// Estimates the capacity in items, so that the queue size divided by it is how full the fullest
+/// tenant's queue is. Queues are limited by requests, bytes or age, and by the WAL's free space.
+fn estimate_capacity(queues: &[&QueueBacklog], free_bytes: Option<u64>) -> f64 {
+    /// The stored size of an item that is assumed while the queues are empty.
+    const ITEM_BYTES: f64 = 100.0;
+
+    let free_bytes = free_bytes.map_or(f64::INFINITY, |bytes| bytes as f64);
+    let items: f64 = queues.iter().map(|queue| queue.items as f64).sum();
+    let bytes: f64 = queues.iter().map(|queue| queue.bytes as f64).sum();
+    if items == 0.0 {
+        return (free_bytes / ITEM_BYTES).round();
+    }
+
+    let used_of_wal = bytes / (bytes + free_bytes);
+    let used = queues
+        .iter()
+        .filter_map(|queue| queue.used)
+        .fold(used_of_wal, f64::max);
+    (items / used).round()
+}
+
 /// Groups the accounts of all receivers or exporters by their label value and signal.
 fn grouped<'a>(
     accounts: &'a [LedgerAccount],
@@ -171,9 +200,16 @@ impl Arguments {
     }
 
     /// `own` is the exposition of Corten's own metrics.
-    fn samples<'a>(&'a self, accounts: &'a [LedgerAccount], own: &str) -> Vec<InternalSample<'a>> {
+    fn samples<'a>(
+        &'a self,
+        accounts: &'a [LedgerAccount],
+        own: &'a str,
+        free_bytes: Option<u64>,
+    ) -> Vec<InternalSample<'a>> {
         let mut samples = Vec::new();
         self.add_process(own, &mut samples);
+        self.add_processor_items(own, &mut samples);
+        self.add_filtered_items(accounts, &mut samples);
         for (role, names, counters) in [
             ("receiver", &self.receiver_names, RECEIVER_COUNTERS),
             ("exporter", &self.exporter_names, EXPORTER_COUNTERS),
@@ -198,15 +234,24 @@ impl Arguments {
                     });
                 }
                 if role == "exporter" {
-                    let queues = accounts.iter().filter_map(|account| account.owed.as_ref());
-                    let queued: u64 = queues.map(|queue| queue.items).sum();
-                    samples.push(InternalSample {
-                        name: "otelcol_exporter_queue_size".to_owned(),
-                        help: "Queued items.",
-                        kind: MetricKind::Gauge,
-                        labels: vec![("data_type", signal.as_str()), (role, component)],
-                        value: queued as f64,
-                    });
+                    let queues: Vec<_> = accounts
+                        .iter()
+                        .filter_map(|account| account.owed.as_ref())
+                        .collect();
+                    let queued: u64 = queues.iter().map(|queue| queue.items).sum();
+                    let capacity = estimate_capacity(&queues, free_bytes);
+                    for (name, help, value) in [
+                        ("size", "Queued items.", queued as f64),
+                        ("capacity", "Estimated capacity in items.", capacity),
+                    ] {
+                        samples.push(InternalSample {
+                            name: format!("otelcol_exporter_queue_{name}"),
+                            help,
+                            kind: MetricKind::Gauge,
+                            labels: vec![("data_type", signal.as_str()), (role, component)],
+                            value,
+                        });
+                    }
                 }
             }
         }
@@ -299,6 +344,10 @@ impl graph::Component for Component {
 }
 
 impl Component {
+    fn free_bytes(&self) -> Option<u64> {
+        self.ctx.services().opened_log()?.room().1
+    }
+
     async fn push_periodically(&self) {
         let Some(output) = &self.arguments.output else {
             return std::future::pending().await;
@@ -313,9 +362,10 @@ impl Component {
             tokio::time::sleep(self.arguments.push_interval).await;
             let own = classic(&services.process_metrics().encode().unwrap_or_default());
             let accounts = services.ledger().accounts();
+            let samples = self.arguments.samples(&accounts, &own, self.free_bytes());
             let batch = Batch {
                 context: BatchContext::default(),
-                payload: Payload::Otlp(to_otlp(self.arguments.samples(&accounts, &own), &instance)),
+                payload: Payload::Otlp(to_otlp(samples, &instance)),
             };
             // The values are cumulative, so the next push makes up for a refused one.
             if let Err(refusal) = intake.submit(&outputs, batch).await {
@@ -339,7 +389,7 @@ impl ReadHandler for Component {
         };
         // OpenMetrics has no counters without `_total`, so this always uses the classic format.
         let (mut text, accounts) = (classic(&own), services.ledger().accounts());
-        let page = to_exposition(&self.arguments.samples(&accounts, &text));
+        let page = to_exposition(&self.arguments.samples(&accounts, &text, self.free_bytes()));
         text.push_str(&page.finish());
         let mut response = plain(StatusCode::OK, text);
         response

@@ -215,10 +215,16 @@ impl Component {
             return Ok(());
         };
         let (server, handler) = (http.settings.server()?, Arc::new(http.handler()?));
+        let headers = http.settings.response_headers()?;
         let service = tower::service_fn(move |request: Request<Incoming>| {
+            let headers = headers.clone();
             let (provider, handler) = (provider.clone(), handler.clone());
             let (head, _) = request.into_parts();
-            async move { Ok::<_, Infallible>(handler.respond(&head, &provider).await) }
+            async move {
+                let mut response = handler.respond(&head, &provider).await;
+                response.headers_mut().extend(headers);
+                Ok::<_, Infallible>(response)
+            }
         });
         let address = ListenAddress::new("tcp", &http.endpoint)?;
         let listener = self.ctx.services().listeners().open(&address).await?;

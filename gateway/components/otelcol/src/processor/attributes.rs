@@ -30,7 +30,7 @@
 //! }
 //! ```
 
-mod action;
+pub(super) mod action;
 
 use std::sync::Arc;
 

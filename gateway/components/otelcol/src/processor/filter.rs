@@ -98,6 +98,9 @@ pub struct ConditionBlock<const SIGNAL: usize> {
     /// `datapoint`. If unset, every path must start with its context, as in `span.name`.
     #[attr]
     context: Option<StatementContext>,
+    /// Overrides the component's `error_mode` for these conditions. Specific to Corten.
+    #[attr]
+    error_mode: Option<ErrorMode>,
     /// OTTL conditions.
     #[attr]
     conditions: Vec<String>,
@@ -107,6 +110,9 @@ pub struct ConditionBlock<const SIGNAL: usize> {
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct TraceConditions {
+    /// Drops resources that meet any of these conditions. Specific to Corten.
+    #[attr(default)]
+    resource: Vec<String>,
     /// Drops spans that meet any of these conditions.
     #[attr(default)]
     span: Vec<String>,
@@ -119,6 +125,9 @@ pub struct TraceConditions {
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct MetricConditions {
+    /// Drops resources that meet any of these conditions. Specific to Corten.
+    #[attr(default)]
+    resource: Vec<String>,
     /// Drops metrics that meet any of these conditions.
     #[attr(default)]
     metric: Vec<String>,
@@ -131,6 +140,9 @@ pub struct MetricConditions {
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LogConditions {
+    /// Drops resources that meet any of these conditions. Specific to Corten.
+    #[attr(default)]
+    resource: Vec<String>,
     /// Drops log records that meet any of these conditions.
     #[attr(default)]
     log_record: Vec<String>,
@@ -143,6 +155,16 @@ impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
     }
 
     fn compile(&self) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
+        let mut sequences = self.compile_in_context()?;
+        if let Some(mode) = self.error_mode {
+            for sequence in &mut sequences {
+                sequence.set_error_mode(mode.into());
+            }
+        }
+        Ok(sequences)
+    }
+
+    fn compile_in_context(&self) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
         let Some(&signal) = Signal::ALL.get(SIGNAL) else {
             let level = self.context.map(ContextLevel::from);
             return ConditionSequence::for_profiles(level, &self.conditions, pattern);
@@ -179,8 +201,9 @@ fn check(signal: Signal, lists: &[List<'_>]) -> Result<(), Invalid> {
 }
 
 impl TraceConditions {
-    fn lists(&self) -> [List<'_>; 2] {
+    fn lists(&self) -> [List<'_>; 3] {
         [
+            ("resource", ContextLevel::Resource, &self.resource),
             ("span", ContextLevel::Span, &self.span),
             ("spanevent", ContextLevel::SpanEvent, &self.spanevent),
         ]
@@ -192,8 +215,9 @@ impl TraceConditions {
 }
 
 impl MetricConditions {
-    fn lists(&self) -> [List<'_>; 2] {
+    fn lists(&self) -> [List<'_>; 3] {
         [
+            ("resource", ContextLevel::Resource, &self.resource),
             ("metric", ContextLevel::Metric, &self.metric),
             ("datapoint", ContextLevel::DataPoint, &self.datapoint),
         ]
@@ -205,8 +229,11 @@ impl MetricConditions {
 }
 
 impl LogConditions {
-    fn lists(&self) -> [List<'_>; 1] {
-        [("log_record", ContextLevel::Log, &self.log_record)]
+    fn lists(&self) -> [List<'_>; 2] {
+        [
+            ("resource", ContextLevel::Resource, &self.resource),
+            ("log_record", ContextLevel::Log, &self.log_record),
+        ]
     }
 
     fn check(&self) -> Result<(), Invalid> {

@@ -18,6 +18,7 @@ pub mod metricstransform;
 mod points;
 pub mod probabilistic_sampler;
 pub mod redaction;
+pub mod resource;
 pub mod resourcedetection;
 mod series;
 pub mod span;

@@ -88,12 +88,15 @@ pub struct Arguments {
     #[attr(default)]
     blocked_values: Vec<String>,
     /// Hash that replaces masked text: `md5`, `sha1`, `sha3`, `hmac-sha256` or `hmac-sha512`. If
-    /// empty, the replacement is `****`.
+    /// empty, the replacement is `masking_string`.
     #[attr(default)]
     hash_function: String,
     /// HMAC key. It must have at least 32 bytes for `hmac-sha256` and 64 for `hmac-sha512`.
     #[attr]
     hmac_key: Option<Secret>,
+    /// The replacement for masked text if there is no `hash_function`.
+    #[attr(default = "****")]
+    masking_string: String,
     /// Whether to also check non-string attributes. A masked attribute becomes a string.
     #[attr(default = false)]
     redact_all_types: bool,

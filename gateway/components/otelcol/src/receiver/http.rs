@@ -55,7 +55,7 @@ pub(super) fn service(
             let (head, body) = request.into_parts();
             let answer = handler.respond(&head, body).await;
             let mut answer = answer.unwrap_or_else(|answer| *answer);
-            handler.ingest().identification.add_challenge(&mut answer);
+            handler.ingest().add_headers(&mut answer);
             Ok(answer)
         }
     })
@@ -84,6 +84,7 @@ pub(super) struct HttpIngest {
     codecs: Vec<Codec>,
     /// The `Accept-Encoding` value for error responses.
     accept_encoding: HeaderValue,
+    response_headers: HeaderMap,
     body_max: u64,
     plain_max: u64,
     read_timeout: Option<Duration>,
@@ -119,6 +120,7 @@ impl HttpIngest {
             codecs: settings.codecs()?,
             accept_encoding: HeaderValue::try_from(names.join(", "))
                 .map_err(|error| format!("compression_algorithms: {error}"))?,
+            response_headers: settings.response_headers()?,
             body_max: settings.body_max(),
             plain_max: settings.plain_max(),
             read_timeout: positive(settings.read_timeout),
@@ -134,8 +136,13 @@ impl HttpIngest {
     ) -> HttpResponse {
         let (head, body) = request.into_parts();
         let mut answer = route(&head, body).await;
-        self.identification.add_challenge(&mut answer);
+        self.add_headers(&mut answer);
         answer
+    }
+
+    fn add_headers(&self, response: &mut HttpResponse) {
+        self.identification.add_challenge(response);
+        response.headers_mut().extend(self.response_headers.clone());
     }
 
     /// Reads a request and passes it through the pipeline.

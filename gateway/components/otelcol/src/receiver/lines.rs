@@ -19,10 +19,11 @@ use engine::{
 };
 use protos::Signal;
 use stanza::{
-    EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState, SplitConfig, Value,
+    AttributeTemplates, EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState,
+    SplitConfig, Value,
     syslog::{FrameDecoder, FramingConfig},
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{
     super::{OutputBlock, rate_limited_log::RateLimitedLog},
@@ -50,6 +51,7 @@ pub(super) struct LineSettings {
     /// The syslog framing, if the input is syslog.
     pub(super) framing: Option<FramingConfig>,
     pub(super) operators: OperatorPipeline,
+    pub(super) attributes: AttributeTemplates,
     /// Whether to add the `net.*` address attributes to records.
     pub(super) adds_attributes: bool,
 }
@@ -265,6 +267,12 @@ impl PendingRecords {
             let mut entry = LogEntry::new(text, observed, (0, 0));
             entry.is_raw = self.listener.settings.text.is_bytes;
             entry.attributes = Value::Object(self.attributes.clone());
+            if let Err(error) = self.listener.settings.attributes.apply(&mut entry)
+                && let Some(times) = self.listener.failures.count("attributes", Instant::now())
+            {
+                let component = &*self.listener.component;
+                tracing::warn!(component, times, "failed to evaluate an attribute: {error}");
+            }
             self.listener
                 .settings
                 .operators
@@ -274,6 +282,7 @@ impl PendingRecords {
 
     fn take(&mut self) -> (Payload, Drops) {
         let listener = &self.listener;
+        listener.settings.operators.finish(&mut self.state);
         log_failures(&listener.failures, &listener.component, &mut self.state);
         let (entries, _) = self.state.ready(u64::MAX);
         (payload(entries), self.state.take_dropped())

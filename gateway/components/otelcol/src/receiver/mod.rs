@@ -3,6 +3,7 @@
 mod admission;
 pub mod beats;
 pub mod datadog;
+mod entry_settings;
 pub mod faro;
 pub mod filelog;
 pub mod fluentforward;

@@ -1,6 +1,6 @@
 //! The gRPC and HTTP server arguments that several receivers share.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use common::ArgumentError;
 use engine::{
@@ -156,6 +156,9 @@ pub struct HttpSettings {
     /// does not stall for 10 s and arrives at 1 KiB/s or more.
     #[attr(default = "0s")]
     pub read_timeout: Duration,
+    /// Headers to add to responses. Specific to Corten.
+    #[attr(default)]
+    pub response_headers: BTreeMap<String, String>,
     /// Timeout for responding, measured from the end of the request. When it expires, the client
     /// gets a retryable error. Zero means no limit.
     #[attr(default = "30s")]
@@ -256,8 +259,14 @@ impl GrpcSettings {
 
 impl HttpSettings {
     fn check(&self) -> Result<(), ArgumentError> {
+        self.response_headers()?;
         let codecs = self.codecs().map(drop);
         codecs.map_err(|error| ArgumentError::new("compression_algorithms", error))
+    }
+
+    /// Returns the headers to add to responses.
+    pub fn response_headers(&self) -> Result<http::HeaderMap, ArgumentError> {
+        crate::read_only_server::parse_response_headers(&self.response_headers)
     }
 
     /// Returns the accepted compression codecs.

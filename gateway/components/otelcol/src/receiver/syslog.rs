@@ -32,12 +32,13 @@ use engine::{
     net::{ListenAddress, tls::ServerTlsHandle},
 };
 use futures::future::join;
-use stanza::{OperatorPipeline, syslog::FramingConfig};
+use stanza::syslog::FramingConfig;
 use syntax::{ByteSize, Object, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{DebugMetrics, OutputBlock, ServerTlsBlock},
+    entry_settings::EntrySettings,
     lines::{LineListener, LineSettings},
     operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
     tcplog::{check_address, check_log_size, encryption},
@@ -77,6 +78,8 @@ pub struct Arguments {
     /// always does in Alloy. Specific to Corten.
     #[attr(default = false)]
     strict_protocol: bool,
+    #[squash]
+    entries: EntrySettings,
     /// The Collector's retry settings for entries that downstream components refuse.
     #[block(unused = "TCP senders are blocked until their messages are accepted")]
     retry_on_failure: Option<RetryOnFailure>,
@@ -231,12 +234,16 @@ impl Arguments {
             let why = "or udp must be configured";
             return Err(ArgumentError::new("tcp", why));
         }
-        let operators = self.operators().map(drop);
-        operators.map_err(|why| ArgumentError::new("protocol", format!("is invalid: {why}")))
+        pipeline(&[self.describe_parser()]).map_err(|error| {
+            ArgumentError::new("protocol", format!("is invalid: {}", error.source))
+        })?;
+        self.entries
+            .build_operators(Some(self.describe_parser()))
+            .map(drop)
     }
 
-    /// Builds the syslog parser.
-    fn operators(&self) -> Result<OperatorPipeline, String> {
+    /// Returns the settings of the syslog parser.
+    fn describe_parser(&self) -> Object {
         let text = |text: &str| Value::from(text);
         let mut operator = Object::default();
         let protocol = match self.protocol {
@@ -268,7 +275,7 @@ impl Arguments {
             };
             operator.insert("non_transparent_framing_trailer", text(trailer));
         }
-        pipeline(&[operator]).map_err(|error| error.source.to_string())
+        operator
     }
 
     fn settings(
@@ -292,7 +299,8 @@ impl Arguments {
             text: TextEncoding::new(&lines.encoding)?,
             is_whole: lines.one_log_per_packet,
             framing: (!is_text).then_some(framing),
-            operators: self.operators()?,
+            operators: self.entries.build_operators(Some(self.describe_parser()))?,
+            attributes: self.entries.build_attributes()?,
             adds_attributes: lines.add_attributes,
         })
     }

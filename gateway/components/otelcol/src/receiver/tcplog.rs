@@ -31,8 +31,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{DebugMetrics, OutputBlock, ServerTlsBlock},
+    entry_settings::EntrySettings,
     lines::{LineListener, LineSettings},
-    operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
+    operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming},
 };
 
 /// The minimum value of `max_log_size`.
@@ -72,6 +73,8 @@ pub struct Arguments {
     one_log_per_packet: bool,
     #[squash]
     whitespace: WhitespaceTrimming,
+    #[squash]
+    entries: EntrySettings,
     /// How multi-line entries are delimited.
     #[block]
     multiline: Option<MultilineBlock>,
@@ -129,7 +132,8 @@ impl Arguments {
             text: TextEncoding::new(&self.encoding)?,
             is_whole: self.one_log_per_packet,
             framing: None,
-            operators: pipeline(&[]).map_err(|error| error.source)?,
+            operators: self.entries.build_operators(None)?,
+            attributes: self.entries.build_attributes()?,
             adds_attributes: self.add_attributes,
         })
     }

@@ -43,6 +43,11 @@ pub struct Arguments {
     /// Whether to convert tags that look like numbers or booleans to those types.
     #[attr(default = false)]
     parse_string_tags: bool,
+    /// Whether to write `network.local.address`, `network.peer.address`, `service.peer.name` and
+    /// `http.response.status_code` instead of their older names, as the Collector does. Specific to
+    /// Corten.
+    #[attr(default = false)]
+    current_attribute_names: bool,
     #[squash]
     settings: HttpSettings,
     /// Where to send the spans.
@@ -70,25 +75,56 @@ impl HttpReceiver for Arguments {
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
-        let parse_string_tags = self.parse_string_tags;
         SpanRouteHandler {
             ingest,
             path: None,
-            form: move |head: &Parts| Ok::<_, Box<HttpResponse>>(form(head, parse_string_tags)),
+            form: move |head: &Parts| Ok::<_, Box<HttpResponse>>(form(head, &self)),
         }
     }
 }
 
 /// Returns the translator for a request.
-fn form(head: &Parts, parse_string_tags: bool) -> BodyFormat {
+fn form(head: &Parts, arguments: &Arguments) -> BodyFormat {
+    let Arguments {
+        parse_string_tags,
+        current_attribute_names,
+        ..
+    } = *arguments;
     let format = format(head.uri.path(), &head.headers);
     BodyFormat::Other(Arc::new(move |body, budget| {
         let options = Options {
             parse_string_tags,
             now: clock::nanoseconds(),
         };
-        translate(format, body, options, budget)
+        let mut translated = translate(format, body, options, budget)?;
+        if current_attribute_names && let Some(renamed) = rename_attributes(&translated.body) {
+            translated.body = renamed;
+        }
+        Ok(translated)
     }))
+}
+
+/// Returns the request with the current semantic conventions, or `None` if nothing changes.
+fn rename_attributes(body: &[u8]) -> Option<Vec<u8>> {
+    protos::edit::edit(protos::Signal::Traces, body, |resource| {
+        resource.each(&mut |scope| scope.each(&mut |span| span.attributes(rename_keys)));
+    })
+}
+
+fn rename_keys(attributes: &mut protos::edit::AttributeList<'_>) {
+    for (old, new) in [
+        ("http.status_code", "http.response.status_code"),
+        ("net.host.ip", "network.local.address"),
+        ("net.peer.ip", "network.peer.address"),
+        ("peer.service", "service.peer.name"),
+    ] {
+        if attributes.get(new).is_none()
+            && let Some(value) = attributes.get(old).cloned()
+        {
+            attributes.remove(old);
+            attributes.set(new, value);
+        }
+    }
 }
 
 fn format(path: &str, headers: &HeaderMap) -> Format {

@@ -1,11 +1,16 @@
 //! Translates metric and attribute names as the Collector's `prometheus` exporter does. Its rules
 //! differ from Alloy's for colons, underscores and non-ASCII letters.
 
-use protos::{Metric, MetricKind, prometheus::from_otlp::unit_words};
+use protos::{
+    Metric, MetricKind,
+    prometheus::from_otlp::{NameTranslator, unit_words},
+};
+
+use crate::exporter::resource_labels::ResourceLabelsBlock;
 
 /// How OpenTelemetry names become Prometheus names.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TranslationStrategy {
+pub(crate) enum TranslationStrategy {
     /// Replaces special characters, and adds unit and type suffixes.
     #[keyword("UnderscoreEscapingWithSuffixes")]
     EscapeAndSuffix,
@@ -55,6 +60,41 @@ impl TranslationStrategy {
             key.to_owned()
         };
         (!name.is_empty() && !name.starts_with("__")).then_some(name)
+    }
+}
+
+/// The names of the Collector's remote write exporter.
+#[derive(Debug)]
+pub(crate) struct RemoteWriteNames {
+    pub(crate) strategy: TranslationStrategy,
+    pub(crate) namespace: String,
+    pub(crate) resource_labels: Option<ResourceLabelsBlock>,
+}
+
+impl NameTranslator for RemoteWriteNames {
+    fn metric_name(&self, metric: Metric<'_>) -> String {
+        self.strategy
+            .metric_name(&self.namespace, metric)
+            .unwrap_or_default()
+    }
+
+    fn info_name(&self, name: &str) -> String {
+        self.strategy.in_namespace(&self.namespace, name.to_owned())
+    }
+
+    fn is_resource_label(&self, key: &str) -> bool {
+        self.resource_labels
+            .as_ref()
+            .is_none_or(|block| block.selects(key))
+    }
+
+    /// Unlike an exposition, a request may have reserved labels such as `__replica__`.
+    fn label_name(&self, key: &str) -> String {
+        if self.strategy.escapes() {
+            escape(key, "", "key_")
+        } else {
+            key.to_owned()
+        }
     }
 }
 

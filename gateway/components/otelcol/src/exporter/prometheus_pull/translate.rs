@@ -17,6 +17,7 @@ use super::{
     names::TranslationStrategy,
     store::{DropCounts, DropReason, FamilyInfo, FamilyType, NO_RECORDED_VALUE, SeriesPoint},
 };
+use crate::exporter::resource_labels::ResourceLabelsBlock;
 
 /// Maximum size of a series' labels. Resource and scope labels are copied to every series, so a
 /// small request could otherwise expand without limit.
@@ -52,6 +53,9 @@ pub(super) struct TranslationSettings {
     /// Whether to omit the `otel_scope_*` labels.
     #[attr(default = false)]
     without_scope_info: bool,
+    /// Adds some resource attributes as labels to every series.
+    #[block]
+    resource_constant_labels: Option<ResourceLabelsBlock>,
 }
 
 /// A new data point for a series.
@@ -297,7 +301,14 @@ impl TranslationSettings {
         resource: Resource<'_>,
         identity: &LabelMap,
     ) -> Result<LabelMap, DropReason> {
-        let mut labels = if self.resource_to_telemetry_conversion {
+        let mut labels = if let Some(block) = &self.resource_constant_labels {
+            self.labels(
+                "",
+                resource
+                    .attributes()
+                    .filter(|attribute| block.selects(attribute.key)),
+            )?
+        } else if self.resource_to_telemetry_conversion {
             self.labels("", resource.attributes())?
         } else {
             LabelMap::new()

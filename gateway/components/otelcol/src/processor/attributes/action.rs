@@ -17,7 +17,7 @@ use crate::handler::attribute_key;
 /// An action that modifies attributes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(super) struct ActionBlock {
+pub(crate) struct ActionBlock {
     /// Action to perform. `insert` adds a missing attribute, `update` changes an existing one, and
     /// `upsert` does both. `delete` removes it. `hash` replaces its value with the hex-encoded
     /// SHA-256. `extract` creates attributes from the named groups of `pattern`. `convert` changes
@@ -28,6 +28,9 @@ pub(super) struct ActionBlock {
     /// left unchanged.
     #[attr(default)]
     converted_type: String,
+    /// Value to use if `from_attribute` or `from_context` has none, or if no source is set.
+    #[attr]
+    default_value: Option<Value>,
     /// Attribute to copy the value from, for `insert`, `update` and `upsert`. If it is missing, the
     /// action is skipped.
     #[attr(default)]
@@ -45,8 +48,8 @@ pub(super) struct ActionBlock {
     /// named. For `delete` and `hash`, it selects attributes by key, in addition to `key`.
     #[attr(default)]
     pattern: String,
-    /// Value for `insert`, `update` and `upsert`: a string, number or boolean. A secret is sent in
-    /// plain text, but Corten never displays it.
+    /// Value for `insert`, `update` and `upsert`: a string, number, boolean, list or object. A
+    /// secret is sent in plain text, but Corten never displays it.
     #[attr]
     value: Option<Value>,
 }
@@ -60,7 +63,7 @@ impl ActionBlock {
     ///
     /// # Errors
     /// Fails if an argument is missing, invalid or not used by the action.
-    pub(super) fn compile(&self) -> Result<AttributeAction, ArgumentError> {
+    pub(crate) fn compile(&self) -> Result<AttributeAction, ArgumentError> {
         let name = self.action.to_ascii_lowercase();
         let has_pattern = !self.pattern.is_empty();
         if self.key.is_empty() && !(has_pattern && matches!(&*name, "delete" | "hash")) {
@@ -85,7 +88,8 @@ impl ActionBlock {
         };
         match *given {
             [argument, ..] if !takes_value => return useless(argument),
-            [] if takes_value => {
+            [] if !takes_value && self.default_value.is_some() => return useless("default_value"),
+            [] if takes_value && self.default_value.is_none() => {
                 let reason = "must be set unless from_attribute or from_context is set";
                 return Err(ArgumentError::new("value", reason));
             }
@@ -138,22 +142,24 @@ impl ActionBlock {
         };
         Ok(AttributeAction {
             key: self.key.clone(),
+            default: self
+                .default_value
+                .as_ref()
+                .map(|value| encode_argument("default_value", value))
+                .transpose()?,
             operation,
         })
     }
 
     fn source(&self) -> Result<ValueSource, ArgumentError> {
         if let Some(value) = &self.value {
-            let encoded = encode(value);
-            let reason = "must be a string, a number or a boolean";
-            return encoded
-                .map(ValueSource::Value)
-                .ok_or_else(|| ArgumentError::new("value", reason));
+            return encode_argument("value", value).map(ValueSource::Value);
         }
         if !self.from_attribute.is_empty() {
             return Ok(ValueSource::Attribute(self.from_attribute.clone()));
         }
         Ok(match &*self.from_context {
+            "" => ValueSource::Default,
             "client.address" => ValueSource::Address,
             key => match key.strip_prefix("auth.") {
                 Some(attribute) => ValueSource::Metadata(attribute_key(attribute)),
@@ -166,10 +172,38 @@ impl ActionBlock {
     }
 }
 
+fn encode_argument(
+    argument: &'static str,
+    value: &Value,
+) -> Result<Encoded<'static>, ArgumentError> {
+    match value {
+        Value::Array(elements) => {
+            let elements = elements
+                .iter()
+                .map(|element| encode_argument(argument, element));
+            Ok(Encoded::array(&elements.collect::<Result<Vec<_>, _>>()?))
+        }
+        Value::Object(fields) => {
+            let mut entries = Vec::new();
+            for (key, value) in fields.iter() {
+                entries.push((key.as_str(), encode_argument(argument, value)?));
+            }
+            Ok(Encoded::map(&entries))
+        }
+        scalar => encode(scalar).ok_or_else(|| {
+            ArgumentError::new(
+                argument,
+                "must be a string, number, boolean, list or object",
+            )
+        }),
+    }
+}
+
 /// A compiled action.
 #[derive(Debug)]
-pub(super) struct AttributeAction {
+pub(crate) struct AttributeAction {
     key: String,
+    default: Option<Encoded<'static>>,
     operation: AttributeOperation,
 }
 
@@ -190,6 +224,8 @@ enum ValueSource {
     Value(Encoded<'static>),
     Attribute(String),
     Metadata(String),
+    /// Only `default_value` is set.
+    Default,
     /// The client's IP address.
     Address,
 }
@@ -210,7 +246,7 @@ enum TargetType {
 
 impl AttributeAction {
     /// Resolves the request context once for all items of a batch.
-    pub(super) fn bind(&self, context: &BatchContext) -> BoundAction<'_> {
+    pub(crate) fn bind(&self, context: &BatchContext) -> BoundAction<'_> {
         let (AttributeOperation::Insert(source)
         | AttributeOperation::Update(source)
         | AttributeOperation::Upsert(source)) = &self.operation
@@ -222,7 +258,7 @@ impl AttributeAction {
         };
         let value = match source {
             ValueSource::Value(value) => Some(value.lend()),
-            ValueSource::Attribute(_) => None,
+            ValueSource::Attribute(_) | ValueSource::Default => None,
             ValueSource::Metadata(key) => {
                 let values: Vec<&str> = context.metadata.values(key).collect();
                 (!values.is_empty()).then(|| Encoded::from(&*values.join(";")))
@@ -240,7 +276,7 @@ impl AttributeAction {
 }
 
 /// An action bound to one batch.
-pub(super) struct BoundAction<'a> {
+pub(crate) struct BoundAction<'a> {
     action: &'a AttributeAction,
     /// The value to set, if it is the same for all items.
     value: Option<Encoded<'a>>,
@@ -248,7 +284,7 @@ pub(super) struct BoundAction<'a> {
 
 impl BoundAction<'_> {
     /// Applies the action to an item's attributes.
-    pub(super) fn apply<'a>(&'a self, list: &mut AttributeList<'a>) {
+    pub(crate) fn apply<'a>(&'a self, list: &mut AttributeList<'a>) {
         let key = &*self.action.key;
         match &self.action.operation {
             AttributeOperation::Insert(source) if list.get(key).is_none() => self.set(source, list),
@@ -284,7 +320,7 @@ impl BoundAction<'_> {
             ValueSource::Attribute(from) => list.get(from).cloned(),
             _ => self.value.as_ref().map(Encoded::lend),
         };
-        if let Some(value) = value {
+        if let Some(value) = value.or_else(|| self.action.default.as_ref().map(Encoded::lend)) {
             list.set(&self.action.key, value);
         }
     }

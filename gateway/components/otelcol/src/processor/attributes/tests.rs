@@ -254,7 +254,7 @@ fn errors_name_missing_and_unused_arguments() {
         ("action = \"delete\"", "key"),
         ("action = \"drop\"\nkey = \"a\"", "action"),
         ("action = \"insert\"\nkey = \"a\"", "value"),
-        ("action = \"insert\"\nkey = \"a\"\nvalue = [1]", "value"),
+        ("action = \"insert\"\nkey = \"a\"\nvalue = [null]", "value"),
         (
             "action = \"upsert\"\nkey = \"a\"\nvalue = 1\nfrom_attribute = \"b\"",
             "from_attribute",

@@ -17,7 +17,7 @@ static LINES: LazyLock<Regex> =
 
 #[derive(Clone, Debug)]
 pub(super) enum MaskFunction {
-    Stars,
+    Constant(String),
     Md5,
     Sha1,
     Sha3,
@@ -27,7 +27,11 @@ pub(super) enum MaskFunction {
 
 impl MaskFunction {
     /// Selects the mask by its case-insensitive hash name.
-    pub(super) fn new(function: &str, key: Option<&Secret>) -> Result<Self, ArgumentError> {
+    pub(super) fn new(
+        function: &str,
+        key: Option<&Secret>,
+        constant: &str,
+    ) -> Result<Self, ArgumentError> {
         let needs = |bytes: usize| {
             let key = key.filter(|key| key.expose().len() >= bytes);
             let reason = || format!("must have at least {bytes} bytes for {function}");
@@ -35,7 +39,7 @@ impl MaskFunction {
                 .ok_or_else(|| ArgumentError::new("hmac_key", reason()))
         };
         match &*function.to_ascii_lowercase() {
-            "" => Ok(Self::Stars),
+            "" => Ok(Self::Constant(constant.to_owned())),
             "md5" => Ok(Self::Md5),
             "sha1" => Ok(Self::Sha1),
             "sha3" => Ok(Self::Sha3),
@@ -61,7 +65,7 @@ impl MaskFunction {
 
     fn of(&self, text: &str) -> String {
         match self {
-            Self::Stars => "****".to_owned(),
+            Self::Constant(text) => text.clone(),
             Self::Md5 => format!("{:x}", Md5::digest(text)),
             Self::Sha1 => format!("{:x}", Sha1::digest(text)),
             Self::Sha3 => format!("{:x}", Sha3_256::digest(text)),

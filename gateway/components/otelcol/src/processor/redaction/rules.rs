@@ -87,7 +87,11 @@ impl RedactionRules {
             allowed_values: patterns("allowed_values", &arguments.allowed_values)?,
             blocked_values: patterns("blocked_values", &arguments.blocked_values)?,
             all_types: arguments.redact_all_types,
-            mask: MaskFunction::new(&arguments.hash_function, arguments.hmac_key.as_ref())?,
+            mask: MaskFunction::new(
+                &arguments.hash_function,
+                arguments.hmac_key.as_ref(),
+                &arguments.masking_string,
+            )?,
             sanitizers: Sanitizers::new(
                 arguments.url_sanitizer.as_ref(),
                 arguments.db_sanitizer.as_ref(),

@@ -308,7 +308,17 @@ pub(super) struct TraceState {
 pub(super) struct AndBlock {
     /// A sub-policy.
     #[block(name = "and_sub_policy", min = 1)]
-    policies: Vec<SubPolicyBlock>,
+    policies: Vec<OperandPolicy>,
+}
+
+/// A sub-policy of an `and` or `drop` policy.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(super) struct OperandPolicy {
+    #[squash]
+    rule: SubPolicyBlock,
+    /// Samples traces that the sub-policy does not sample.
+    #[block]
+    not: Option<NotBlock>,
 }
 
 /// Inverts a policy.
@@ -324,7 +334,7 @@ pub(super) struct NotBlock {
 pub(super) struct DropBlock {
     /// A sub-policy.
     #[block(name = "drop_sub_policy", min = 1)]
-    policies: Vec<SubPolicyBlock>,
+    policies: Vec<OperandPolicy>,
 }
 
 /// Divides a span rate among ordered sub-policies. The first sub-policy that matches a trace
@@ -526,10 +536,24 @@ impl AndBlock {
 }
 
 fn all(
-    rules: &[SubPolicyBlock],
+    operands: &[OperandPolicy],
     conditions: &mut PolicyConditions,
 ) -> Result<Vec<policies::SamplingPolicy>, ComponentError> {
-    rules.iter().map(|rule| rule.build(conditions)).collect()
+    let build_operand = |OperandPolicy { rule, not }: &OperandPolicy| match rule.kind {
+        PolicyKind::Not => rule.block(not)?.build(conditions),
+        _ => rule.build(conditions),
+    };
+    operands.iter().map(build_operand).collect()
+}
+
+impl NotBlock {
+    fn build(
+        &self,
+        conditions: &mut PolicyConditions,
+    ) -> Result<policies::SamplingPolicy, ComponentError> {
+        let policy = self.policy.build(conditions)?;
+        Ok(policies::SamplingPolicy::Not(Box::new(policy)))
+    }
 }
 
 impl PolicyBlock {
@@ -552,10 +576,7 @@ impl PolicyBlock {
                 policies::SamplingPolicy::Composite(composite)
             }
             PolicyKind::And => rule.block(&self.and)?.build(conditions)?,
-            PolicyKind::Not => {
-                let policy = rule.block(&self.not)?.policy.build(conditions)?;
-                policies::SamplingPolicy::Not(Box::new(policy))
-            }
+            PolicyKind::Not => rule.block(&self.not)?.build(conditions)?,
             PolicyKind::Drop => {
                 let policies = all(&rule.block(&self.drop)?.policies, conditions)?;
                 policies::SamplingPolicy::Drop(policies)

@@ -159,13 +159,7 @@ fn merge(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Resul
     let target = inputs.any(0)?;
     let limits = &*inputs.text_or(1, "")? == "limit_buckets";
     let point = context.frame(ContextFrame::Part);
-    let read = |number| -> Vec<u64> {
-        let (numbers, _) = point.bytes(number).as_chunks::<8>();
-        numbers
-            .iter()
-            .map(|bytes| u64::from_le_bytes(*bytes))
-            .collect()
-    };
+    let read = |number| read_fixed64s(point, number);
     let mut counts = read(COUNTS);
     let mut bounds: Vec<f64> = read(BOUNDS).into_iter().map(f64::from_bits).collect();
     if bounds.len() + 1 != counts.len() || counts.len() == 1 {
@@ -203,6 +197,26 @@ fn merge(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Resul
     set_packed(point, COUNTS, &counts);
     set_packed(point, BOUNDS, &bounds);
     Ok(())
+}
+
+/// Reads a repeated field, which may be packed, unpacked or a mixture.
+fn read_fixed64s(point: &EncodedRecord<'_>, number: u32) -> Vec<u64> {
+    let mut values = Vec::new();
+    for field in point.fields().filter(|field| field.number == number) {
+        match field.value {
+            protos::Value::Fixed64(value) => values.push(value),
+            protos::Value::Bytes(packed) => values.extend(
+                packed
+                    .as_chunks::<8>()
+                    .0
+                    .iter()
+                    .copied()
+                    .map(u64::from_le_bytes),
+            ),
+            _ => {}
+        }
+    }
+    values
 }
 
 fn set_packed(point: &mut EncodedRecord<'_>, number: u32, values: &[u64]) {
