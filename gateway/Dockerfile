@@ -38,15 +38,19 @@ COPY --from=build /out/loadtest /usr/local/bin/loadtest
 ENTRYPOINT ["loadtest"]
 
 FROM base AS corten
-# For manifests that use the entry point of Alloy's image.
+# For manifests that use the entry point of Alloy's or the Collector's image.
 USER root
-RUN ln --symbolic /usr/local/bin/corten /bin/alloy
+RUN for link in /bin/alloy /otelcol /otelcol-contrib /otelcol-k8s; do \
+        ln --symbolic /usr/local/bin/corten "$link"; \
+    done
 USER 10001
 COPY --from=build /out/corten /usr/local/bin/corten
 COPY --from=profiler /out /usr/local
 COPY examples/default.alloy /etc/corten/config.alloy
 # The write-ahead log holds undelivered data, so it must outlive the container.
 VOLUME /var/lib/corten
+# The arguments of the Collector's Helm chart and Operator replace CMD and its storage path.
+ENV CORTEN_COLLECTOR_STORAGE_PATH=/var/lib/corten
 EXPOSE 4317 4318 12345
 ENTRYPOINT ["corten"]
 CMD ["run", "/etc/corten/config.alloy", "--storage.path=/var/lib/corten", "--server.http.listen-addr=0.0.0.0:12345"]

@@ -38,6 +38,7 @@ use crate::{
     graph::{ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library},
     registry,
     services::{LoadRemoteConfig, Services},
+    source_map,
     usage::UsageTracker,
 };
 
@@ -284,7 +285,7 @@ impl App {
         let loaded = self.engine.load(&files).await.map_err(|mut diagnostics| {
             diagnostics = alloy::annotate(&files, diagnostics);
             diagnostics.sort();
-            LoadError::Wrong(diagnostics)
+            LoadError::Wrong(source_map::relocate(&diagnostics))
         })?;
         log_reload(&loaded, "configuration loaded");
         self.warn_about_orphans().await;
@@ -355,7 +356,7 @@ fn is_remote(id: &str) -> bool {
 }
 
 fn log_reload(loaded: &ReloadSummary, what: &str) {
-    for line in lines(&loaded.warnings) {
+    for line in lines(&source_map::relocate(&loaded.warnings)) {
         tracing::warn!("{line}");
     }
     tracing::info!(
@@ -487,7 +488,7 @@ pub enum NotReadyError {
 fn hash(files: &[SourceFile]) -> String {
     let mut sum = Sha256::new();
     for file in files {
-        sum.update(file.text());
+        sum.update(source_map::identity(file));
     }
     format!("{:x}", sum.finalize())
 }

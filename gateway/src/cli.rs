@@ -2,6 +2,7 @@
 //! flags that have no effect in Corten are accepted with a warning.
 
 mod cluster;
+mod collector;
 mod compare;
 mod convert;
 mod ignored;
@@ -23,6 +24,7 @@ use clap::{
     builder::{ArgPredicate, BoolishValueParser},
 };
 
+pub(crate) use self::collector::hide_inline_settings;
 pub use self::compare::{CompareOptions, ComparedSignal};
 pub use self::convert::{ConvertOptions, SourceFormat};
 pub use self::ottl::OttlOptions;
@@ -66,7 +68,11 @@ impl Cli {
     /// # Errors
     /// Returns a usage error, or the help text if it was requested.
     pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
-        let (arguments, warnings) = ignored::remove_ignored(arguments.into_iter().collect());
+        let arguments = collector::add_run_command(
+            arguments.into_iter().collect(),
+            std::env::var_os(collector::STORAGE_VARIABLE),
+        );
+        let (arguments, mut warnings) = ignored::remove_ignored(arguments);
         let mut arguments = ignored::remove_run_flags(arguments, &command());
         let is = |at: usize, word: &str| arguments.get(at).is_some_and(|found| found == word);
         if is(1, "run") && arguments.first().is_some_and(is_alloy) {
@@ -75,6 +81,7 @@ impl Cli {
             arguments.insert(2, storage.into());
         }
         let cli = Self::try_parse_from(arguments)?;
+        warnings.extend(collector::check_feature_gates(&cli.command));
         Ok(Self { warnings, ..cli })
     }
 }
@@ -288,10 +295,24 @@ pub struct ConfigOptions {
     )]
     pub format: ConfigFormat,
 
-    /// OpenTelemetry Collector configuration file. Repeat the flag to merge several files in order,
-    /// as the Collector does. Implies `--config.format=otelcol`
+    /// OpenTelemetry Collector configuration: a file, file:PATH, env:VARIABLE or yaml:TEXT. Repeat
+    /// the flag to merge several in order, as the Collector does. Implies `--config.format=otelcol`
     #[arg(long = "config", value_name = "FILE", conflicts_with = "extra_args")]
     pub collector_files: Vec<PathBuf>,
+
+    /// Override a setting of the Collector configuration, such as processors.batch.timeout=2s
+    #[arg(long = "set", value_name = "KEY=VALUE", conflicts_with = "extra_args")]
+    pub collector_overrides: Vec<String>,
+
+    /// Comma-separated Collector feature gates. Corten implements confmap.enableMergeAppendOption and
+    /// connector.spanmetrics.includeCollectorInstanceID, and reports the gates that have no effect
+    #[arg(
+        long,
+        value_name = "GATES",
+        value_delimiter = ',',
+        allow_hyphen_values = true
+    )]
+    pub feature_gates: Vec<String>,
 
     /// Skip the parts that cannot be converted and run the rest
     #[arg(

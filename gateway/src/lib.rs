@@ -19,5 +19,6 @@ mod error;
 pub mod lsp;
 pub mod reference;
 pub mod registry;
+mod source_map;
 mod test_mode;
 pub mod usage;

@@ -99,12 +99,14 @@ fn metadata() -> String {
 
 /// Returns the command-line arguments.
 fn flags() -> String {
-    std::env::args()
-        .skip(1)
-        .fold(String::new(), |mut text, flag| {
+    std::env::args().zip(std::env::args().skip(1)).fold(
+        String::new(),
+        |mut text, (previous, flag)| {
+            let flag = crate::cli::hide_inline_settings(&previous, &flag);
             let _ = writeln!(text, "{}", redact::text(&flag));
             text
-        })
+        },
+    )
 }
 
 /// Lists the newest dead letters without their payloads.

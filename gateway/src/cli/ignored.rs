@@ -56,10 +56,6 @@ const TABLE: &[IgnoredFlag] = &[
         "Corten has only one peer discovery mechanism",
     ),
     switch(true, "disable-reporting", "Corten sends no usage reports"),
-    text(
-        "feature-gates",
-        "Corten has none of the Collector's feature gates, and profiles need none",
-    ),
     switch(
         false,
         "feature.community-components.enabled",

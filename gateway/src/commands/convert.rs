@@ -7,11 +7,11 @@ use std::{
     process::ExitCode,
 };
 
-use ::convert::{Diagnostic, DiagnosticLevel};
+use ::convert::{CollectorOptions, Diagnostic, DiagnosticLevel};
 use common::files::Glob;
 use syntax::SourceFile;
 
-use super::{CommandError, fail, sources::ConfigSources, write_out};
+use super::{CommandError, collector_sources, fail, sources::ConfigSources, write_out};
 use crate::{app, cli::ConvertOptions, graph::Stability, registry};
 
 /// Converts a file. Exits 0 only if a configuration was written.
@@ -38,10 +38,9 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
             &|pattern| read_matching(&options.file, pattern),
         )
     } else {
-        super::sources::merge_collector_files(
-            Some(options.source_format.into()),
-            &options.collector_files,
-        )?
+        collector_sources::require_format(Some(options.source_format.into()))?;
+        let documents = collector_sources::read_documents(&options.collector_files, &[])?;
+        ::convert::convert_merged(&documents, CollectorOptions::default(), exists)
     };
     let flag = conversion.text.as_deref().and_then(needed_flag);
     conversion.diagnostics.extend(flag);

@@ -3,6 +3,7 @@
 mod admin;
 mod allocator;
 mod cluster;
+mod collector_sources;
 mod compare;
 mod completion;
 mod convert;

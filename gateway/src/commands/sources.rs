@@ -1,6 +1,7 @@
 //! Reads the configuration from a file, a directory, standard input or the built-in default.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::Read,
     path::{Path, PathBuf},
@@ -10,11 +11,14 @@ use std::{
     },
 };
 
-use ::convert::{ConversionResult, Diagnostic, DiagnosticLevel, Format};
+use ::convert::{
+    CollectorOptions, ConversionResult, Diagnostic, DiagnosticLevel, Format, MissingValues,
+    ValueProviders,
+};
 use syntax::SourceFile;
 
-use super::CommandError;
-use crate::cli::ConfigOptions;
+use super::{CommandError, collector_sources};
+use crate::{cli::ConfigOptions, source_map};
 
 /// The configuration used when no path is given.
 const DEFAULT: &str = include_str!("../../../examples/default.alloy");
@@ -32,6 +36,10 @@ pub(super) struct ConfigSources {
     input: Mutex<Option<SourceFile>>,
     /// The format and conversion flags, if any.
     options: Option<ConfigOptions>,
+    /// How to treat the unset variables and unreadable files of a Collector configuration.
+    missing_values: MissingValues,
+    /// Variables that override those of the process.
+    variables: BTreeMap<String, String>,
     /// Whether the directory may still be empty.
     may_start_empty: AtomicBool,
 }
@@ -43,6 +51,8 @@ impl ConfigSources {
             path,
             input: Mutex::default(),
             options: None,
+            missing_values: MissingValues::Absent,
+            variables: BTreeMap::new(),
             may_start_empty: AtomicBool::new(false),
         }
     }
@@ -64,6 +74,19 @@ impl ConfigSources {
         Self { options, ..self }
     }
 
+    /// Tolerates variables and files that exist only on the host that will run the configuration.
+    pub(super) fn for_any_host(self) -> Self {
+        Self {
+            missing_values: MissingValues::Unknown,
+            ..self
+        }
+    }
+
+    /// Overrides environment variables for a Collector configuration.
+    pub(super) fn with_variables(self, variables: BTreeMap<String, String>) -> Self {
+        Self { variables, ..self }
+    }
+
     /// Reads the files ahead of the first load, ignoring errors. A pipe other than standard input
     /// is skipped, because it can be read only once.
     pub(super) fn peek(&self) -> Vec<SourceFile> {
@@ -72,10 +95,14 @@ impl ConfigSources {
             .as_ref()
             .map(|it| it.collector_files.as_slice())
             .unwrap_or_default();
-        if !merged.iter().all(|path| path.is_file()) {
+        if !merged
+            .iter()
+            .all(|location| collector_sources::is_rereadable(location))
+        {
             return Vec::new();
         }
-        match self.path.as_ref().or(merged.first()) {
+        match &self.path {
+            None if !merged.is_empty() => self.read().unwrap_or_default(),
             Some(path) if path == Path::new("-") || path.is_file() || path.is_dir() => {
                 self.read().unwrap_or_default()
             }
@@ -124,11 +151,10 @@ impl ConfigSources {
         if let Some(options) = self
             .options
             .as_ref()
-            .filter(|it| !it.collector_files.is_empty())
+            .filter(|it| !it.collector_files.is_empty() || !it.collector_overrides.is_empty())
         {
-            let conversion =
-                merge_collector_files(format, self.path.iter().chain(&options.collector_files))?;
-            return Ok(vec![runnable(&conversion, "--config", options, report)?]);
+            collector_sources::require_format(format)?;
+            return self.read_collector(options, report);
         }
         let (Some(options), Some(format), Some(path)) = (&self.options, format, &self.path) else {
             return self.read_unconverted();
@@ -138,6 +164,9 @@ impl ConfigSources {
             return Err(
                 format!("{folder} is a directory; this --config.format requires a file").into(),
             );
+        }
+        if format == Format::Otelcol && options.extra_args.trim().is_empty() {
+            return self.read_collector(options, report);
         }
         let files = self.read_unconverted()?;
         let convert = |file: &SourceFile| {
@@ -152,6 +181,39 @@ impl ConfigSources {
             runnable(&conversion, file.name(), options, report)
         };
         files.iter().map(convert).collect()
+    }
+
+    fn read_collector(
+        &self,
+        options: &ConfigOptions,
+        report: fn(&str, &Diagnostic),
+    ) -> Result<Vec<SourceFile>, CommandError> {
+        let mut documents = match &self.path {
+            Some(path) if path == Path::new("-") => self.read_unconverted()?,
+            path => collector_sources::read_documents(path.as_slice(), &[])?,
+        };
+        documents.extend(collector_sources::read_documents(
+            &options.collector_files,
+            &options.collector_overrides,
+        )?);
+
+        let mut variables = collector_sources::read_environment();
+        variables.extend(self.variables.clone());
+        let collector = CollectorOptions {
+            feature_gates: &options.feature_gates,
+            providers: Some(ValueProviders {
+                variables: &variables,
+                read_file: collector_sources::read_value_file,
+                missing: self.missing_values,
+            }),
+        };
+        let conversion = ::convert::convert_merged(&documents, collector, super::convert::exists);
+        let name = match documents.as_slice() {
+            [document] => document.name(),
+            _ => "--config",
+        };
+        let converted = runnable(&conversion, name, options, report)?;
+        Ok(vec![source_map::add_header(&converted, &documents)])
     }
 
     fn read_unconverted(&self) -> Result<Vec<SourceFile>, CommandError> {
@@ -206,22 +268,6 @@ impl ConfigSources {
     }
 }
 
-/// Merges and converts the files of `--config`, which may have the Collector's `file:` prefix.
-pub(super) fn merge_collector_files<'a>(
-    format: Option<Format>,
-    paths: impl IntoIterator<Item = &'a PathBuf>,
-) -> Result<ConversionResult, CommandError> {
-    if format != Some(Format::Otelcol) {
-        return Err("--config requires the otelcol format; pass other files without a flag".into());
-    }
-    let mut files = Vec::new();
-    for path in paths {
-        let plain = path.to_str().and_then(|path| path.strip_prefix("file:"));
-        files.push(read_file(plain.map_or(path.as_path(), Path::new))?);
-    }
-    Ok(::convert::convert_merged(&files, super::convert::exists))
-}
-
 /// Returns the converted file and reports its diagnostics, or fails with them.
 fn runnable(
     conversion: &ConversionResult,
@@ -274,6 +320,8 @@ mod tests {
             stability: crate::cli::StabilityLevel::GenerallyAvailable,
             format: crate::cli::ConfigFormat::Promtail,
             collector_files: Vec::new(),
+            collector_overrides: Vec::new(),
+            feature_gates: Vec::new(),
             bypass_conversion_errors: false,
             extra_args: String::new(),
         };

@@ -13,6 +13,7 @@ use super::{fail, sources::ConfigSources};
 use crate::{
     alloy, app,
     cli::{OutputFormat, ValidateOptions},
+    source_map,
 };
 
 /// The suffix of Alloy's error for a reference to an unknown component.
@@ -25,7 +26,9 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         // Use standard error, so that standard output contains only diagnostics.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
-    let sources = ConfigSources::new(options.path.clone()).with_format(&options.config);
+    let sources = ConfigSources::new(options.path.clone())
+        .with_format(&options.config)
+        .for_any_host();
     let files = sources.read_reporting(|file, diagnostic| {
         let _ = writeln!(std::io::stderr(), "{file}: {diagnostic}");
     });
@@ -54,8 +57,8 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
             first.render()
         }
         OutputFormat::Text if options.report => report(&files, &diagnostics),
-        OutputFormat::Text => diagnostics.render(),
-        OutputFormat::Json => format!("{}\n", diagnostics.to_json()),
+        OutputFormat::Text => source_map::relocate(&diagnostics).render(),
+        OutputFormat::Json => format!("{}\n", source_map::relocate(&diagnostics).to_json()),
     };
     if let Some(hint) = format_hint {
         let _ = writeln!(std::io::stderr(), "{hint}");
@@ -101,7 +104,7 @@ fn shared_folder(file: &Path) -> Option<&Path> {
 
 /// Renders the diagnostics, followed by one compatibility line per component.
 fn report(files: &[SourceFile], diagnostics: &Diagnostics) -> String {
-    let found = diagnostics.render();
+    let found = source_map::relocate(diagnostics).render();
     let between = if found.is_empty() { "" } else { "\n" };
     let components = alloy::report(files, diagnostics);
     let lines = components.iter().map(|finding| format!("{finding}\n"));

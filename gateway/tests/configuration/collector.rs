@@ -16,13 +16,21 @@ pub(crate) struct TestCollector {
 
 impl TestCollector {
     pub(crate) async fn start(format: &str, config: &str) -> Self {
+        Self::start_with(config, &["--config.format", format], &[]).await
+    }
+
+    pub(crate) async fn start_with(
+        config: &str,
+        flags: &[&str],
+        environment: &[(&str, &str)],
+    ) -> Self {
         let [otlp, a, b] = [(); 3].map(|()| free_address().to_string());
         let config = config
             .replace("$OTLP", &otlp)
             .replace("$A", &a)
             .replace("$B", &b);
         let directory = tempfile::tempdir().unwrap();
-        let gateway = Gateway::start(directory.path(), &config, &["--config.format", format])
+        let gateway = Gateway::start_in(directory.path(), &config, flags, environment)
             .await
             .unwrap();
         Self {
@@ -34,7 +42,7 @@ impl TestCollector {
         }
     }
 
-    async fn with_pipelines(yaml: &str) -> Self {
+    pub(crate) async fn with_pipelines(yaml: &str) -> Self {
         let receiver =
             "receivers: {otlp: {protocols: {http: {endpoint: '$OTLP', include_metadata: true}}}}";
         Self::start("otelcol", &[receiver, yaml].concat()).await
@@ -291,7 +299,7 @@ service:
 }
 
 /// Waits for the first request in the output of a file exporter.
-async fn first_request(path: &std::path::Path) -> Value {
+pub(crate) async fn first_request(path: &std::path::Path) -> Value {
     let read = || {
         let text = std::fs::read_to_string(path).ok()?;
         serde_json::from_str::<Value>(text.lines().next()?).ok()
@@ -347,5 +355,36 @@ service:
     );
     for (key, value) in span.as_object().unwrap() {
         assert_eq!(&resource["scopeSpans"][0]["spans"][0][key], value, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn default_reader_serves_queue_and_processor_metrics_without_suffixes() {
+    let address = free_address();
+    let yaml = "
+processors: {filter/noise: {metrics: {metric: ['name == \"noise\"']}}}
+exporters: {otlphttp: {endpoint: 'http://$B', sending_queue: {sizer: items, queue_size: 8}}}
+service:
+  telemetry: {metrics: {readers: [{pull: {exporter: {prometheus: {host: HOST, port: PORT}}}}]}}
+  pipelines: {metrics: {receivers: [otlp], processors: [filter/noise], exporters: [otlphttp]}}";
+    let yaml = yaml
+        .replace("HOST", &address.ip().to_string())
+        .replace("PORT", &address.port().to_string());
+    let collector = TestCollector::with_pipelines(&yaml).await;
+    collector
+        .send(&["a", "b", "noise"].map(|name| gauge(name, 1)))
+        .await;
+
+    let page = samples(&address.to_string()).await;
+    for expected in [
+        r#"otelcol_exporter_queue_capacity{data_type="metrics",exporter="otlphttp"} 8"#,
+        r#"otelcol_processor_incoming_items{otel_signal="metrics",processor="filter/noise"} 3"#,
+        r#"otelcol_processor_outgoing_items{otel_signal="metrics",processor="filter/noise"} 2"#,
+        r#"otelcol_processor_filter_datapoints_filtered{filter="filter/noise"} 1"#,
+    ] {
+        assert!(
+            page.iter().any(|line| line == expected),
+            "{expected}: {page:#?}"
+        );
     }
 }

@@ -3,8 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod collector;
+mod collector_flags;
+mod collector_settings;
 mod convert;
 mod convert_behaviour;
+mod converted_series;
 mod failover;
 mod filebeat;
 mod fluentd;

@@ -227,6 +227,13 @@ impl Component {
             for endpoint in &route.endpoints {
                 raise(&endpoint.meters.highest, latest);
                 endpoint.meters.count_dropped(made.left_out);
+                staged.effects.dropped(
+                    &endpoint.sender.name(),
+                    batch.signal(),
+                    &batch.context.tenant,
+                    "native_histograms_disabled",
+                    made.left_out.histograms,
+                );
             }
         }
         self.input.count(received.written(), latest);

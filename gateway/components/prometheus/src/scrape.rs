@@ -36,14 +36,16 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
     ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
+    blocks::{
+        http_client::{HttpClient, HttpClientArguments},
+        rule::{self, RuleBlock},
+    },
     scrape::{schedule, status::TargetStatuses},
     sharding::{ClusteringBlock, HandoffInbox},
 };
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
-    relabel::RelabelRules,
 };
 use failures::FailureLog;
 use syntax::{ByteSize, Object};
@@ -62,7 +64,9 @@ pub struct Arguments {
     /// Receivers to forward the scraped series to.
     #[attr]
     pub(super) forward_to: Vec<MetricsReceiver>,
-    /// Targets to scrape. Each needs an `__address__` label.
+    /// Targets to scrape. Each needs an `__address__` label. The labels `__scrape_native_histograms__`,
+    /// `__always_scrape_classic_histograms__` and `__convert_classic_histograms_to_nhcb__` override
+    /// the histogram arguments for one target.
     #[attr]
     pub(super) targets: Vec<Target>,
     #[squash]
@@ -120,6 +124,11 @@ pub struct Arguments {
     /// Validation scheme for metric and label names: `legacy` or `utf8`.
     #[attr(default = NameValidation::Legacy)]
     pub(super) metric_name_validation_scheme: NameValidation,
+    /// A relabeling rule for scraped series, as in Prometheus's `metric_relabel_configs`. It runs
+    /// before the limits are checked, and does not apply to `up` and the `scrape_*` series. Specific
+    /// to Corten.
+    #[block(name = "metric_relabel_config")]
+    pub(super) metric_relabel_configs: Vec<RuleBlock>,
     /// HTTP path to scrape.
     #[attr(default = "/metrics")]
     pub(super) metrics_path: String,
@@ -198,6 +207,7 @@ impl Default for Arguments {
             label_value_length_limit: 0,
             metric_name_escaping_scheme: String::new(),
             metric_name_validation_scheme: NameValidation::Legacy,
+            metric_relabel_configs: Vec::new(),
             metrics_path: "/metrics".to_owned(),
             native_histogram_bucket_limit: 0,
             native_histogram_min_bucket_factor: 0.0,
@@ -370,7 +380,8 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let kept: Arc<ReloadState> = self.ctx.reload_state();
         let failures = self.failure_log().await;
-        let (client, rules) = (self.client.clone(), RelabelRules::default());
+        let client = self.client.clone();
+        let rules = rule::compile(&self.arguments.metric_relabel_configs)?;
         let job = JobContext::new(&self.arguments, client, rules, &self.ctx, &kept);
         let mut job = job.with_failures(failures);
         schedule::report(&self.ctx, &self.faults);

@@ -54,6 +54,7 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     ),
     component::<operator::servicemonitors::Component>("prometheus.operator.servicemonitors"),
+    component::<operator::target_allocator::Component>("prometheus.operator.target_allocator"),
     component::<receive_http::Component>("prometheus.receive_http"),
     component::<relabel::Component>("prometheus.relabel").runs_in_tests(),
     component::<remote_write::Component>("prometheus.remote_write").serves_in_tests(),

@@ -2,6 +2,12 @@
 
 use syntax::SourceFile;
 
+/// Starts a comment with the `file:line` that the statements below it were converted from.
+pub const ORIGIN_COMMENT: &str = "// from ";
+
+/// Formats a source line as `file:line`, or returns `None` to omit its comment.
+pub(crate) type LocateLine<'a> = &'a dyn Fn(usize) -> Option<String>;
+
 /// The converter produced text that does not parse.
 #[derive(Debug, thiserror::Error)]
 #[error("the generated configuration is not valid syntax")]
@@ -15,7 +21,11 @@ pub(crate) struct BlockBody {
 
 #[derive(Clone, Debug)]
 enum GeneratedStatement {
-    Attribute { name: String, value: String },
+    Attribute {
+        name: String,
+        value: String,
+        origin: Option<usize>,
+    },
     Block(GeneratedBlock),
 }
 
@@ -24,6 +34,8 @@ enum GeneratedStatement {
 pub(crate) struct GeneratedBlock {
     name: String,
     label: String,
+    /// The source line.
+    origin: Option<usize>,
     pub(crate) body: BlockBody,
 }
 
@@ -35,6 +47,7 @@ impl BlockBody {
         self.statements.push(GeneratedStatement::Attribute {
             name: name.to_owned(),
             value: value.into(),
+            origin: None,
         });
     }
 
@@ -75,6 +88,25 @@ impl BlockBody {
         self
     }
 
+    /// Sets the source line of the statements from index `start` on that have none.
+    pub(crate) fn set_origins(&mut self, start: usize, line: usize) {
+        for statement in self.statements.iter_mut().skip(start) {
+            match statement {
+                GeneratedStatement::Attribute { origin, .. } => {
+                    origin.get_or_insert(line);
+                }
+                GeneratedStatement::Block(block) => {
+                    let line = *block.origin.get_or_insert(line);
+                    block.body.set_origins(0, line);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.statements.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.statements.is_empty()
     }
@@ -94,8 +126,27 @@ impl BlockBody {
 
     /// Renders the formatted file.
     pub(crate) fn print(&self) -> Result<String, PrintError> {
+        self.print_with_origins(&|_| None)
+    }
+
+    /// Renders the formatted file with an [`ORIGIN_COMMENT`] wherever the source line changes.
+    pub(crate) fn print_with_origins(&self, locate: LocateLine<'_>) -> Result<String, PrintError> {
+        let mut previous = None;
+        let mut write_origin = |origin: Option<usize>, out: &mut String| {
+            if origin != previous
+                && let Some(location) = origin.and_then(locate)
+            {
+                out.extend([
+                    ORIGIN_COMMENT,
+                    &location.replace(char::is_control, " "),
+                    "\n",
+                ]);
+                previous = origin;
+            }
+        };
+
         let mut text = String::new();
-        self.write(&mut text);
+        self.write(&mut text, &mut write_origin);
         let (file, diagnostics) = syntax::parse(&SourceFile::new("", text));
         if diagnostics.has_errors() {
             Err(PrintError)
@@ -104,16 +155,22 @@ impl BlockBody {
         }
     }
 
-    fn write(&self, out: &mut String) {
+    fn write(&self, out: &mut String, write_origin: &mut dyn FnMut(Option<usize>, &mut String)) {
         for statement in &self.statements {
             match statement {
-                GeneratedStatement::Attribute { name, value } => {
+                GeneratedStatement::Attribute {
+                    name,
+                    value,
+                    origin,
+                } => {
+                    write_origin(*origin, out);
                     out.extend([name, " = ", value, "\n"]);
                 }
                 GeneratedStatement::Block(block) => {
                     if !out.is_empty() {
                         out.push('\n');
                     }
+                    write_origin(block.origin, out);
                     out.push_str(&block.name);
                     if !block.label.is_empty() {
                         out.extend([" \"", &block.label, "\""]);
@@ -123,7 +180,7 @@ impl BlockBody {
                         continue;
                     }
                     out.push_str(" {\n");
-                    block.body.write(out);
+                    block.body.write(out, write_origin);
                     out.push_str("}\n");
                 }
             }
@@ -143,6 +200,7 @@ impl GeneratedBlock {
         Self {
             name: name.to_owned(),
             label: label.to_owned(),
+            origin: None,
             body,
         }
     }

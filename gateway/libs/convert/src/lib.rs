@@ -37,10 +37,13 @@ mod wiring;
 mod yaml;
 mod yaml_edit;
 
+pub use body::ORIGIN_COMMENT;
 pub use otelcol::{
     annotation::{AnnotatedReceiver, AnnotationError},
-    overlays::convert_merged,
+    documents::{CollectorOptions, convert_merged},
+    providers::{MissingValues, ValueProviders},
 };
+pub use prometheus::allocated_job::{AllocatedJobError, convert_allocated_job};
 pub use report::{Diagnostic, DiagnosticLevel};
 
 use std::{borrow::Cow, io, path::PathBuf};
@@ -212,7 +215,15 @@ fn fail(line: Option<usize>, reason: String) -> ConversionResult {
     }
 }
 
-fn finish(mut report: ConversionReport, body: &BlockBody) -> ConversionResult {
+fn finish(report: ConversionReport, body: &BlockBody) -> ConversionResult {
+    finish_with_origins(report, body, &|_| None)
+}
+
+fn finish_with_origins(
+    mut report: ConversionReport,
+    body: &BlockBody,
+    locate: body::LocateLine<'_>,
+) -> ConversionResult {
     let mut ids: Vec<_> = body.ids().collect();
     ids.sort();
     for pair in ids.windows(2).filter(|pair| pair[0] == pair[1]) {
@@ -222,7 +233,7 @@ fn finish(mut report: ConversionReport, body: &BlockBody) -> ConversionResult {
         );
         report.add(DiagnosticLevel::Critical, None, message);
     }
-    let printed = body.print();
+    let printed = body.print_with_origins(locate);
     if let Err(error) = &printed {
         report.add(DiagnosticLevel::Critical, None, error.to_string());
     }

@@ -10,19 +10,23 @@ pub(crate) mod annotation;
 mod clickhouse;
 mod connectors;
 mod cycles;
+mod defaults;
+pub(crate) mod documents;
 mod exporters;
 mod extensions;
 mod failover;
+mod feature_gates;
 mod internal_metrics;
 mod kafka;
+mod labels;
 mod legacy;
 mod loki;
 mod manifest;
-pub(crate) mod overlays;
 mod periodic_reader;
 mod processors;
 mod profiles;
 mod prometheus;
+pub(crate) mod providers;
 mod receivers;
 mod routing;
 mod stores;
@@ -30,13 +34,14 @@ mod transport;
 
 use std::cell::RefCell;
 
+use self::{feature_gates::FeatureGates, providers::ValueProviders};
 use crate::{
     Exists,
     body::{BlockBody, GeneratedBlock, label, label_in, list, quote},
     report::DiagnosticLevel,
     scalar::VariableSyntax,
-    table::{Converter, FieldMapping, elsewhere, group, ignored, inexact, moved, unsupported},
-    yaml::{NodeContent, YamlNode},
+    table::{Converter, FieldMapping, SourceProgram, elsewhere, group, ignored, inexact, moved},
+    yaml::YamlNode,
 };
 
 /// A Collector component type that has an equivalent.
@@ -88,7 +93,7 @@ const FILE: &[FieldMapping] = &[
                             ignored("sampling", NO_EQUIVALENT),
                             ignored("output_paths", "logs are written to standard error"),
                             ignored("error_output_paths", "logs are written to standard error"),
-                            unsupported(
+                            moved(
                                 "initial_fields",
                                 "add the fields in the agent that collects Corten's logs",
                             ),
@@ -131,20 +136,55 @@ struct PipelineBuilder<'a> {
     prefix: &'a str,
     all: Vec<CollectorPipeline>,
     names: RefCell<internal_metrics::CollectorNames>,
+    labels: RefCell<labels::LabelClaims>,
 }
 
 /// Converts a configuration.
 pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
+    convert_with(root, &FeatureGates::default(), None, exists)
+}
+
+fn convert_with(
+    root: &YamlNode,
+    gates: &FeatureGates,
+    providers: Option<ValueProviders<'_>>,
+    exists: Exists,
+) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Collector, exists);
+    converter.program = SourceProgram::Collector;
+    gates.report_unsupported(&mut converter.report);
+
     let mut root = manifest::configuration(&mut converter, root);
+    let resolved = documents::expand_path_keys(&mut root).and_then(|()| match providers {
+        Some(providers) => providers::resolve(&mut converter, &root, providers),
+        None => {
+            providers::report_unconvertible(&mut converter, &root);
+            Ok(root)
+        }
+    });
+    let mut root = match resolved {
+        Ok(root) => root,
+        Err(error) => {
+            converter
+                .report
+                .add(DiagnosticLevel::Critical, error.line, error.message);
+            return (converter, BlockBody::default());
+        }
+    };
+
+    defaults::apply(&mut converter, &mut root, gates);
     legacy::upgrade(&mut converter, &mut root);
     let root = &root;
     converter.convert(FILE, root);
-    unknown_schemes(&mut converter, root);
     check_pipelines(&mut converter, root);
     let mut body = BlockBody::default();
-    logging(root, &mut body);
+    logging(converter.variables, root, &mut body);
     add(&mut converter, root, "", &mut body);
+    body.set_origins(
+        0,
+        root.entry("service")
+            .map_or(root.line, |service| service.line),
+    );
     (converter, body)
 }
 
@@ -182,6 +222,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
         prefix,
         all: read(converter, root, &service),
         names: RefCell::default(),
+        labels: RefCell::default(),
     };
     let mut groups: Vec<_> = pipelines
         .all
@@ -189,10 +230,29 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
         .map(|pipeline| pipeline.group.as_str())
         .collect();
     groups.dedup();
-    let mut used = Vec::new();
-    for group in groups {
-        pipelines.group(converter, group, &mut used, body);
+    let build_components = |converter: &mut Converter| {
+        let mut components = BlockBody::default();
+        let mut used = Vec::new();
+        pipelines.names.take();
+        for group in &groups {
+            pipelines.group(converter, group, &mut used, &mut components);
+        }
+        components
+    };
+
+    let mut components = build_components(converter);
+    let conflicts = pipelines.labels.borrow().conflicts();
+    if !conflicts.is_empty() {
+        let message = format!(
+            "several components would have the ID `{}`, so their labels get a suffix; queues and positions that are stored under that ID are not moved",
+            conflicts.join("`, `")
+        );
+        converter
+            .report
+            .add(DiagnosticLevel::Warning, None, message);
+        components = build_components(converter);
     }
+    body.append(components);
     internal_metrics::convert(converter, root, &pipelines.names.borrow(), body);
 }
 
@@ -296,13 +356,7 @@ fn parts(id: &str) -> (&str, &str) {
 /// Returns a component's label in the result.
 fn label_of(group: &str, id: &str) -> String {
     // These types share their component with another type.
-    const SHARED: [&str; 5] = [
-        "gen_ai_normalizer",
-        "groupbytrace",
-        "logging",
-        "nop",
-        "resource",
-    ];
+    const SHARED: [&str; 4] = ["gen_ai_normalizer", "groupbytrace", "logging", "nop"];
     let name = match parts(id) {
         (kind, name) if !SHARED.contains(&kind) => name.to_owned(),
         (kind, "") => kind.to_owned(),
@@ -480,14 +534,8 @@ impl PipelineBuilder<'_> {
         if !converter.has(component.component, entry, alternative(id)) {
             return;
         }
-        // A profiles pipeline has its own instance of each processor.
-        let fields = if parts(id).0 == "resource" && !next(profiles::SIGNAL).is_empty() {
-            processors::resource::PROFILE_FIELDS
-        } else {
-            component.fields
-        };
-        let mut made = converter.convert(fields, &entry.value);
-        let label = self.label(group, id);
+        let mut made = converter.convert(component.fields, &entry.value);
+        let label = self.label(component, group, id);
         let mut blocks = BlockBody::default();
         if let Some(companions) = component.companions {
             let source = ComponentSource {
@@ -530,11 +578,15 @@ impl PipelineBuilder<'_> {
         }
         blocks.push(GeneratedBlock::new(component.component, &label, made));
         self.names.borrow_mut().add(section, id, &blocks);
+        blocks.set_origins(0, entry.line);
         body.append(blocks);
     }
 
-    fn label(&self, group: &str, id: &str) -> String {
-        label_in(self.prefix, &label_of(group, id))
+    fn label(&self, component: &CollectorComponent, group: &str, id: &str) -> String {
+        let label = label_in(self.prefix, &label_of(group, id));
+        self.labels
+            .borrow_mut()
+            .claim(component.component, label, group, id)
     }
 
     fn is_connector(&self, id: &str) -> bool {
@@ -585,7 +637,11 @@ impl PipelineBuilder<'_> {
     /// processor. Unsupported processors are skipped.
     fn next_inputs(&self, pipeline: &CollectorPipeline, at: usize) -> Vec<String> {
         let input = |component: &CollectorComponent, group: &str, id: &str| {
-            format!("{}.{}.input", component.component, self.label(group, id))
+            format!(
+                "{}.{}.input",
+                component.component,
+                self.label(component, group, id)
+            )
         };
         let mut rest = pipeline.processors.iter().skip(at);
         let next = rest.find_map(|id| Some((self.find(processors::ALL, id)?, id)));
@@ -621,7 +677,7 @@ fn unique<'a>(ids: impl Iterator<Item = &'a String>) -> Vec<&'a String> {
     found
 }
 
-fn logging(root: &YamlNode, body: &mut BlockBody) {
+fn logging(variables: VariableSyntax, root: &YamlNode, body: &mut BlockBody) {
     let telemetry = root
         .get("service")
         .and_then(|service| service.get("telemetry"));
@@ -629,7 +685,6 @@ fn logging(root: &YamlNode, body: &mut BlockBody) {
         return;
     };
     let mut logging = BlockBody::default();
-    let variables = VariableSyntax::Collector;
     let level = logs.text_of("level");
     let word = level.to_ascii_lowercase();
     if variables.are_in(level) {
@@ -642,42 +697,5 @@ fn logging(root: &YamlNode, body: &mut BlockBody) {
     }
     if !logging.is_empty() {
         body.block("logging", logging);
-    }
-}
-
-/// Reports providers such as `${file:path}`, which only the Collector resolves.
-fn unknown_schemes(converter: &mut Converter, node: &YamlNode) {
-    match &node.content {
-        NodeContent::Scalar { text, .. } => {
-            // `$$` is an escaped `$`, which starts no reference.
-            let text = text.replace("$$", "");
-            let schemes = text
-                .split("${")
-                .skip(1)
-                .filter_map(|rest| rest.split_once(':'));
-            let is_scheme = |scheme: &str| {
-                !scheme.is_empty()
-                    && scheme
-                        .bytes()
-                        .all(|character| character.is_ascii_alphabetic())
-            };
-            for (scheme, _) in schemes.filter(|(scheme, _)| is_scheme(scheme) && *scheme != "env") {
-                let message = format!(
-                    "`${{{scheme}:...}}` is not supported; read a file with `local.file` or a \
-                     URL with `remote.http`"
-                );
-                converter.report.error(node.line, message);
-            }
-        }
-        NodeContent::List(elements) => {
-            elements
-                .iter()
-                .for_each(|element| unknown_schemes(converter, element));
-        }
-        NodeContent::Map(entries) => {
-            entries
-                .iter()
-                .for_each(|entry| unknown_schemes(converter, &entry.value));
-        }
     }
 }

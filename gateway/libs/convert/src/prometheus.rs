@@ -1,21 +1,23 @@
 //! Converts the scrape and remote write sections of a Prometheus configuration. Rules, alerting and
 //! local storage have no equivalent.
 
+pub(crate) mod allocated_job;
 mod target_labels;
 
 use std::time::Duration;
 
 use crate::{
     Exists,
-    body::{BlockBody, GeneratedBlock, concat, label, label_in, list},
+    body::{BlockBody, GeneratedBlock, concat, label, label_in, list, quote},
     discovery::{self, static_targets},
     http_client::CLIENT,
     relabel,
     report::DiagnosticLevel,
     scalar::{self, VariableSyntax},
     table::{
-        Converter, FieldKind, FieldMapping, also, block, boolean, bytes, custom, duration,
-        elsewhere, group, ignored, map, moved, number, text, texts, texts_map, unsupported,
+        Converter, FieldKind, FieldMapping, SourceProgram, also, block, blocks, boolean, bytes,
+        custom, duration, elsewhere, group, ignored, map, moved, number, text, texts, texts_map,
+        unsupported,
     },
     yaml::{MapEntry, YamlNode},
 };
@@ -77,7 +79,7 @@ pub(crate) const JOB: &[FieldMapping] = &[
         .named("scrape_fallback_protocol")
         .default("PrometheusText0.0.4"),
     elsewhere("relabel_configs"),
-    elsewhere("metric_relabel_configs"),
+    blocks("metric_relabel_configs", relabel::RULE).named("metric_relabel_config"),
     also(discovery::KEYS),
 ];
 
@@ -102,10 +104,31 @@ const DEFAULTS: &[FieldMapping] = &[
         "keep_dropped_targets",
         "the number of dropped targets that are retained is not configurable",
     ),
-    // Prometheus defaults to UTF-8 names; Alloy and Corten default to legacy names.
-    text("metric_name_validation_scheme").default("legacy"),
+    custom("metric_name_validation_scheme", name_validation).absent("utf8"),
     text("metric_name_escaping_scheme"),
 ];
+
+/// Prometheus 3 and the Collector default to UTF-8 names. Grafana Agent and the result do not.
+fn name_validation(converter: &mut Converter, job: &YamlNode, body: &mut BlockBody) {
+    const KEY: &str = "metric_name_validation_scheme";
+    if job.text_of(KEY).is_empty() && converter.program != SourceProgram::Other {
+        body.set(KEY, quote("utf8"));
+    } else {
+        body.append(converter.part(&[text(KEY).default("legacy")], job));
+    }
+}
+
+/// Whether an endpoint uses remote write 2.0, which always has metadata and native histograms.
+pub(crate) fn uses_version_2(endpoint: &YamlNode) -> bool {
+    endpoint.text_of("protobuf_message") == "io.prometheus.write.v2.Request"
+}
+
+fn sends_metadata(endpoint: &YamlNode) -> bool {
+    let send = endpoint
+        .get("metadata_config")
+        .and_then(|config| scalar::boolean(config.text_of("send")));
+    send.unwrap_or(true)
+}
 
 const ENDPOINT: &[FieldMapping] = &[
     text("name"),
@@ -116,6 +139,10 @@ const ENDPOINT: &[FieldMapping] = &[
     boolean("send_native_histograms"),
     text("protobuf_message").default("prometheus.WriteRequest"),
     boolean("round_robin_dns"),
+    ignored(
+        "failed_request_logging",
+        "rejected requests are kept as dead letters",
+    ),
     also(CLIENT),
     block(
         "queue_config",
@@ -200,17 +227,13 @@ pub(crate) struct GeneratedComponents {
     discoveries: Vec<GeneratedBlock>,
     rules: Vec<GeneratedBlock>,
     scrapes: Vec<GeneratedBlock>,
-    metric_rules: Vec<GeneratedBlock>,
+    /// Whether the scrapes must forward metric metadata.
+    forwards_metadata: bool,
 }
 
 impl GeneratedComponents {
     pub(crate) fn into_blocks(self) -> Vec<GeneratedBlock> {
-        let parts = [
-            self.discoveries,
-            self.rules,
-            self.scrapes,
-            self.metric_rules,
-        ];
+        let parts = [self.discoveries, self.rules, self.scrapes];
         parts.into_iter().flatten().collect()
     }
 
@@ -224,6 +247,7 @@ impl GeneratedComponents {
 /// Converts a configuration.
 pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::None, exists);
+    converter.program = SourceProgram::Prometheus;
     converter.convert(FILE, root);
     let mut body = BlockBody::default();
     add(&mut converter, root, "", &mut body);
@@ -232,7 +256,12 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
 
 /// Adds the components of a configuration, with a prefix on their labels.
 pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
-    let mut parts = GeneratedComponents::default();
+    let mut parts = GeneratedComponents {
+        forwards_metadata: root
+            .get("remote_write")
+            .is_some_and(|endpoints| endpoints.elements().iter().any(sends_metadata)),
+        ..GeneratedComponents::default()
+    };
     let mut labels = Vec::new();
     let write_label = label(prefix);
     let receiver = format!("prometheus.remote_write.{write_label}.receiver");
@@ -300,22 +329,14 @@ pub(crate) fn job(
     targets: Vec<String>,
     parts: &mut GeneratedComponents,
 ) {
-    let mut receiver = receiver.to_owned();
-    let rules = |key| job.get(key).filter(|rules| !rules.elements().is_empty());
-    if let Some(rules) = rules("metric_relabel_configs") {
-        let mut relabel = BlockBody::default();
-        relabel.set("forward_to", list(&[receiver]));
-        relabel::rules(converter, rules, &mut relabel);
-        parts
-            .metric_rules
-            .push(GeneratedBlock::new("prometheus.relabel", label, relabel));
-        receiver = format!("prometheus.relabel.{label}.receiver");
-    }
     let presets = target_labels::preset_rules(converter, job);
     let targets = self::targets(converter, job, label, targets, presets, parts);
     let mut scrape = BlockBody::default();
     scrape.set("targets", targets);
-    scrape.set("forward_to", list(&[receiver]));
+    scrape.set("forward_to", list(&[receiver.to_owned()]));
+    if parts.forwards_metadata {
+        scrape.set("honor_metadata", "true");
+    }
     scrape.append(converter.convert(JOB, job));
     parts
         .scrapes
@@ -388,7 +409,11 @@ pub(crate) fn write(converter: &mut Converter, root: &YamlNode, label: &str, bod
         converter.variables = variables;
     }
     for endpoint in endpoints {
-        let endpoint = converter.convert(ENDPOINT, endpoint);
+        let mut endpoint = endpoint.clone();
+        if uses_version_2(&endpoint) {
+            endpoint.set_default("send_native_histograms", "true");
+        }
+        let endpoint = converter.convert(ENDPOINT, &endpoint);
         write.block("endpoint", endpoint);
     }
     body.push(GeneratedBlock::new("prometheus.remote_write", label, write));

@@ -20,12 +20,12 @@ pub(crate) const RULE: &[FieldMapping] = &[
 ];
 
 /// If the regular expression has named groups, `${name}` is a group reference rather than a
-/// variable.
+/// variable, except in the Collector, where it must be escaped.
 fn replacement(converter: &mut Converter, rule: &YamlNode, body: &mut BlockBody) {
     let text = rule.text_of("replacement");
     let named_groups =
         rule.text_of("regex").contains("(?P<") || rule.text_of("regex").contains("(?<");
-    let variables = if named_groups {
+    let variables = if named_groups && converter.variables != VariableSyntax::Collector {
         VariableSyntax::None
     } else {
         converter.variables

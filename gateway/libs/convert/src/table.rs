@@ -3,6 +3,8 @@
 //!
 //! Values equal to the default are omitted, and keys that no table covers are errors.
 
+mod collector_types;
+
 use std::collections::HashMap;
 
 use crate::{
@@ -201,6 +203,14 @@ impl FieldMapping {
     }
 }
 
+/// Selects the defaults and type rules in the tables that several source formats share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SourceProgram {
+    Collector,
+    Prometheus,
+    Other,
+}
+
 /// The state of a conversion.
 pub(crate) struct Converter {
     pub(crate) report: ConversionReport,
@@ -209,6 +219,9 @@ pub(crate) struct Converter {
     pub(crate) references: HashMap<String, String>,
     /// Reports which components are available.
     pub(crate) exists: Exists,
+    pub(crate) program: SourceProgram,
+    /// The text of each substituted list or map, by its line and serialised form.
+    substituted_texts: HashMap<(usize, String), String>,
 }
 
 // === impl Converter ===
@@ -219,6 +232,8 @@ impl Converter {
             report: ConversionReport::default(),
             variables,
             references: HashMap::new(),
+            program: SourceProgram::Other,
+            substituted_texts: HashMap::new(),
             exists,
         }
     }
@@ -261,7 +276,7 @@ impl Converter {
     /// Converts a map with a field table and reports unknown keys.
     pub(crate) fn convert(&mut self, fields: &[FieldMapping], map: &YamlNode) -> BlockBody {
         let mut body = BlockBody::default();
-        if !matches!(map.content, NodeContent::Map(_)) && !map.is_null() {
+        if !matches!(map.content, NodeContent::Map(_)) && !map.is_null() && !self.is_blank(map) {
             self.report.error(map.line, "expected a map");
             return body;
         }
@@ -293,11 +308,19 @@ impl Converter {
             }
             let counts = |entry: &&MapEntry| match field.kind {
                 FieldKind::Section(_) => true,
-                _ => !entry.value.is_null(),
+                FieldKind::Text | FieldKind::Any | FieldKind::Custom(_) => !entry.value.is_null(),
+                _ => !entry.value.is_null() && !self.is_blank(&entry.value),
             };
             let entry = map.entry(field.key).filter(counts);
             match entry {
-                Some(entry) => self.entry(field, entry, map, body),
+                Some(entry) => {
+                    let start = body.len();
+                    match self.decode_variable(field, entry) {
+                        Some(expression) => body.set(field.name, expression),
+                        None => self.entry(field, entry, map, body),
+                    }
+                    body.set_origins(start, entry.line);
+                }
                 None if field.absent.is_empty() => {}
                 None => {
                     if let FieldKind::Custom(convert) = field.kind {
@@ -442,9 +465,8 @@ impl Converter {
 
     /// Converts a scalar to an expression, or reports a type error.
     pub(crate) fn value(&mut self, kind: FieldKind, entry: &MapEntry) -> Option<String> {
-        let expression = entry
-            .value
-            .text()
+        let expression = self
+            .source_text(&entry.value)
             .and_then(|text| self.scalar(kind, text, self.variables));
         if expression.is_none() {
             let message = format!("the value of `{}` must be {}", entry.key, kind.describe());
@@ -476,8 +498,8 @@ impl Converter {
     pub(crate) fn collection(&mut self, kind: FieldKind, value: &YamlNode) -> String {
         match (kind, &value.content) {
             (FieldKind::Texts, _) => {
-                let texts: Vec<_> = value
-                    .elements()
+                let texts: Vec<_> = self
+                    .list_elements(value)
                     .iter()
                     .map(|element| self.text(element))
                     .collect();
@@ -526,10 +548,11 @@ impl Converter {
 
     /// Converts any scalar to a string expression. Null becomes an empty string.
     pub(crate) fn text(&mut self, value: &YamlNode) -> String {
-        if !matches!(value.content, NodeContent::Scalar { .. }) {
+        if self.source_text(value).is_none() && !value.is_null() {
             self.report.error(value.line, "expected a string");
         }
-        self.variables.expression(value.text().unwrap_or_default())
+        self.variables
+            .expression(self.source_text(value).unwrap_or_default())
     }
 
     /// Converts a value of any type.
@@ -538,6 +561,9 @@ impl Converter {
             _ if value.is_null() => "null".to_owned(),
             NodeContent::Scalar { text, plain } => {
                 let typed = || match text.as_str() {
+                    text if self.program == SourceProgram::Collector => {
+                        collector_types::typed_literal(text)
+                    }
                     "true" | "false" => Some(text.clone()),
                     text => scalar::number(text),
                 };

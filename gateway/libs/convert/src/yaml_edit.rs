@@ -47,6 +47,14 @@ impl YamlNode {
         Some(&mut entry.value)
     }
 
+    /// Sets a key of a map, or of an empty section, unless it has a value.
+    pub(crate) fn set_default(&mut self, key: &str, text: &str) {
+        let is_section = self.is_null() || matches!(self.content, NodeContent::Map(_));
+        if is_section && self.get(key).is_none() {
+            self.overlay_at(&[key], Self::of(self.line, text));
+        }
+    }
+
     /// Removes a key, and returns its value unless that is null.
     pub(crate) fn take(&mut self, key: &str) -> Option<Self> {
         let value = self.get(key).cloned();

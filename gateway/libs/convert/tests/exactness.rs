@@ -659,7 +659,7 @@ fn collector_overlays_merge_maps_and_replace_lists() {
     let overlay = "\u{feff}service: {pipelines: {traces: {exporters: [otlp]}}}\r\nexporters: {otlp: {timeout: 9s, typo: 1}}";
     let files = [("base", base), ("empty", "# none"), ("overlay", overlay)]
         .map(|(name, text)| syntax::SourceFile::new(name, text));
-    let merged = convert::convert_merged(&files, |_| true);
+    let merged = convert::convert_merged(&files, Default::default(), |_| true);
     assert!(
         merged
             .report(false)

@@ -111,7 +111,7 @@ impl TestHarness {
         engine.load(files).await.map_err(|found| {
             let mut found = alloy::annotate(files, found);
             found.sort();
-            found.render()
+            crate::source_map::relocate(&found).render()
         })?;
         let views = engine.view().await;
         let mut parts = BTreeMap::new();

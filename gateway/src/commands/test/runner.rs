@@ -162,7 +162,10 @@ fn configuration(
     let mut files = Vec::new();
     if let Some(path) = test.config.as_ref().or(file.config.as_ref()) {
         let path = folder(file.source.name()).join(path);
-        files = ConfigSources::new(Some(path)).with_format(options).read()?;
+        files = ConfigSources::new(Some(path))
+            .with_format(options)
+            .with_variables(test.environment.clone())
+            .read()?;
     }
     files.extend(file.components.clone());
     if files.is_empty() {

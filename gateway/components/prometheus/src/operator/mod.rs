@@ -22,5 +22,6 @@ mod searches;
 mod selection;
 pub mod servicemonitors;
 mod services;
+pub mod target_allocator;
 #[cfg(test)]
 mod tests;

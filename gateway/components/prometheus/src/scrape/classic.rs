@@ -50,6 +50,7 @@ pub(super) struct PendingHistogram {
     pub(super) place: u32,
     /// The explicit timestamp of its series, if any.
     pub(super) timestamp: Option<i64>,
+    pub(super) start: Option<i64>,
     upto: Vec<(f64, f64)>,
     count: Option<f64>,
     sum: f64,
@@ -61,6 +62,7 @@ impl PendingHistogram {
         Self {
             place,
             timestamp,
+            start: None,
             upto: Vec::new(),
             count: None,
             sum: 0.0,
@@ -112,6 +114,13 @@ impl ClassicHistograms {
             current.exemplars.extend(exemplar);
         }
         ended
+    }
+
+    /// Sets the start timestamp of the current histogram, unless it has one.
+    pub(super) fn set_start(&mut self, start: Option<i64>) {
+        if let Some(current) = &mut self.current {
+            current.start = current.start.or(start);
+        }
     }
 
     /// Finishes the current histogram.

@@ -90,6 +90,8 @@ pub(crate) struct ScrapeCollector {
     /// Target labels and metadata attached to batches. Rebuilt when either changes.
     origin: Option<Arc<Origin>>,
     classic: ClassicHistograms,
+    /// Prometheus converts classic gauge histograms only in the protobuf format.
+    pub(super) converts_gauge_histograms: bool,
     /// Cache index of the most recent native histogram.
     native: Option<u32>,
     starts: StartTimestamps,
@@ -156,6 +158,7 @@ impl ScrapeCollector {
             known: TargetMetadata::default(),
             origin: None,
             classic: ClassicHistograms::default(),
+            converts_gauge_histograms: false,
             native: None,
             starts: StartTimestamps::default(),
             inherited: Vec::new(),
@@ -261,7 +264,9 @@ impl ScrapeCollector {
 
     fn sample(&mut self, sample: &Sample<'_>) -> Result<(), ScrapeError> {
         if sample.is_created && self.settings.zeros_since.is_some() {
-            self.release(Some((sample.value * 1000.0) as i64));
+            let start = Some((sample.value * 1000.0) as i64);
+            self.classic.set_start(start);
+            self.release(start);
             return Ok(());
         }
         self.counts.scraped += 1;

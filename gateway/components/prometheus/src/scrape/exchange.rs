@@ -11,13 +11,14 @@ use engine::{
 use flate2::write::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
-use protos::prometheus::exposition::{Options, Parser};
+use protos::prometheus::exposition::{Format, Options, Parser};
 
 use super::{
     collect::ScrapeCollector,
     limits::{ExceededLimit, ScrapeError},
     memory::{ScrapeMemory, charge_state},
     protocol::{ScrapeProtocol, format, is_gzip},
+    target::{SCRAPE_CLASSIC, SCRAPE_NATIVE, read_override},
 };
 
 /// Compressed bytes to inflate at a time before checking limits. They expand at most 1000-fold.
@@ -78,7 +79,7 @@ impl ScrapeClient {
         };
         let format = format(text(header::CONTENT_TYPE), self.fallback)?;
         let mut reader = ResponseReader {
-            parser: Parser::new(format, self.options),
+            parser: self.create_parser(format, target, collector),
             bytes_max: self.body_bytes_max,
             memory: ScrapeMemory::new(&self.budget, collector.good_memory_size()),
         };
@@ -105,6 +106,23 @@ impl ScrapeClient {
 }
 
 impl ScrapeClient {
+    fn create_parser(
+        &self,
+        format: Format,
+        target: &ResolvedTarget,
+        collector: &mut ScrapeCollector,
+    ) -> Parser {
+        collector.converts_gauge_histograms = format == Format::Protobuf;
+        let options = Options {
+            native_histograms: read_override(target, SCRAPE_NATIVE)
+                .unwrap_or(self.options.native_histograms),
+            classic_histograms: read_override(target, SCRAPE_CLASSIC)
+                .unwrap_or(self.options.classic_histograms),
+            ..self.options
+        };
+        Parser::new(format, options)
+    }
+
     /// Scrapes an in-process exporter.
     async fn scrape_in_process(
         &self,
@@ -118,7 +136,11 @@ impl ScrapeClient {
             .await
             .map_err(|error| error.to_string())?;
         let mut reader = ResponseReader {
-            parser: Parser::new(format(exhibit.content_type, self.fallback)?, self.options),
+            parser: self.create_parser(
+                format(exhibit.content_type, self.fallback)?,
+                target,
+                collector,
+            ),
             bytes_max: self.body_bytes_max,
             memory: ScrapeMemory::new(&self.budget, collector.good_memory_size()),
         };

@@ -31,6 +31,7 @@ use super::{
     limits::{ExceededLimit, ScrapeError},
     metrics::ScrapeMetrics,
     protocol, staleness_handoff,
+    target::{CONVERT_CLASSIC, SCRAPE_CLASSIC, read_override},
 };
 use crate::fanout;
 
@@ -231,6 +232,9 @@ impl Scraper for JobContext {
         let settings = CollectorSettings {
             target: target.labels.clone(),
             discovered: target.discovered.clone(),
+            to_native: read_override(target, CONVERT_CLASSIC).unwrap_or(self.settings.to_native),
+            keeps_classic: read_override(target, SCRAPE_CLASSIC)
+                .unwrap_or(self.settings.keeps_classic),
             ..self.settings.clone()
         };
         match left {

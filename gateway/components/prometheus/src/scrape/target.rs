@@ -10,6 +10,25 @@ use engine::{discovery::Target, graph::ComponentError};
 
 use super::Arguments;
 
+/// Target labels that override the histogram arguments.
+pub(super) const SCRAPE_NATIVE: &str = "__scrape_native_histograms__";
+pub(super) const SCRAPE_CLASSIC: &str = "__always_scrape_classic_histograms__";
+pub(super) const CONVERT_CLASSIC: &str = "__convert_classic_histograms_to_nhcb__";
+
+/// Returns the value of a boolean target label, if it is set.
+pub(super) fn read_override(target: &ResolvedTarget, label: &str) -> Option<bool> {
+    let (_, value) = target.discovered.iter().find(|(name, _)| name == label)?;
+    parse_boolean(value)
+}
+
+fn parse_boolean(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
+        _ => None,
+    }
+}
+
 /// Returns the deduplicated valid targets, and an error message for each invalid one.
 pub(super) fn resolve(
     arguments: &Arguments,
@@ -46,6 +65,11 @@ pub(crate) fn one(
     let timeout = time("__scrape_timeout__", arguments.scrape_timeout)?;
     if timeout > interval {
         return Err(wrong("the scrape timeout is longer than the interval").into());
+    }
+    for name in [SCRAPE_NATIVE, SCRAPE_CLASSIC, CONVERT_CLASSIC] {
+        if given(target, name).is_some_and(|value| parse_boolean(value).is_none()) {
+            return Err(wrong(&format!("{name} must be true or false")).into());
+        }
     }
     let mut labels: BTreeMap<&str, &str> = target
         .iter()

@@ -4,8 +4,8 @@ use super::{CollectorComponent, SIGNALS, agent, failover, routing};
 use crate::{
     body::{BlockBody, quote},
     table::{
-        Converter, FieldMapping, any, block, blocks, boolean, custom, duration, elsewhere, number,
-        section, text, texts, unsupported,
+        Converter, FieldMapping, any, block, blocks, boolean, custom, duration, elsewhere, ignored,
+        number, ottl, section, text, texts, unsupported,
     },
     yaml::YamlNode,
 };
@@ -74,7 +74,7 @@ const COUNTED: [(&str, &str, &str); 5] = [
 fn counts(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBody) {
     const METRIC: &[FieldMapping] = &[
         text("description"),
-        texts("conditions"),
+        ottl("conditions"),
         blocks("attributes", &[text("key"), any("default_value")]),
     ];
     for (key, own, what) in COUNTED {
@@ -112,7 +112,7 @@ const METRIC: &[FieldMapping] = &[
     text("unit"),
     blocks("include_resource_attributes", ATTRIBUTE),
     blocks("attributes", ATTRIBUTE),
-    texts("conditions"),
+    ottl("conditions"),
     block("histogram", &[any("buckets"), text("count"), text("value")]),
     block(
         "exponential_histogram",
@@ -134,6 +134,11 @@ const SPANMETRICS: &[FieldMapping] = &[
     blocks("dimensions", DIMENSION).named("dimension"),
     blocks("calls_dimensions", DIMENSION).named("calls_dimension"),
     texts("exclude_dimensions"),
+    boolean("include_collector_instance_id"),
+    ignored(
+        "add_resource_attributes",
+        "the metrics always keep their resource attributes",
+    ),
     number("dimensions_cache_size"),
     custom("aggregation_temporality", |converter, connector, body| {
         let temporality = converter.constant(connector, "aggregation_temporality");

@@ -54,7 +54,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
     CollectorComponent {
         companions: Some(prometheus::write),
         ..exporter(
-            &["prometheusremotewrite", "prometheus_remote_write"],
+            prometheus::EXPORTER_NAMES,
             "otelcol.exporter.prometheus",
             prometheus::EXPORTER,
         )
@@ -139,6 +139,7 @@ const PROMETHEUS_PULL: &[FieldMapping] = &[
     boolean("add_metric_suffixes").default("true"),
     text("translation_strategy"),
     boolean("without_scope_info"),
+    prometheus::RESOURCE_LABELS,
     group(
         "resource_to_telemetry_conversion",
         &[boolean("enabled").named("resource_to_telemetry_conversion")],

@@ -249,7 +249,7 @@ fn signs_otlp(root: &YamlNode, name: &str) -> bool {
     exporters.iter().any(|exporter| {
         let auth = exporter.value.get("auth");
         auth.is_some_and(|auth| auth.text_of("authenticator") == name)
-            && super::parts(&exporter.key).0 != "prometheusremotewrite"
+            && !prometheus::EXPORTER_NAMES.contains(&super::parts(&exporter.key).0)
     })
 }
 
@@ -304,6 +304,7 @@ pub(super) fn convert(
             converter.report.add(level, entry.line, message);
             continue;
         };
+        let start = body.len();
         let label = label_of("", name);
         let mut made = converter.convert(extension.fields, &entry.value);
         if let Some(path) = entry.value.get("filename") {
@@ -314,6 +315,7 @@ pub(super) fn convert(
             made.set("token", format!("local.file.{label}.content"));
         }
         body.push(GeneratedBlock::new(extension.component, &label, made));
+        body.set_origins(start, entry.line);
         let handler = format!("{}.{label}.handler", extension.component);
         converter.references.insert(name.to_owned(), handler);
     }

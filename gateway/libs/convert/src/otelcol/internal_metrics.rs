@@ -13,12 +13,9 @@ const METRICS: &[FieldMapping] = &[inexact(
     "all metrics are served; filter them in the scraper",
 )];
 
-/// Unlike the default reader, an explicit one adds suffixes unless they are disabled.
 const READER: &[FieldMapping] = &[
-    boolean("without_type_suffix")
-        .default("true")
-        .absent("false"),
-    boolean("without_units").default("true").absent("false"),
+    boolean("without_type_suffix").default("true"),
+    boolean("without_units").default("true"),
     inexact(
         "with_resource_constant_labels",
         "add the labels in the scraper",
@@ -33,6 +30,7 @@ const READER: &[FieldMapping] = &[
 #[derive(Default)]
 pub(super) struct CollectorNames {
     receivers: Vec<(String, String)>,
+    processors: Vec<(String, String)>,
     exporters: Vec<(String, String)>,
 }
 
@@ -41,12 +39,11 @@ impl CollectorNames {
     pub(super) fn add(&mut self, section: &str, id: &str, blocks: &BlockBody) {
         let names = match section {
             "receivers" => &mut self.receivers,
+            "processors" => &mut self.processors,
             "exporters" => &mut self.exporters,
             _ => return,
         };
-        let counts_items = |name: &String| {
-            !name.starts_with("discovery.") && !name.starts_with("prometheus.relabel.")
-        };
+        let counts_items = |name: &String| !name.starts_with("discovery.");
         names.extend(
             blocks
                 .ids()
@@ -73,6 +70,7 @@ pub(super) fn convert(
     };
     for (index, mut server) in servers.into_iter().enumerate() {
         server.set("receiver_names", sorted_object(names.receivers.clone()));
+        server.set("processor_names", sorted_object(names.processors.clone()));
         server.set("exporter_names", sorted_object(names.exporters.clone()));
         let label = match index {
             0 => "default".to_owned(),
@@ -128,7 +126,7 @@ fn pull_reader(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
     let or = |key, default| {
         settings
             .get(key)
-            .and_then(YamlNode::text)
+            .and_then(|value| converter.source_text(value))
             .unwrap_or(default)
     };
     let (host, port) = (or("host", "localhost"), or("port", "8888"));

@@ -5,6 +5,7 @@ use serde_json::json;
 use super::parts;
 use crate::{
     report::DiagnosticLevel,
+    scalar,
     table::Converter,
     yaml::{MapEntry, NodeContent, YamlNode},
 };
@@ -20,7 +21,27 @@ const TLS_KEYS: [&str; 6] = [
 ];
 
 pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
+    if let Some(service) = root.get_mut("service") {
+        split_list(converter, service, "extensions");
+        for pipeline in children(service, "pipelines") {
+            for key in ["receivers", "processors", "exporters"] {
+                split_list(converter, &mut pipeline.value, key);
+            }
+        }
+    }
     for receiver in children(root, "receivers") {
+        if let Some(protocols) = receiver.value.get_mut("protocols") {
+            apply_enabled(
+                protocols,
+                &[
+                    "grpc",
+                    "http",
+                    "thrift_http",
+                    "thrift_binary",
+                    "thrift_compact",
+                ],
+            );
+        }
         upgrade_server(&mut receiver.value);
         if parts(&receiver.key).0 == "kafka" {
             upgrade_kafka_topic(&mut receiver.value);
@@ -31,15 +52,20 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
     }
     for MapEntry { key, value, .. } in children(root, "exporters") {
         let kind = parts(key).0;
+        upgrade_client(kind, value);
         value.relocate("logLevel", &["loglevel"]);
         if matches!(kind, "debug" | "logging") {
             upgrade_log_level(value);
         }
         if let Some(queue) = value.get_mut("sending_queue") {
+            apply_enabled(queue, &["batch"]);
             queue.relocate("blocking", &["block_on_overflow"]);
         }
         if let Some(headers) = value.get_mut("headers") {
             header_pairs_to_map(headers);
+        }
+        if matches!(kind, "otlp" | "otlp_grpc") {
+            value.relocate("user_agent", &["headers", "user-agent"]);
         }
         if kind == "zipkin" {
             value.relocate("url", &["endpoint"]);
@@ -55,6 +81,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
         }
     }
     for processor in children(root, "processors") {
+        split_list(converter, &mut processor.value, "detectors");
         // The Collector prefers the absolute limit.
         if !matches!(processor.value.text_of("limit_mib"), "" | "0") {
             processor.value.remove("limit_percentage");
@@ -73,14 +100,53 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
     }
 }
 
-fn children<'a>(parent: &'a mut YamlNode, key: &str) -> &'a mut [MapEntry] {
+pub(super) fn children<'a>(parent: &'a mut YamlNode, key: &str) -> &'a mut [MapEntry] {
     parent
         .get_mut(key)
         .map(YamlNode::entries_mut)
         .unwrap_or_default()
 }
 
+fn split_list(converter: &mut Converter, parent: &mut YamlNode, key: &str) {
+    if let Some(list) = parent.get_mut(key).filter(|list| list.text().is_some()) {
+        *list = YamlNode::sequence(list.line, converter.list_elements(list));
+    }
+}
+
+/// Removes the optional sections that have `enabled: false`, and that key from the others.
+fn apply_enabled(parent: &mut YamlNode, keys: &[&str]) {
+    for key in keys {
+        let Some(section) = parent.get_mut(key) else {
+            continue;
+        };
+        match scalar::boolean(section.text_of("enabled")) {
+            Some(true) => section.remove("enabled"),
+            Some(false) => parent.remove(key),
+            None => {}
+        }
+    }
+}
+
+fn upgrade_client(kind: &str, exporter: &mut YamlNode) {
+    let is_remote_write = super::prometheus::EXPORTER_NAMES.contains(&kind);
+    if is_remote_write && let Some(http) = exporter.take("http") {
+        exporter.overlay(http);
+    }
+
+    if (is_remote_write || matches!(kind, "otlphttp" | "otlp_http"))
+        && let Some(mut keepalive) = exporter.take("keepalive")
+    {
+        if let Some(is_enabled) = scalar::boolean(keepalive.text_of("enabled")) {
+            keepalive.remove("enabled");
+            keepalive.set_default("disable_keep_alives", &(!is_enabled).to_string());
+        }
+        exporter.overlay(keepalive);
+    }
+    apply_enabled(exporter, &["auth", "keepalive"]);
+}
+
 fn upgrade_server(server: &mut YamlNode) {
+    apply_enabled(server, &["auth", "cors", "keepalive", "tls"]);
     server.relocate("cors_allowed_origins", &["cors", "allowed_origins"]);
     server.relocate("cors_allowed_headers", &["cors", "allowed_headers"]);
     server.relocate("tls_settings", &["tls"]);

@@ -3,8 +3,8 @@
 mod gen_ai;
 mod k8sattributes;
 mod match_lists;
+mod metric_expressions;
 mod metricstransform;
-pub(super) mod resource;
 mod tail_sampling;
 
 use super::{CollectorComponent, SIGNALS, agent};
@@ -102,8 +102,8 @@ pub(super) const ALL: &[CollectorComponent] = &[
     processor(&["redaction"], "otelcol.processor.redaction", REDACTION),
     processor(
         &["resource"],
-        "otelcol.processor.transform",
-        resource::FIELDS,
+        "otelcol.processor.resource",
+        &[blocks("attributes", ACTION).named("action")],
     ),
     processor(
         &["resourcedetection", "resource_detection"],
@@ -209,6 +209,7 @@ const REDACTION: &[FieldMapping] = &[
     texts("blocked_values"),
     text("hash_function"),
     text("hmac_key"),
+    text("masking_string"),
     boolean("redact_all_types"),
     text("summary"),
     block(
@@ -259,6 +260,19 @@ fn spike(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) 
     let limit = processor.text_of("limit_percentage").parse::<u64>();
     match (processor.get("spike_limit_percentage"), limit) {
         (None, Ok(limit)) => body.set("spike_limit_percentage", (limit / 5).max(1).to_string()),
+        (None, Err(_))
+            if converter
+                .variables
+                .are_in(processor.text_of("limit_percentage")) =>
+        {
+            let limit = converter
+                .variables
+                .expression(processor.text_of("limit_percentage"));
+            body.set(
+                "spike_limit_percentage",
+                format!("encoding.from_yaml({limit}) / 5"),
+            );
+        }
         _ => body.append(converter.part(SPIKE, processor)),
     }
 }
@@ -274,21 +288,24 @@ const PROBABILISTIC_SAMPLER: &[FieldMapping] = &[
     text("sampling_priority"),
 ];
 
-const ATTRIBUTES: &[FieldMapping] = &[
-    also(MATCH),
-    blocks(
-        "actions",
-        &[
-            text("key"),
-            any("value"),
-            text("pattern"),
-            text("from_attribute"),
-            text("from_context"),
-            text("converted_type"),
-            text("action"),
-        ],
-    )
-    .named("action"),
+const ATTRIBUTES: &[FieldMapping] = &[also(MATCH), blocks("actions", ACTION).named("action")];
+
+const ACTION: &[FieldMapping] = &[
+    text("key"),
+    custom("value", |converter, action, body| {
+        let has_default = action.get("default_value").is_some();
+        if let Some(value) = action.get("value")
+            && !(has_default && converter.is_blank(value))
+        {
+            body.set("value", converter.any(value));
+        }
+    }),
+    any("default_value"),
+    text("pattern"),
+    text("from_attribute"),
+    text("from_context"),
+    text("converted_type"),
+    text("action"),
 ];
 
 /// The keys that select the data that a processor applies to.
@@ -366,18 +383,22 @@ const SPAN: &[FieldMapping] = &[
     block("status", &[text("code"), text("description")]),
 ];
 
-const CONDITIONS: &[FieldMapping] = &[text("context"), ottl("conditions")];
+const CONDITIONS: &[FieldMapping] = &[text("context"), ottl("conditions"), text("error_mode")];
 
 const OLD_FILTER: &str = "rewrite it as OTTL conditions, such as `metric: ['name == \"up\"']`";
 
 const FILTER: &[FieldMapping] = &[
     text("error_mode").default("ignore"),
-    block("traces", &[texts("span"), texts("spanevent")]),
+    block(
+        "traces",
+        &[ottl("resource"), ottl("span"), ottl("spanevent")],
+    ),
     block(
         "metrics",
         &[
-            texts("metric"),
-            texts("datapoint"),
+            ottl("resource"),
+            ottl("metric"),
+            ottl("datapoint"),
             custom("include", match_lists::metrics).absent("{}"),
             elsewhere("exclude"),
         ],
@@ -385,7 +406,8 @@ const FILTER: &[FieldMapping] = &[
     block(
         "logs",
         &[
-            texts("log_record"),
+            ottl("resource"),
+            ottl("log_record"),
             custom("include", match_lists::logs).absent("{}"),
             elsewhere("exclude"),
         ],

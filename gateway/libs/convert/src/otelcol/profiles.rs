@@ -18,6 +18,7 @@ const COMPONENTS: &[&str] = &[
     "otelcol.processor.filter",
     "otelcol.processor.k8sattributes",
     "otelcol.processor.memory_limiter",
+    "otelcol.processor.resource",
     "otelcol.processor.resourcedetection",
     "otelcol.processor.transform",
     "otelcol.receiver.otlp",

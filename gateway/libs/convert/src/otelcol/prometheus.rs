@@ -3,13 +3,14 @@
 
 use super::{ComponentSource, parts};
 use crate::{
-    body::{BlockBody, GeneratedBlock, label_in, list, quote},
+    body::{BlockBody, GeneratedBlock, label_in, list},
     prometheus::{self, GeneratedComponents},
+    scalar,
     table::{
-        Converter, FieldMapping, boolean, custom, duration, elsewhere, group, ignored, inexact,
-        map, text, unsupported, within,
+        Converter, FieldMapping, block, boolean, custom, duration, elsewhere, group, ignored,
+        inexact, map, text, texts, unsupported, within,
     },
-    yaml::YamlNode,
+    yaml::{self, YamlNode},
 };
 
 /// Builds the receiver's scrape jobs, which forward to it.
@@ -22,9 +23,8 @@ pub(super) fn scrapes(
         group("global", prometheus::GLOBALS),
         elsewhere("scrape_configs"),
     ];
-    let Some(config) = source.settings.get("config") else {
-        return Vec::new();
-    };
+    let no_config = YamlNode::default();
+    let config = source.settings.get("config").unwrap_or(&no_config);
     converter.convert(CONFIG, config);
     let receiver = format!("otelcol.receiver.prometheus.{}.receiver", source.label);
     let mut parts = GeneratedComponents::default();
@@ -43,14 +43,76 @@ pub(super) fn scrapes(
             &mut parts,
         );
     }
-    parts.into_blocks()
+
+    let mut blocks = parts.into_blocks();
+    if let Some(settings) = source.settings.get("target_allocator") {
+        let mut allocator = BlockBody::default();
+        allocator.set("forward_to", list(&[receiver]));
+        if let Some(global) = config.get("global") {
+            allocator.set(
+                "global_config",
+                converter.variables.expression(&yaml::write(global)),
+            );
+        }
+        allocator.append(converter.convert(ALLOCATOR, settings));
+        blocks.push(GeneratedBlock::new(
+            "prometheus.operator.target_allocator",
+            source.label,
+            allocator,
+        ));
+    }
+    blocks
 }
+
+const ALLOCATOR: &[FieldMapping] = &[
+    text("endpoint"),
+    text("collector_id"),
+    duration("interval").default("30s"),
+    duration("timeout"),
+    text("proxy_url"),
+    group(
+        "http_sd_config",
+        &[
+            duration("refresh_interval"),
+            ignored("url", "the allocator has one URL for each job"),
+        ],
+    ),
+    unsupported(
+        "http_scrape_config",
+        "set the client settings in the allocator's jobs",
+    ),
+    custom("tls", tls),
+];
+
+pub(super) const EXPORTER_NAMES: &[&str] = &["prometheusremotewrite", "prometheus_remote_write"];
+
+pub(super) const RESOURCE_LABELS: FieldMapping = block(
+    "resource_constant_labels",
+    &[texts("included"), texts("excluded")],
+);
+
+const CONNECTIONS: &str = "remote write manages its connections automatically";
 
 const SENT: &str = "data is queued in the WAL, and requests are sized automatically";
 
 /// The settings for translating OTLP to series. The endpoint settings follow below.
 pub(super) const EXPORTER: &[FieldMapping] = &[
-    boolean("add_metric_suffixes").default("true"),
+    elsewhere("add_metric_suffixes"),
+    custom("translation_strategy", translation_strategy).absent("by add_metric_suffixes"),
+    custom("disable_scope_info", |converter, exporter, body| {
+        let is_disabled = read_switch(converter, exporter, "disable_scope_info", false);
+        body.set("include_scope_labels", (!is_disabled).to_string());
+    })
+    .absent("false"),
+    custom("send_metadata", |converter, exporter, body| {
+        if read_switch(converter, exporter, "send_metadata", false)
+            || prometheus::uses_version_2(exporter)
+        {
+            body.set("honor_metadata", "true");
+        }
+    })
+    .absent("false"),
+    RESOURCE_LABELS,
     group(
         "resource_to_telemetry_conversion",
         &[boolean("enabled").named("resource_to_telemetry_conversion")],
@@ -61,12 +123,13 @@ pub(super) const EXPORTER: &[FieldMapping] = &[
             .named("include_target_info")
             .default("true")],
     ),
-    elsewhere("namespace"),
+    text("namespace"),
     unsupported("export_created_metric", "`_created` series are not sent"),
     elsewhere("endpoint"),
     elsewhere("headers"),
     elsewhere("external_labels"),
     elsewhere("timeout"),
+    elsewhere("proxy_url"),
     elsewhere("tls"),
     elsewhere("auth"),
     elsewhere("protobuf_message"),
@@ -78,17 +141,76 @@ pub(super) const EXPORTER: &[FieldMapping] = &[
         "retry_on_failure",
         "requests are retried until the backend accepts them",
     ),
-    ignored("send_metadata", "metric metadata is always sent"),
     ignored("wal", SENT),
+    ignored("disable_keep_alives", CONNECTIONS),
+    ignored("idle_conn_timeout", CONNECTIONS),
+    ignored("max_conns_per_host", CONNECTIONS),
+    ignored("max_idle_conns", CONNECTIONS),
+    ignored("max_idle_conns_per_host", CONNECTIONS),
+    ignored("read_buffer_size", CONNECTIONS),
+    ignored("write_buffer_size", CONNECTIONS),
 ];
 
+/// Reads a boolean that determines the structure of the result.
+fn read_switch(
+    converter: &mut Converter,
+    exporter: &YamlNode,
+    key: &'static str,
+    default: bool,
+) -> bool {
+    converter.part(&[boolean(key)], exporter);
+    if converter.variables.are_in(exporter.text_of(key)) {
+        converter.report.inexact(
+            exporter.line,
+            format!("`{key}` is a variable, and is converted as `{default}`"),
+        );
+    }
+    scalar::boolean(exporter.text_of(key).trim()).unwrap_or(default)
+}
+
+/// Always sets a strategy, because the component follows Alloy's naming rules without one.
+fn translation_strategy(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+    let strategy = match exporter.text_of("translation_strategy") {
+        "" if read_switch(converter, exporter, "add_metric_suffixes", true) => {
+            "UnderscoreEscapingWithSuffixes"
+        }
+        "" => "UnderscoreEscapingWithoutSuffixes",
+        strategy => strategy,
+    };
+    body.set(
+        "translation_strategy",
+        converter.variables.expression(strategy),
+    );
+}
+
+/// Escapes the names of external labels like those of attributes.
+fn external_labels(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+    let mut exporter = exporter.clone();
+    if !matches!(
+        exporter.text_of("translation_strategy"),
+        "NoTranslation" | "NoUTF8EscapingWithSuffixes"
+    ) {
+        for label in super::legacy::children(&mut exporter, "external_labels") {
+            label.key = label
+                .key
+                .replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+            if label.key.starts_with(|first: char| first.is_ascii_digit()) {
+                label.key.insert_str(0, "key_");
+            }
+        }
+    }
+    body.append(converter.part(&[map("external_labels")], &exporter));
+}
+
 const WRITE: &[FieldMapping] = &[
-    map("external_labels"),
+    custom("external_labels", external_labels),
     within(
         "endpoint",
         &[
             text("endpoint").named("url"),
             map("headers"),
+            text("proxy_url"),
+            boolean("send_native_histograms").absent("true"),
             duration("timeout").named("remote_timeout").default("30s"),
             text("protobuf_message").default("prometheus.WriteRequest"),
             custom("tls", tls),
@@ -131,47 +253,15 @@ pub(super) fn write(
     source: &ComponentSource<'_>,
     exporter: &mut BlockBody,
 ) -> Vec<GeneratedBlock> {
-    let mut receiver = format!("prometheus.remote_write.{}.receiver", source.label);
-    let mut blocks = Vec::new();
-    if let Some(namespace) = source
-        .settings
-        .get("namespace")
-        .filter(|it| it.text() != Some(""))
-    {
-        let relabel = prefix_names(converter, namespace, receiver);
-        blocks.push(GeneratedBlock::new(
-            "prometheus.relabel",
-            &format!("{}_namespace", source.label),
-            relabel,
-        ));
-        receiver = format!("prometheus.relabel.{}_namespace.receiver", source.label);
-    }
+    let receiver = format!("prometheus.remote_write.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));
     let mut write = converter.part(WRITE, source.settings);
     authorize(converter, source, "prometheus.remote_write", &mut write);
-    blocks.push(GeneratedBlock::new(
+    vec![GeneratedBlock::new(
         "prometheus.remote_write",
         source.label,
         write,
-    ));
-    blocks
-}
-
-/// Returns the body of a `prometheus.relabel` that adds the namespace to every metric name.
-fn prefix_names(converter: &mut Converter, namespace: &YamlNode, receiver: String) -> BlockBody {
-    let prefix = namespace.text().unwrap_or_default();
-    if !prefix.is_ascii() || !syntax::is_identifier(prefix) {
-        let message =
-            "`namespace` is converted only if it is a valid metric name without variables";
-        converter.report.error(namespace.line, message);
-    }
-    let (mut relabel, mut rule) = (BlockBody::default(), BlockBody::default());
-    rule.set("source_labels", list(&[quote("__name__")]));
-    rule.set("target_label", quote("__name__"));
-    rule.set("replacement", quote(&format!("{prefix}_$1")));
-    relabel.set("forward_to", list(&[receiver]));
-    relabel.block("rule", rule);
-    relabel
+    )]
 }
 
 /// Adds an exporter's credentials to the `endpoint` block of its write component.

@@ -70,6 +70,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
             "otelcol.receiver.prometheus",
             &[
                 elsewhere("config"),
+                elsewhere("target_allocator"),
                 unsupported("trim_metric_suffixes", "add a `transform` processor"),
                 unsupported("use_start_time_metric", "add a `metricstarttime` processor"),
             ],
@@ -289,6 +290,7 @@ const ZIPKIN: &[FieldMapping] = &[
         .default("0.0.0.0:9411")
         .absent("localhost:9411"),
     boolean("parse_string_tags"),
+    boolean("current_attribute_names"),
     also(HTTP_SERVER),
 ];
 

@@ -119,6 +119,15 @@ pub(super) const HTTP_SETTINGS: &[FieldMapping] = &[
     bytes("max_request_body_size").default("20MiB"),
     boolean("include_metadata"),
     texts("compression_algorithms"),
+    map("response_headers"),
+    custom("transport", |converter, server, _| {
+        converter.require(
+            server,
+            "transport",
+            "tcp",
+            "HTTP servers listen only on TCP",
+        )
+    }),
     duration("read_timeout"),
     boolean("keep_alives_enabled").default("true"),
     custom("auth", auth),
@@ -179,6 +188,15 @@ pub(super) const HTTP_CLIENT: &[FieldMapping] = &[
     number("max_conns_per_host"),
     duration("idle_conn_timeout").default("90s"),
     boolean("disable_keep_alives"),
+    custom("compression_params", |converter, client, body| {
+        // Level 0 selects the default.
+        let parameters = converter.part(
+            &[block("compression_params", const { &[number("level")] })],
+            client,
+        );
+        body.append(parameters.without_empty_blocks());
+    }),
+    section("cookies", &[boolean("enabled").absent("true")]),
     duration("http2_read_idle_timeout"),
     duration("http2_ping_timeout").default("15s"),
     boolean("force_attempt_http2").default("true"),
@@ -199,8 +217,12 @@ pub(super) const QUEUE: &[FieldMapping] = &[
         "batch",
         &[
             duration("flush_timeout").default("200ms"),
-            number("min_size"),
-            number("max_size"),
+            number("min_size").required(),
+            number("max_size").required().absent("0"),
+            ignored(
+                "partition",
+                "requests are merged only if their tenant and forwarded headers are equal",
+            ),
             text("sizer"),
         ],
     ),

@@ -1,7 +1,7 @@
 //! Handles native histograms, and classic histograms that are converted to native ones.
 
 use protos::prometheus::{
-    NAME,
+    MetricKind, NAME,
     exposition::{Histogram, Sample, Series},
 };
 
@@ -65,10 +65,12 @@ impl ScrapeCollector {
     /// Adds a sample to the classic histogram being converted. Returns `false` if it is not part of
     /// one, or must also be written as a classic series.
     pub(super) fn gather(&mut self, place: u32, sample: &Sample<'_>) -> Result<bool, ScrapeError> {
-        use protos::prometheus::MetricKind::Histogram;
-        let part = match (self.known.kind(), self.classic.part(place)) {
-            (Histogram, Some(part)) => part,
-            (Histogram, None) => {
+        let kind = self.known.kind();
+        let is_histogram = kind == MetricKind::Histogram
+            || kind == MetricKind::GaugeHistogram && self.converts_gauge_histograms;
+        let part = match (is_histogram, self.classic.part(place)) {
+            (true, Some(part)) => part,
+            (true, None) => {
                 let part = self.part_of(sample.series)?;
                 self.classic.set(place, part);
                 part
@@ -94,6 +96,7 @@ impl ScrapeCollector {
         let ended = self
             .classic
             .add(part, sample.value, sample.timestamp, exemplar);
+        self.classic.set_start(sample.start);
         if let Some(ended) = ended {
             self.write_gathered(ended)?;
         }
@@ -146,7 +149,9 @@ impl ScrapeCollector {
         self.counts.scraped += 1;
         let place = gathered.place;
         match self.admit(place, gathered.timestamp)? {
-            Some(time) => self.write_histogram(place, &encoded, time, None, gathered.exemplars),
+            Some(time) => {
+                self.write_histogram(place, &encoded, time, gathered.start, gathered.exemplars)
+            }
             None => Ok(()),
         }
     }

@@ -1,6 +1,6 @@
 //! Converts the `filter` processor's `include` and `exclude` to OTTL conditions.
 
-use super::{ATTRIBUTE, OLD_FILTER, resource::literal};
+use super::{ATTRIBUTE, OLD_FILTER, metric_expressions};
 use crate::{
     body::{BlockBody, quote},
     table::{
@@ -18,8 +18,8 @@ const SHARED: &[FieldMapping] = &[
 const METRICS: &[FieldMapping] = &[
     also(SHARED),
     texts("metric_names"),
-    unsupported("expressions", OLD_FILTER),
-    unsupported("resource_attributes", OLD_FILTER),
+    elsewhere("expressions"),
+    blocks("resource_attributes", ATTRIBUTE),
 ];
 
 const LOGS: &[FieldMapping] = &[
@@ -71,17 +71,27 @@ fn set_conditions(
         };
         converter.convert(fields, list);
         let is_regexp = list.text_of("match_type") == "regexp";
-        if !is_regexp {
+        let is_expr = argument == "metric" && list.text_of("match_type") == "expr";
+        let unused_key = if is_expr {
+            "metric_names"
+        } else {
+            "expressions"
+        };
+        if !is_regexp && !is_expr {
             converter.require(list, "match_type", "strict", "use `strict` or `regexp`");
         }
         // An item must match every property, and one alternative of each.
         let mut properties: Vec<_> = list
             .entries()
             .iter()
+            .filter(|property| property.key != unused_key)
             .map(|property| alternatives(converter, property, is_regexp))
             .filter(|tests| !tests.is_empty())
             .collect();
-        let tests = if properties.len() > 1 {
+        let tests = if argument == "metric" && key == "exclude" {
+            // For metrics, resources and names are separate filters, and either one excludes.
+            properties.concat()
+        } else if properties.len() > 1 {
             let all: Vec<_> = properties
                 .iter()
                 .map(|tests| format!("({})", tests.join(" or ")))
@@ -121,6 +131,7 @@ fn alternatives(converter: &mut Converter, property: &MapEntry, is_regexp: bool)
         "span_kinds" => "kind.deprecated_string",
         "bodies" => "body.string",
         "severity_texts" => "severity_text",
+        "expressions" => return metric_expressions::convert(converter, values),
         "severity_number" => return severity(converter, &property.value),
         "attributes" | "record_attributes" => {
             return vec![all_attributes(converter, "attributes", values, is_regexp)];
@@ -135,9 +146,17 @@ fn alternatives(converter: &mut Converter, property: &MapEntry, is_regexp: bool)
         }
         _ => return Vec::new(),
     };
-    values
+    let values = converter.list_elements(&property.value);
+    let texts: Vec<_> = values
         .iter()
-        .filter_map(YamlNode::text)
+        .filter_map(|value| converter.source_text(value).map(str::to_owned))
+        .collect();
+    if is_regexp && texts.iter().any(|text| converter.variables.are_in(text)) {
+        let message = "a variable becomes part of an OTTL string, so its backslashes and quotes must be escaped; or run the file with `--config`";
+        converter.report.warn(property.line, message);
+    }
+    texts
+        .iter()
         .map(|value| comparison(path, &quote(value), is_regexp))
         .collect()
 }
@@ -190,4 +209,16 @@ fn severity(converter: &mut Converter, settings: &YamlNode) -> Vec<String> {
         tests.push("severity_number == 0".to_owned());
     }
     tests
+}
+
+/// Formats a value as an OTTL literal, keeping the type of numbers and booleans.
+fn literal(value: &YamlNode) -> Option<String> {
+    let text = value.text()?;
+    let is_typed =
+        value.is_plain() && (text.parse::<f64>().is_ok() || matches!(text, "true" | "false"));
+    Some(if is_typed {
+        text.to_owned()
+    } else {
+        quote(text)
+    })
 }

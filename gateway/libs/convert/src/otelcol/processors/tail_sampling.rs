@@ -1,7 +1,7 @@
 //! Converts tail sampling policies.
 
 use crate::table::{
-    FieldMapping, also, any, block, blocks, boolean, duration, ignored, number, text, texts,
+    FieldMapping, also, any, block, blocks, boolean, duration, ignored, number, ottl, text, texts,
 };
 
 pub(super) const FIELDS: &[FieldMapping] = &[
@@ -36,11 +36,13 @@ const POLICY: &[FieldMapping] = &[
         ],
     ),
     AND,
-    block("not", &[block("not_sub_policy", SIMPLE)]),
-    block("drop", &[blocks("drop_sub_policy", SIMPLE)]),
+    NOT,
+    block("drop", &[blocks("drop_sub_policy", OPERAND)]),
 ];
 
-const AND: FieldMapping = block("and", &[blocks("and_sub_policy", SIMPLE)]);
+const AND: FieldMapping = block("and", &[blocks("and_sub_policy", OPERAND)]);
+const NOT: FieldMapping = block("not", &[block("not_sub_policy", SIMPLE)]);
+const OPERAND: &[FieldMapping] = &[also(SIMPLE), NOT];
 
 const SIMPLE: &[FieldMapping] = &[
     text("name"),
@@ -107,7 +109,11 @@ const SIMPLE: &[FieldMapping] = &[
     ),
     block(
         "ottl_condition",
-        &[text("error_mode"), texts("span"), texts("spanevent")],
+        &[
+            text("error_mode").absent("propagate"),
+            ottl("span"),
+            ottl("spanevent"),
+        ],
     ),
     block("trace_state", &[text("key"), texts("values")]),
 ];

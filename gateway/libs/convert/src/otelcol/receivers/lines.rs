@@ -4,7 +4,7 @@ use crate::{
     otelcol::transport::{SERVER_TLS, refer},
     table::{
         FieldMapping, also, any, block, blocks, boolean, bytes, custom, duration, map, number,
-        text, texts, unsupported,
+        text, texts,
     },
 };
 
@@ -36,9 +36,18 @@ pub(super) const FILELOG: &[FieldMapping] = &[
     text("start_at").default("end"),
     bytes("fingerprint_size").default("1KiB"),
     bytes("max_log_size").default("1MiB"),
+    custom("max_log_size_behavior", |converter, receiver, _| {
+        converter.require(
+            receiver,
+            "max_log_size_behavior",
+            "split",
+            "longer entries are split, not truncated",
+        )
+    }),
     duration("force_flush_period").default("500ms"),
     boolean("delete_after_read"),
     boolean("include_file_record_number"),
+    boolean("include_file_record_offset"),
     text("compression"),
     boolean("acquire_fs_lock"),
     boolean("file_cache_advise"),
@@ -51,16 +60,14 @@ pub(super) const FILELOG: &[FieldMapping] = &[
     boolean("include_file_owner_name"),
     boolean("include_file_owner_group_name"),
     boolean("include_file_permissions"),
-    map("attributes"),
-    map("resource"),
-    any("operators"),
+    also(ENTRIES),
     RETRY,
     custom("storage", |converter, receiver, body| {
         refer(converter, receiver.get("storage"), "storage", body);
     }),
 ];
 
-pub(super) const TCPLOG: &[FieldMapping] = &[also(TCP), also(PLAIN), RETRY];
+pub(super) const TCPLOG: &[FieldMapping] = &[also(TCP), also(ENTRIES), RETRY];
 
 pub(super) const SYSLOG: &[FieldMapping] = &[
     text("protocol").default("rfc5424"),
@@ -88,7 +95,7 @@ pub(super) const SYSLOG: &[FieldMapping] = &[
             ),
         ],
     ),
-    also(PLAIN),
+    also(ENTRIES),
     RETRY,
 ];
 
@@ -116,14 +123,7 @@ const SPLIT: &[FieldMapping] = &[
     boolean("preserve_trailing_whitespaces"),
 ];
 
-const BEHIND: &str = "rewrite it as statements in a downstream `otelcol.processor.transform`";
-
-/// Settings that these components do not support.
-const PLAIN: &[FieldMapping] = &[
-    unsupported("attributes", BEHIND),
-    unsupported("resource", BEHIND),
-    unsupported("operators", BEHIND),
-];
+const ENTRIES: &[FieldMapping] = &[map("attributes"), map("resource"), any("operators")];
 
 const RETRY: FieldMapping = block(
     "retry_on_failure",

@@ -1,0 +1,39 @@
+//! Interprets the Collector's `--feature-gates`.
+
+use crate::report::{ConversionReport, DiagnosticLevel};
+
+/// The differences from the Collector's default gates.
+#[derive(Default)]
+pub(super) struct FeatureGates {
+    pub(super) appends_lists: bool,
+    pub(super) omits_instance_id: bool,
+    unsupported: Vec<String>,
+}
+
+impl FeatureGates {
+    pub(super) fn parse(flags: &[String]) -> Self {
+        let mut gates = Self::default();
+        for flag in flags.iter().map(|flag| flag.trim()) {
+            let is_enabled = !flag.starts_with('-');
+            match flag.trim_start_matches(['+', '-']) {
+                "confmap.enableMergeAppendOption" => gates.appends_lists = is_enabled,
+                "connector.spanmetrics.includeCollectorInstanceID" => {
+                    gates.omits_instance_id = !is_enabled
+                }
+                // These only permit configurations that Corten always accepts.
+                "" | "ottl.functions.enableLambda" | "service.profilesSupport" => {}
+                _ => gates.unsupported.push(flag.to_owned()),
+            }
+        }
+        gates
+    }
+
+    pub(super) fn report_unsupported(&self, report: &mut ConversionReport) {
+        for gate in &self.unsupported {
+            let message = format!(
+                "the feature gate `{gate}` has no effect, so the data may differ from the Collector's"
+            );
+            report.add(DiagnosticLevel::Inexact, None, message);
+        }
+    }
+}
