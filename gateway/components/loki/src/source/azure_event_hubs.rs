@@ -58,6 +58,9 @@ use super::{
 };
 use crate::LogsReceiver;
 
+/// The session timeout that Microsoft recommends for Event Hubs.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Azure drops a connection without notice after 240 idle seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -262,11 +265,12 @@ impl Component {
     async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let Self { arguments, ctx } = self;
         let cluster = arguments.cluster()?;
-        let options = consumer_options(
+        let mut options = consumer_options(
             &arguments.group_id,
             &arguments.event_hubs,
             &arguments.assignor,
         )?;
+        options.session_timeout = SESSION_TIMEOUT;
         let settings = arguments.converter_settings(ctx);
         let converter = RecordConverter::new(ctx, &options.group, settings).await?;
         Ok(consumer::run(&cluster, &options, &converter, stop).await?)
