@@ -1,6 +1,6 @@
 //! Copies a topic's messages to the queues of its destination.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use engine::{
     batch::{QueueKey, QueueLocation},
@@ -50,8 +50,9 @@ pub(crate) struct TopicReader {
     pub(crate) destination: Arc<str>,
     pub(crate) family: PayloadFamily,
     pub(crate) stop: CancellationToken,
-    /// Held from selecting records until they are in the WAL, which keeps them in order.
-    pub(crate) copying: Mutex<()>,
+    /// Held from selecting records until they are in the WAL, which keeps them in order. It has the
+    /// tags of the copies that an earlier reader left, until their messages are read again.
+    pub(crate) copying: Mutex<HashSet<u64>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -79,6 +80,7 @@ impl TopicReader {
             let exists = lock(&self.topic.state).exists;
             if exists {
                 self.topic.window.clear();
+                self.find_leftovers().await;
                 tokio::select! {
                     result = consumer::run(cluster, &options, self, stop) => {
                         if let Err(error) = result {
@@ -89,6 +91,21 @@ impl TopicReader {
                 }
             }
             stop.run_until_cancelled(sleep(BACKOFF)).await;
+        }
+    }
+
+    async fn find_leftovers(&self) {
+        let wal = self.log.ctx.services().wal().clone();
+        let destination = self.destination.clone();
+        let found =
+            tokio::task::spawn_blocking(move || copies::find_pending(&wal, &destination)).await;
+
+        match found.unwrap_or(Err(wal::Error::Closed)) {
+            Ok(tags) => *self.copying.lock().await = tags,
+            Err(error) => tracing::warn!(
+                topic = self.topic.name,
+                "failed to find local copies of Kafka messages, which may be delivered twice: {error}"
+            ),
         }
     }
 
@@ -197,7 +214,7 @@ impl TopicReader {
         read: Vec<(PartitionId, FetchedRecords)>,
         pass_of: impl Fn(&PartitionId) -> ReadPass,
     ) {
-        let _copying = self.copying.lock().await;
+        let mut leftovers = self.copying.lock().await;
         let mut batches = Vec::new();
         for (partition, fetched) in read {
             let pass = pass_of(&partition);
@@ -214,7 +231,7 @@ impl TopicReader {
         let (mut rest, mut batch) = (&records[..], records.len());
         while !rest.is_empty() {
             batch = batch.min(rest.len());
-            match self.copy(&rest[..batch]).await {
+            match self.copy(&rest[..batch], &mut leftovers).await {
                 Ok(()) => rest = &rest[batch..],
                 // A small or nearly full WAL can still admit a part.
                 Err(_) if batch > 1 => batch /= 2,
@@ -227,20 +244,29 @@ impl TopicReader {
         self.report(None);
     }
 
-    async fn copy(&self, records: &[(QueueKey, wal::Record)]) -> Result<(), CopyError> {
+    async fn copy(
+        &self,
+        records: &[(QueueKey, wal::Record)],
+        leftovers: &mut HashSet<u64>,
+    ) -> Result<(), CopyError> {
         let (mut queues, mut appends) = (Vec::new(), Vec::new());
         for (key, record) in records {
             // The window is the limit. The queue's own could drop data that is safe in Kafka.
             let queue = self.queue(key).await?.unlimited();
-            appends.push(wal::Append {
-                queues: (&queue).into(),
-                record: record.clone(),
-            });
+            if copies::read_tag(record).is_none_or(|tag| !leftovers.contains(&tag)) {
+                appends.push(wal::Append {
+                    queues: (&queue).into(),
+                    record: record.clone(),
+                });
+            }
             queues.push(queue);
         }
         let wal = self.log.ctx.services().wal();
         wal.commit_sharing(None, appends, Vec::new()).await?;
         for ((key, record), queue) in records.iter().zip(queues) {
+            if let Some(tag) = copies::read_tag(record) {
+                leftovers.remove(&tag);
+            }
             self.topic.window.copied(key, queue);
             self.topic.counters.read.inc_by(record.items);
         }

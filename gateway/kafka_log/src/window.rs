@@ -149,7 +149,12 @@ impl QueueWindow {
                 queued.messages.push_back(QueuedMessage {
                     partition: batch.partition.number,
                     offset,
-                    tag: copies::tag(&mut record),
+                    tag: copies::tag(
+                        &mut record,
+                        batch.partition.number,
+                        offset,
+                        message.timestamp,
+                    ),
                     bytes,
                     read_at,
                     end: None,

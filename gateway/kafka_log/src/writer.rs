@@ -59,29 +59,51 @@ impl SharedLog for KafkaLog {
             if self.is_removed() {
                 return Ok(());
             }
-            let destinations = self.take_records(staged);
-            let mut writes = Vec::new();
-            for (destination, records) in &destinations {
-                writes.push(self.write(destination, records));
-            }
-            let results = join_all(writes).await;
-            for (result, failed) in results.into_iter().zip(destinations.into_values()) {
-                match result {
-                    Err(refusal) if self.settings.falls_back && refusal.is_retryable() => {
-                        let records = failed.records.into_iter();
-                        staged
-                            .appends
-                            .extend(records.map(|(_, queue, record)| (queue, record)));
-                    }
-                    result => result?,
-                }
-            }
-            Ok(())
+
+            // A refused request is retried whole. Topics that are likely to fail are written first, so
+            // that the others do not get a copy from each retry.
+            let destinations = self.take_records(staged).into_iter();
+            let (failing, healthy) =
+                destinations.partition(|(destination, _)| self.is_failing(destination));
+            self.write_all(failing, staged).await?;
+            self.write_all(healthy, staged).await
         })
     }
 }
 
 impl KafkaLog {
+    fn is_failing(&self, destination: &str) -> bool {
+        let topic = self.topic_of(destination);
+        let state = lock(&topic.state);
+        state.layout.is_none() || state.write_error.is_some()
+    }
+
+    /// Writes to the topics concurrently. Records that fall back to the local WAL return to `staged`.
+    async fn write_all(
+        &self,
+        destinations: BTreeMap<String, DestinationRecords>,
+        staged: &mut StagedWrites,
+    ) -> Result<(), Refusal> {
+        let mut writes = Vec::new();
+        for (destination, records) in &destinations {
+            writes.push(self.write(destination, records));
+        }
+        let results = join_all(writes).await;
+
+        for (result, failed) in results.into_iter().zip(destinations.into_values()) {
+            match result {
+                Err(refusal) if self.settings.falls_back && refusal.is_retryable() => {
+                    let records = failed.records.into_iter();
+                    staged
+                        .appends
+                        .extend(records.map(|(_, queue, record)| (queue, record)));
+                }
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the records that belong in Kafka, and groups them by destination.
     fn take_records(&self, staged: &mut StagedWrites) -> BTreeMap<String, DestinationRecords> {
         let mut destinations = BTreeMap::<String, DestinationRecords>::new();
