@@ -201,6 +201,25 @@ loki.write "out" {{
 }}
 """
 
+    def replicated_pipeline(self, *labels: str) -> str:
+        """Sends logs to one exporter for each label, through kafka_log."""
+        client = f'client {{\nendpoint = "{self.backend.url}"\ncompression = "none"\n}}'
+        exporters = "".join(f'otelcol.exporter.otlphttp "{label}" {{\n{client}\n}}\n' for label in labels)
+        return f"""{exporters}
+kafka_log {{
+    brokers = {json.dumps(self.brokers)}
+    topic_prefix = "{self.name}"
+    partitions = 1
+    replication_factor = 1
+    min_insync_replicas = 1
+    session_timeout = "6s"
+}}
+otelcol.receiver.otlp "in" {{
+    http {{ endpoint = "{self.tier.address(self.name + " otlp")}" }}
+    output {{ logs = [{", ".join(f"otelcol.exporter.otlphttp.{label}.input" for label in labels)}] }}
+}}
+"""
+
     def start(self, configuration: str) -> None:
         self.tier.start_gateway(self.name, configuration)
 
@@ -213,9 +232,9 @@ loki.write "out" {{
         # Kubernetes kills a pod after 30 seconds.
         assert self.tier.processes[self.name].wait(30) == 0
 
-    def send(self, body: str, signal: str = "logs") -> None:
+    def send(self, body: str, signal: str = "logs", status: int = 200) -> None:
         port = self.tier.port(self.name + " otlp")
-        assert request(port, f"/v1/{signal}", body.encode(), {"Content-Type": "application/json"})[0] == 200
+        assert request(port, f"/v1/{signal}", body.encode(), {"Content-Type": "application/json"})[0] == status
 
     def ledger(self, outcome: str) -> float:
         return sum(self.tier.metric(self.name, "corten_ledger_items_total", "exporter.kafka", f'outcome="{outcome}"'))

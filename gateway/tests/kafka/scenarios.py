@@ -246,14 +246,73 @@ def loki_source_reads_recreated_topic(test: Fixture) -> None:
 def running_clients_use_recreated_topic(test: Fixture) -> None:
     test.create()
     test.start(test.exporter() + test.receiver(encoding="otlp_proto"))
-    # The consumer detects the new topic only because its offset is out of range there.
     for count, item in enumerate(items("old", 3), 1):
         test.send(logs(shop=[item]))
         test.expect_received(items("old", count))
     test.delete()
     test.create()
-    test.send(logs(shop=SECOND))
-    test.expect_received(items("old", 3) + SECOND)
+    for item in items("new", 10):
+        test.send(logs(shop=[item]))
+    test.expect_received(items("old", 3) + items("new", 10))
+
+
+def recreate_topic_unnoticed(test: Fixture, consumer: str) -> None:
+    """The new topic passes the consumer's offset while the consumer is frozen."""
+    test.create()
+    test.produce(items("old", 3))
+    test.start(consumer)
+    test.expect_received(items("old", 3))
+    test.tier.processes[test.name].send_signal(signal.SIGSTOP)
+    test.delete()
+    test.create()
+    test.produce(items("new", 10))
+    test.tier.processes[test.name].send_signal(signal.SIGCONT)
+    test.expect_received(items("old", 3) + items("new", 10))
+
+
+@CONCURRENT.append
+def receiver_rewinds_recreated_topic(test: Fixture) -> None:
+    recreate_topic_unnoticed(test, test.receiver())
+
+
+@CONCURRENT.append
+def loki_source_rewinds_recreated_topic(test: Fixture) -> None:
+    recreate_topic_unnoticed(test, test.loki_source())
+
+
+@CONCURRENT.append
+def pattern_skips_internal_topics(test: Fixture) -> None:
+    test.create()
+    test.produce(FIRST)
+    test.start(test.loki_source().replace(f'["{test.name}"]', f'["^(__.*|{test.name})"]'))
+    test.expect_received(FIRST)
+    test.expect_log("joined the consumer group", "partitions=1")
+
+
+@CONCURRENT.append
+def crashes_do_not_multiply_backlog(test: Fixture) -> None:
+    test.create(f"{test.name}.otelcol.exporter.otlphttp.out")
+    test.backend.status_by_tenant[None] = 503
+    backlog = items("queued", 3)
+    for count, item in enumerate(backlog, 1):
+        if count > 1:
+            test.tier.kill(test.name)
+        test.start(test.replicated_pipeline("out"))
+        test.send(logs(shop=[item]))
+        until("the topic is copied", lambda count=count: sum(test.tier.metric(test.name, "corten_queue_items")) >= count)
+    test.backend.status_by_tenant.clear()
+    test.expect_received(backlog)
+
+
+@CONCURRENT.append
+def unsafe_topic_floods_no_other(test: Fixture) -> None:
+    prefix = f"{test.name}.otelcol.exporter.otlphttp"
+    test.create(f"{prefix}.safe")
+    test.create(f"{prefix}.unsafe", unclean_leader_election_enable="true")
+    test.start(test.replicated_pipeline("safe", "unsafe"))
+    test.expect_log("Kafka partitions assigned", f"{prefix}.safe")
+    test.send(logs(shop=FIRST), status=503)
+    test.expect_stored([], f"{prefix}.safe")
 
 
 @CONCURRENT.append

@@ -1,7 +1,7 @@
 //! The callbacks that all clients share: logs, errors and OAuth tokens.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     error::Error,
     sync::{Mutex, mpsc},
     time::{Duration, UNIX_EPOCH},
@@ -25,6 +25,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The ID of a topic before its first metadata, and with brokers older than Kafka 2.8.
+const UNKNOWN_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
+
 /// The state of a client's callbacks. `R` holds what is specific to producers or consumers.
 pub(crate) struct CallbackContext<R> {
     pub(crate) role: R,
@@ -35,6 +38,7 @@ pub(crate) struct CallbackContext<R> {
     last_error: Mutex<Option<(Instant, KafkaError)>>,
     last_warnings: Mutex<HashMap<String, Instant>>,
     member_id: Mutex<String>,
+    recreated_topics: Mutex<BTreeSet<String>>,
 }
 
 impl<R> CallbackContext<R> {
@@ -51,6 +55,7 @@ impl<R> CallbackContext<R> {
             last_error: Mutex::default(),
             last_warnings: Mutex::default(),
             member_id: Mutex::default(),
+            recreated_topics: Mutex::default(),
         }
     }
 
@@ -80,6 +85,11 @@ impl<R> CallbackContext<R> {
         lock(&self.member_id).clone()
     }
 
+    /// Returns the topics whose ID has changed since the last call. It requires `debug=topic`.
+    pub(crate) fn take_recreated_topics(&self) -> BTreeSet<String> {
+        std::mem::take(&mut lock(&self.recreated_topics))
+    }
+
     /// Logs a warning, unless one of the same kind was logged recently.
     pub(crate) fn warn(&self, kind: &str, message: &str) {
         let mut last = lock(&self.last_warnings);
@@ -101,6 +111,10 @@ impl<R: Send + Sync> ClientContext for CallbackContext<R> {
             // `rdkafka` has no safe accessor for the member ID. This line ends with it, in quotes.
             (_, "MEMBERID") => {
                 *lock(&self.member_id) = message.rsplit('"').nth(1).unwrap_or_default().to_owned();
+            }
+            (RDKafkaLogLevel::Debug, "METADATA") => {
+                lock(&self.recreated_topics)
+                    .extend(parse_recreated_topic(message).map(str::to_owned));
             }
             (RDKafkaLogLevel::Debug, _) => tracing::trace!(facility, "{message}"),
             // Failures are also passed to `error`.
@@ -146,3 +160,12 @@ impl<R: Send + Sync> ClientContext for CallbackContext<R> {
 }
 
 impl ConsumerContext for CallbackContext<()> {}
+
+/// librdkafka keeps its offsets when a topic is recreated, and reports the new ID only in its log.
+fn parse_recreated_topic(message: &str) -> Option<&str> {
+    let (topic, ids) = message
+        .strip_prefix("Topic ")?
+        .split_once(" changed id from ")?;
+
+    (!ids.contains(UNKNOWN_TOPIC_ID)).then_some(topic)
+}

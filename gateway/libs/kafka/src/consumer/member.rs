@@ -57,6 +57,13 @@ const BLOCK_DELAY: Duration = Duration::from_millis(500);
 /// The size of the records of paused partitions above which the whole member waits.
 const BLOCKED_BYTES_MAX: usize = 16 << 20;
 
+/// Patterns do not select the brokers' own topics. `rdkafka` does not expose their metadata flag.
+const INTERNAL_TOPICS: [&str; 3] = [
+    "__consumer_offsets",
+    "__share_group_state",
+    "__transaction_state",
+];
+
 /// A call of the `RecordHandler`.
 pub(super) enum MemberEvent {
     Assigned(String, Vec<PartitionId>),
@@ -67,6 +74,7 @@ pub(super) enum MemberEvent {
         mpsc::Sender<Vec<PendingBatch>>,
     ),
     Revoked(Vec<PartitionId>),
+    Rewound(PartitionId),
     Committed(PartitionId, i64),
 }
 
@@ -74,6 +82,8 @@ struct PartitionProgress {
     /// The offset after the last processed record.
     next: Option<i64>,
     committed: Option<OffsetCommit>,
+    /// Whether librdkafka's position can still be one in a deleted topic.
+    has_stale_position: bool,
 }
 
 /// Progress that could not be committed before its partition was revoked.
@@ -98,6 +108,10 @@ pub(super) struct GroupMember {
     /// Revoked partitions whose last commit failed. If one is assigned again and no other member has
     /// committed to it, the processed records are not read again.
     uncommitted: BTreeMap<PartitionId, FailedCommit>,
+    /// Revoked partitions that had a commit. Kafka deletes it only together with the topic.
+    once_committed: BTreeSet<PartitionId>,
+    /// Topics that were recreated while this member ran, so that all their records are new.
+    recreated: BTreeSet<String>,
     /// The batches that the member waits for.
     pending: Vec<PendingBatch>,
     /// The batches whose partitions are paused, so that the member need not wait for them.
@@ -136,6 +150,8 @@ impl GroupMember {
             partition_counts: BTreeMap::new(),
             assigned: BTreeMap::new(),
             uncommitted: BTreeMap::new(),
+            once_committed: BTreeSet::new(),
+            recreated: BTreeSet::new(),
             pending: Vec::new(),
             blocked: Vec::new(),
             slow: BTreeSet::new(),
@@ -167,8 +183,13 @@ impl GroupMember {
             self.apply_backpressure()?;
             let batch = self.poll();
             let is_rebalancing = self.consumer.context().role.is_pending();
-            if !self.submit(batch) || !self.wait_for_handler(is_rebalancing)? {
+            let recreated = self.consumer.context().take_recreated_topics();
+            let needs_all = is_rebalancing || !recreated.is_empty();
+            if !self.submit(batch) || !self.wait_for_handler(needs_all)? {
                 break;
+            }
+            for topic in recreated {
+                self.rewind_topic(topic)?;
             }
             // librdkafka keeps a partition paused across assignments.
             if is_rebalancing {
@@ -215,6 +236,41 @@ impl GroupMember {
         Ok(())
     }
 
+    /// Restarts the assigned partitions of a recreated topic at their first record.
+    fn rewind_topic(&mut self, topic: String) -> Result<(), KafkaError> {
+        tracing::warn!(
+            topic,
+            "Kafka topic was recreated; reading it from the start"
+        );
+        let assigned = self.assigned.keys().filter(|id| *id.topic == *topic);
+        let partitions: Vec<_> = assigned.cloned().collect();
+        self.uncommitted.retain(|id, _| *id.topic != *topic);
+        self.recreated.insert(topic);
+        if partitions.is_empty() {
+            return Ok(());
+        }
+
+        for partition in &partitions {
+            let progress = self.reset_progress(partition);
+            self.assigned.insert(partition.clone(), progress);
+        }
+        // If seeking fails, the next member starts from this commit.
+        self.commit();
+
+        self.seek(&to_list(partitions.iter(), |_| Offset::Offset(0)))
+    }
+
+    fn reset_progress(&self, partition: &PartitionId) -> PartitionProgress {
+        self.send(MemberEvent::Rewound(partition.clone()));
+        self.open_window(partition, &OffsetCommit::at(0));
+
+        PartitionProgress {
+            next: Some(0),
+            committed: None,
+            has_stale_position: true,
+        }
+    }
+
     fn drain(&self, partitions: &[PartitionId]) -> bool {
         self.window
             .as_ref()
@@ -251,13 +307,18 @@ impl GroupMember {
 
     fn resume(&self, list: &TopicPartitionList) -> Result<(), KafkaError> {
         // Pausing discards prefetched records, so the position is set explicitly.
+        self.seek(list)?;
+        Ok(self.consumer.resume(list)?)
+    }
+
+    fn seek(&self, list: &TopicPartitionList) -> Result<(), KafkaError> {
         let sought = self
             .consumer
             .seek_partitions(list.clone(), self.settings.timeout)?;
         for element in sought.elements() {
             element.error()?;
         }
-        Ok(self.consumer.resume(list)?)
+        Ok(())
     }
 
     fn send(&self, event: MemberEvent) {
@@ -275,7 +336,7 @@ impl GroupMember {
                 Ok(metadata) => {
                     let names = metadata.topics().iter().map(|topic| topic.name());
                     names
-                        .filter(|name| (wanted.matches)(name))
+                        .filter(|name| (wanted.matches)(name) && !INTERNAL_TOPICS.contains(name))
                         .map(str::to_owned)
                         .collect()
                 }
@@ -403,6 +464,7 @@ impl GroupMember {
         for (partition, next) in &batch.ends {
             if let Some(progress) = self.assigned.get_mut(partition) {
                 progress.next = Some(*next);
+                progress.has_stale_position = false;
             }
             if let Some(committed) = self.unreported.remove(partition) {
                 self.send(MemberEvent::Committed(partition.clone(), committed));
@@ -420,6 +482,7 @@ impl GroupMember {
         for (partition, position) in offsets(&self.consumer.position()?) {
             if !self.is_processing(&partition)
                 && let Some(progress) = self.assigned.get_mut(&partition)
+                && !progress.has_stale_position
             {
                 progress.next = progress.next.max(Some(position));
             }
@@ -523,6 +586,13 @@ impl GroupMember {
                 commit.metadata = element.metadata().to_owned();
             }
             let failed = self.uncommitted.remove(&partition);
+            let was_committed = self.once_committed.remove(&partition);
+            if committed.is_none() && (was_committed || self.recreated.contains(&*partition.topic))
+            {
+                let progress = self.reset_progress(&partition);
+                starts.insert(partition, progress);
+                continue;
+            }
             let failed = failed.filter(|failed| failed.previous == committed);
             let attempted = failed.map(|failed| failed.attempted);
             next = next.max(attempted.as_ref().map(|commit| commit.offset));
@@ -530,7 +600,14 @@ impl GroupMember {
             if let Some(head) = self.open_window(&partition, &commit) {
                 next = next.and(Some(head));
             }
-            starts.insert(partition, PartitionProgress { next, committed });
+            starts.insert(
+                partition,
+                PartitionProgress {
+                    next,
+                    committed,
+                    has_stale_position: false,
+                },
+            );
         }
         // An initial offset is resolved so that it can be committed. Otherwise a restart before the
         // first record would skip to the end again. If this fails, librdkafka resolves it later.
@@ -567,9 +644,13 @@ impl GroupMember {
         self.send(MemberEvent::Revoked(revoked.clone()));
         for partition in revoked {
             self.slow.remove(&partition);
-            if let Some(progress) = self.assigned.remove(&partition)
-                && let Some(attempted) = failed.remove(&partition)
-            {
+            let Some(progress) = self.assigned.remove(&partition) else {
+                continue;
+            };
+            if progress.committed.is_some() {
+                self.once_committed.insert(partition.clone());
+            }
+            if let Some(attempted) = failed.remove(&partition) {
                 let previous = progress.committed;
                 self.uncommitted.insert(
                     partition,

@@ -99,6 +99,9 @@ pub trait RecordHandler: Send + Sync {
         async {}
     }
 
+    /// Called when an assigned partition restarts at offset 0, because its topic was recreated.
+    fn rewound(&self, _partition: &PartitionId) {}
+
     /// Called after an offset was committed.
     fn committed(&self, _partition: &PartitionId, _next: i64) {}
 }
@@ -165,6 +168,7 @@ async fn dispatch(mut events: mpsc::UnboundedReceiver<MemberEvent>, handler: &im
                 let _ = reply.send(pending);
             }
             MemberEvent::Revoked(partitions) => handler.revoked(partitions).await,
+            MemberEvent::Rewound(partition) => handler.rewound(&partition),
             MemberEvent::Committed(partition, next) => handler.committed(&partition, next),
         }
     }

@@ -174,8 +174,8 @@ impl ConsumerOptions {
             .set("queued.min.messages", PREFETCH_RECORDS.to_string())
             // The default of one second would limit throughput to one full queue per second.
             .set("fetch.queue.backoff.ms", "10")
-            // For `CallbackContext::member_id`.
-            .set("debug", "cgrp")
+            // For `CallbackContext::member_id` and `CallbackContext::take_recreated_topics`.
+            .set("debug", "cgrp,topic")
             .set_log_level(RDKafkaLogLevel::Debug);
         if let Some(instance) = &self.instance {
             config.set("group.instance.id", instance);

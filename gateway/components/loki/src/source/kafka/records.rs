@@ -283,6 +283,12 @@ impl RecordHandler for RecordConverter {
         self.forward(tenant, loki, attached).await;
     }
 
+    fn rewound(&self, partition: &PartitionId) {
+        if let Some(position) = self.state().positions.get(partition) {
+            position.set([NONE, 0]);
+        }
+    }
+
     fn committed(&self, partition: &PartitionId, next: i64) {
         let state = self.state();
         if let Some(position) = state.positions.get(partition)
