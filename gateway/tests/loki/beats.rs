@@ -58,18 +58,57 @@ fn receiver(consumer: &str) -> String {
 }
 
 #[tokio::test]
-async fn events_that_are_not_stored_are_not_acknowledged() {
+async fn unusual_events_are_stored_and_do_not_block_their_window() {
     let directory = tempfile::tempdir().unwrap();
-    let config = receiver("exporter.debug.out") + "otelcol.exporter.debug \"out\" { }";
+    let (loki, address) = Loki::start().await;
+    let config = receiver("processor.attributes.hints") + &way(&address, "none");
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
-    let large = json!({ "message": "x".repeat(2000) }).to_string();
-    for (json, reason) in [(large.as_str(), "too_large"), ("{", "invalid")] {
-        let window = frame(b"2W", 2, &[event(1, "{}"), event(2, json)].concat());
-        let mut stream = send(&gateway.api, &window).await;
-        assert_eq!(acknowledged(&mut stream).await, None);
-        let counted = format!("outcome=\"refused\",reason=\"{reason}\"}} 1");
-        assert!(gateway.says("/metrics", &counted).await);
-    }
+    let large = json!({ "message": "x".repeat(150_000) }).to_string();
+    let nested = format!("{}1{}", "[".repeat(130), "]".repeat(130));
+    let deep = format!(r#"{{"message":"deep","nested":{nested}}}"#);
+
+    let events = [event(1, &large), event(2, "{"), event(3, &deep)];
+    let mut stream = send(&gateway.api, &frame(b"2W", 3, &events.concat())).await;
+    assert_eq!(acknowledged(&mut stream).await, Some(3));
+
+    loki.until_lines(3).await;
+    let (tenant, labels) = loki.names().remove(0);
+    let lines = loki.stream(&tenant, &labels);
+    let find_body = |message: &str| {
+        let mut bodies = lines
+            .iter()
+            .map(|line| line.1.parse::<Value>().unwrap()["body"].take());
+        bodies.find(|body| body["message"] == message).unwrap()
+    };
+    assert!(
+        find_body(&large[..1024])["error"]
+            .to_string()
+            .contains("max_event_size")
+    );
+    assert!(
+        find_body("{")["error"]
+            .to_string()
+            .contains("not a JSON object")
+    );
+    assert_eq!(find_body("deep")["nested"], nested);
+    let counted = r#"outcome="refused",reason="too_large"} 1"#;
+    assert!(gateway.says("/metrics", counted).await);
+}
+
+#[tokio::test]
+async fn committed_part_of_a_broken_window_is_acknowledged() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = receiver("exporter.debug.out").replace("1KiB", "3MiB")
+        + "otelcol.exporter.debug \"out\" { }";
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+    let whole_batch = json!({ "message": "x".repeat(2 << 20) }).to_string();
+
+    let events = [event(1, &whole_batch), event(2, "{}")];
+    let mut stream = send(&gateway.api, &frame(b"2W", 3, &events.concat())).await;
+    stream.shutdown().await.unwrap();
+
+    assert_eq!(acknowledged(&mut stream).await, Some(1));
+    assert_eq!(acknowledged(&mut stream).await, None);
 }
 
 #[tokio::test]

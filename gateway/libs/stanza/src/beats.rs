@@ -15,9 +15,12 @@ pub(crate) mod processors;
 pub(crate) mod select;
 mod time;
 
+use std::collections::BTreeMap;
+
 pub use autodiscover::{ContainerCondition, apply_hints};
 pub use metadata::{ContainerIndex, ContainerMetadata, FileMetadata, NodeMetadata, container_id};
 use protos::{lenient::repair_json, otlp::Message};
+use serde_json::{json, value::RawValue};
 
 use crate::{EntryError, LogEntry, Map, SettingError, Value, settings::OperatorSettings};
 
@@ -34,11 +37,37 @@ const DEPTH_MAX: usize = 30;
 /// # Errors
 /// If the event is not a JSON object.
 pub fn encode_record(json: &[u8], now: u64) -> Result<Vec<u8>, EntryError> {
-    let event: Value = serde_json::from_str(&repair_json(json))
-        .map_err(|error| EntryError::invalid(format!("invalid JSON: {error}")))?;
-    let Value::Object(mut event) = event else {
-        return Err(EntryError::invalid("an event must be a JSON object"));
-    };
+    let event = parse_event(&repair_json(json))
+        .map_err(|error| EntryError::invalid(format!("the event is not a JSON object: {error}")))?;
+
+    Ok(encode_event(event, now))
+}
+
+/// Encodes a record whose `message` is the text of an event that could not be translated.
+pub fn encode_unparsed_record(text: &[u8], error: &str, now: u64) -> Vec<u8> {
+    let mut event = Event::new();
+    set_time(&mut event, now.cast_signed());
+    event.insert("message".to_owned(), String::from_utf8_lossy(text).into());
+    event.insert("error".to_owned(), json!({ "message": error }));
+
+    encode_event(event, now)
+}
+
+/// Parses an event. A field that exceeds the parser's depth or number range keeps its JSON text.
+fn parse_event(json: &str) -> serde_json::Result<Event> {
+    serde_json::from_str(json).or_else(|_| {
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json)?;
+        let parse_field =
+            |text: &str| serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
+
+        Ok(fields
+            .into_iter()
+            .map(|(name, raw)| (name, parse_field(raw.get())))
+            .collect())
+    })
+}
+
+fn encode_event(mut event: Event, now: u64) -> Vec<u8> {
     let mut entry = LogEntry::new(Value::Null, now.cast_signed(), (0, 0));
     if let Some(mut metadata) = event.shift_remove(METADATA) {
         limit_depth(&mut metadata, DEPTH_MAX);
@@ -46,7 +75,7 @@ pub fn encode_record(json: &[u8], now: u64) -> Result<Vec<u8>, EntryError> {
     }
     entry.body = event.into();
     finish(&mut entry);
-    Ok(crate::encode::record(entry).encode_to_vec())
+    crate::encode::record(entry).encode_to_vec()
 }
 
 /// Prepares an entry for encoding after its event has changed.

@@ -1,6 +1,14 @@
 //! Commits and acknowledges the windows of a connection, one at a time.
 
-use std::{io, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use common::{
     clock,
@@ -24,6 +32,7 @@ use engine::{
 };
 use http::{Request, request::Parts};
 use protos::{Signal, json_tree_size, write};
+use stanza::beats::{encode_record, encode_unparsed_record};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::{Instant, sleep, timeout},
@@ -70,7 +79,8 @@ struct EventBatch {
     sender: ClientIdentity,
     /// The encoded fields of a `ScopeLogs`.
     records: Vec<u8>,
-    count: u64,
+    /// The sequence number of each record.
+    sequences: Vec<u32>,
     memory: RequestReservation,
 }
 
@@ -150,27 +160,39 @@ impl BeatsListener {
                 window.inspect_err(|refusal| self.count(&ClientIdentity::default(), refusal));
             let Some(events) = window? else { break };
             let _busy = activity.begin();
-            let mut committed = Box::pin(self.commit_window(&mut frames, client, events));
-            let sequence = loop {
+            let durable = AtomicU32::new(0);
+            let mut committed = Box::pin(self.commit_window(&mut frames, client, events, &durable));
+            let result = loop {
                 tokio::select! {
                     biased;
-                    sequence = &mut committed => break sequence?,
-                    () = &mut stopped => return Ok(()),
+                    result = &mut committed => break Some(result),
+                    () = &mut stopped => break None,
                     () = sleep(self.arguments.keepalive_interval) => acknowledge(&mut writer, 0).await?,
                 }
             };
-            acknowledge(&mut writer, sequence).await?;
+            if let Some(Ok(sequence)) = result {
+                acknowledge(&mut writer, sequence).await?;
+                continue;
+            }
+
+            // The client need not repeat the committed part of the window, if it is still connected.
+            let sequence = durable.load(Ordering::Relaxed);
+            if sequence > 0 {
+                let _ = timeout(STOP_GRACE, acknowledge(&mut writer, sequence)).await;
+            }
+            return result.transpose().map(drop);
         }
         Ok(())
     }
 
     /// Returns the last sequence number once all events are durable. Some clients continue their
-    /// numbers across windows.
+    /// numbers across windows. `durable` follows the number of the last committed event.
     async fn commit_window(
         &self,
         frames: &mut FrameReader<impl AsyncRead + Unpin>,
         client: &Parts,
         mut events: u32,
+        durable: &AtomicU32,
     ) -> Result<u32, Refusal> {
         let mut sequence = 0;
         while events > 0 {
@@ -188,14 +210,14 @@ impl BeatsListener {
             let mut batch = EventBatch {
                 sender,
                 records: Vec::new(),
-                count: 0,
+                sequences: Vec::new(),
                 memory,
             };
             let read = within_timeout(async {
                 batch.memory.reserve(DECODER_BYTES)?;
                 while events > 0 && batch.records.len() < BATCH_BYTES {
                     let (number, length) = frames.event().await?;
-                    self.read_event(frames, length, &mut batch).await?;
+                    self.read_event(frames, number, length, &mut batch).await?;
                     (sequence, events) = (number, events - 1);
                 }
                 if events == 0 {
@@ -205,17 +227,19 @@ impl BeatsListener {
             })
             .await;
             read.inspect_err(|refusal| self.count(&batch.sender, refusal))?;
-            if batch.count > 0 {
-                Box::pin(self.commit(batch)).await?;
+            if !batch.sequences.is_empty() {
+                Box::pin(self.commit(batch, durable)).await?;
             }
         }
         Ok(sequence)
     }
 
-    /// Adds an event to the batch, unless it is invalid or too large.
+    /// Adds an event to the batch. Lumberjack cannot refuse one event, so one that is invalid or too
+    /// large is stored as text.
     async fn read_event(
         &self,
         frames: &mut FrameReader<impl AsyncRead + Unpin>,
+        sequence: u32,
         length: usize,
         batch: &mut EventBatch,
     ) -> Result<(), Refusal> {
@@ -225,10 +249,9 @@ impl BeatsListener {
         let fits = length as u64 <= size_max && buffer_bytes <= memory_max;
         let mut json = Vec::new();
         for offset in (0..length).step_by(READ_BYTES) {
-            let (start, step) = (
-                if fits { offset } else { 0 },
-                READ_BYTES.min(length - offset),
-            );
+            // Of an event that does not fit, only the first step is kept.
+            let start = if fits { offset } else { offset.min(READ_BYTES) };
+            let step = READ_BYTES.min(length - offset);
             if fits {
                 batch.memory.reserve(BUFFER_COPIES * step as u64)?;
             }
@@ -239,11 +262,12 @@ impl BeatsListener {
         let tree_bytes = 2 * json_tree_size(&json) as u64;
         let record = if fits && buffer_bytes + tree_bytes <= memory_max {
             batch.memory.reserve(tree_bytes)?;
-            let translate = move || stanza::beats::encode_record(&json, clock::nanoseconds());
+            let translate =
+                move || encode_record(&json, clock::nanoseconds()).map_err(|error| (error, json));
             let record = offload(length, translate).await;
             let record =
                 record.map_err(|error| Refusal::unavailable("not_read", error.to_string()))?;
-            record.map_err(|error| Refusal::invalid("invalid", error.to_string()))
+            record.map_err(|(error, json)| (Refusal::invalid("invalid", error.to_string()), json))
         } else {
             let message = if length as u64 > size_max {
                 format!("an event of {length} bytes exceeds max_event_size ({size_max} bytes)")
@@ -252,34 +276,57 @@ impl BeatsListener {
                     "decoding an event of {length} bytes needs more than half of --memory.budget"
                 )
             };
-            Err(Refusal::invalid("too_large", message))
+            json.truncate(size_max.min(READ_BYTES as u64) as usize);
+            Err((Refusal::invalid("too_large", message), json))
         };
-        batch.memory.shrink_to(held);
-        match record {
-            Ok(record) => {
-                batch.memory.reserve(BUFFER_COPIES * record.len() as u64)?;
-                write::bytes(&mut batch.records, 2, &record);
-                batch.count += 1;
-            }
-            Err(refusal) => {
-                self.skip_or_refuse(&batch.sender, &refusal)?;
+        let record = match record {
+            Ok(record) => Some(record),
+            Err((refusal, _)) if self.arguments.skip_invalid_events => {
+                self.warn("skipping a Beats event", batch.sender.client, &refusal);
                 self.count(&batch.sender, &refusal);
+                None
             }
+            Err((refusal, text)) => {
+                let action = if text.len() < length {
+                    self.count(&batch.sender, &refusal);
+                    "truncating a Beats event"
+                } else {
+                    "storing a Beats event as text"
+                };
+                self.warn(action, batch.sender.client, &refusal);
+                Some(encode_unparsed_record(
+                    &text,
+                    &refusal.to_string(),
+                    clock::nanoseconds(),
+                ))
+            }
+        };
+
+        batch.memory.shrink_to(held);
+        if let Some(record) = record {
+            batch.memory.reserve(BUFFER_COPIES * record.len() as u64)?;
+            write::bytes(&mut batch.records, 2, &record);
+            batch.sequences.push(sequence);
         }
         Ok(())
     }
 
     /// Submits a batch until it is durable, and splits it if it is too large for the pipeline.
-    async fn commit(&self, batch: EventBatch) -> Result<(), Refusal> {
+    async fn commit(&self, batch: EventBatch, durable: &AtomicU32) -> Result<(), Refusal> {
         let EventBatch {
             sender,
             records,
-            count,
+            sequences,
             memory,
         } = batch;
         let body = wrap(1, wrap(2, records));
         let reservation = memory.settle(DECODER_BYTES + body.len() as u64);
-        let mut parts = vec![OtlpPayload::plain(Signal::Logs, count, body.into())];
+        let mut parts = vec![OtlpPayload::plain(
+            Signal::Logs,
+            sequences.len() as u64,
+            body.into(),
+        )];
+        let mut finished = 0;
         while let Some(part) = parts.pop() {
             let context = BatchContext {
                 tenant: sender.tenant.clone(),
@@ -292,9 +339,12 @@ impl BeatsListener {
                 context,
                 payload: Payload::Otlp(part.clone()),
             };
+            let events = batch.items() as usize;
             let store = |batch| self.intake.submit(&self.outputs, batch);
             let Err(refusal) = tenant_admission::admit(&self.intake, batch, &sender, store).await
             else {
+                finished += events;
+                durable.store(sequences[finished - 1], Ordering::Relaxed);
                 continue;
             };
             if refusal.kind != RefusalKind::TooLarge {
@@ -304,6 +354,7 @@ impl BeatsListener {
                 parts.extend(halves.into_iter().rev());
             } else {
                 self.skip_or_refuse(&sender, &refusal)?;
+                finished += events;
             }
         }
         Ok(())
