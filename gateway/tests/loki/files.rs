@@ -177,6 +177,27 @@ async fn truncated_or_recreated_file_is_read_from_start() {
 }
 
 #[tokio::test]
+async fn kill_repeats_no_block_that_shares_a_record_with_a_pending_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let path = folder.path().join("app.log");
+    let targets = format!("[{{ __path__ = \"{}\" }}]", path.display());
+    let configuration = config(&address, &targets, "", "loki.process.blocks.receiver");
+    let configuration = configuration.replace("\"1s\"", "\"1h\"");
+
+    append(&path, "START 0\n");
+    for number in 1..=4 {
+        append(&path, &format!("  more\nSTART {number}\n"));
+        let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+        let block = format!("START {}\n  more", number - 1);
+        loki.until(|loki| lines(loki).contains_key(&block)).await;
+        gateway.kill().await;
+    }
+
+    assert_eq!(lines(&loki).len(), 4, "{:?}", lines(&loki));
+}
+
+#[tokio::test]
 async fn multiline_blocks_survive_partial_writes() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
@@ -191,9 +212,7 @@ async fn multiline_blocks_survive_partial_writes() {
         tokio::time::sleep(Duration::from_millis(30)).await;
         append(&path, "  and m");
         append(&path, "ore\n");
-        // Each block gets its own records. If two blocks share one, a kill can repeat part of a block.
-        until_taken(&gateway, 3 * (number + 1)).await;
-        if number == 10 {
+        if number % 5 == 0 {
             gateway.kill().await;
             gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
         }

@@ -45,6 +45,7 @@ mod metrics;
 mod multiline;
 mod pattern;
 mod pending_blocks;
+mod progress;
 mod regex;
 mod rewrite;
 mod sets;

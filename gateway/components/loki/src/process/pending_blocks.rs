@@ -2,7 +2,8 @@
 //! container runtime split. A block delays only its own stream, and only until its timeout.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeSet, HashMap},
+    ops::Range,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -58,10 +59,8 @@ struct HeldLines {
     arrived: Option<Instant>,
     /// All input that arrived before this time has been seen, so blocks due by then can be flushed.
     known: Option<Instant>,
-    /// Number of held lines per record, keyed by the record's first line number.
-    records: BTreeMap<usize, usize>,
-    /// Records that may have no held lines left.
-    left: Vec<usize>,
+    /// The lines of earlier rounds that this round has released.
+    released: BTreeSet<usize>,
     /// The first line number of this round, and which of the round's lines are held.
     first: usize,
     round: Vec<bool>,
@@ -82,16 +81,14 @@ impl PendingBlocks {
         }
     }
 
-    /// Starts a round. `records` holds each record's first line number, and `end` is one past the
-    /// last line. The lines arrived at `arrived`; blocks due by `known` are flushed in this round.
-    pub(super) fn begin(&mut self, records: &[usize], end: usize, [arrived, known]: [Instant; 2]) {
+    /// Starts a round with these line numbers. The lines arrived at `arrived`; blocks due by `known`
+    /// are flushed in this round.
+    pub(super) fn begin(&mut self, lines: Range<usize>, [arrived, known]: [Instant; 2]) {
         let tracked = &mut self.tracked;
         (tracked.arrived, tracked.known) = (Some(arrived), Some(known));
-        tracked.first = records.first().copied().unwrap_or(end);
+        tracked.first = lines.start;
         tracked.round.clear();
-        tracked.round.resize(end - tracked.first, false);
-        let records = records.iter().map(|first| (*first, 0));
-        tracked.records.extend(records);
+        tracked.round.resize(lines.len(), false);
     }
 
     /// Whether a line of this round is held in a block.
@@ -99,22 +96,10 @@ impl PendingBlocks {
         self.tracked.round[line - self.tracked.first]
     }
 
-    /// Ends a round. Returns the earlier records that no longer have held lines.
-    pub(super) fn finished(&mut self) -> Vec<usize> {
+    /// Ends a round. Returns the lines of earlier rounds that are no longer held.
+    pub(super) fn end_round(&mut self) -> BTreeSet<usize> {
         self.tracked.charge.set(self.tracked.bytes);
-        let HeldLines {
-            records,
-            left,
-            first,
-            ..
-        } = &mut self.tracked;
-        let mut finished = std::mem::take(left);
-        finished.retain(|record| record < first && records.get(record) == Some(&0));
-        // Removing also deduplicates the list.
-        finished.retain(|record| records.remove(record).is_some());
-        let new = records.split_off(first).into_iter();
-        records.extend(new.filter(|(_, lines)| *lines > 0));
-        finished
+        std::mem::take(&mut self.tracked.released)
     }
 
     /// The earliest time at which a block may be due.
@@ -135,18 +120,13 @@ impl PendingBlocks {
 impl HeldLines {
     fn hold(&mut self, line: usize) {
         self.mark(line, true);
-        if let Some((_, lines)) = self.records.range_mut(..=line).next_back() {
-            *lines += 1;
-        }
+        self.released.remove(&line);
     }
 
     fn release(&mut self, line: usize) {
         self.mark(line, false);
-        if let Some((record, lines)) = self.records.range_mut(..=line).next_back() {
-            *lines -= 1;
-            if *lines == 0 {
-                self.left.push(*record);
-            }
+        if line < self.first {
+            self.released.insert(line);
         }
     }
 

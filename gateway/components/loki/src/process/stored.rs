@@ -17,10 +17,28 @@ pub(super) struct DecodeError(#[source] prost::DecodeError);
 pub(super) struct StoredLines {
     #[prost(message, repeated, tag = "1")]
     streams: Vec<StoredStream>,
-    /// ID by which a worker recognizes a record that it wrote and whose lines it still holds. 0
-    /// means none.
-    #[prost(uint64, tag = "2")]
-    pub(super) known_as: u64,
+    // Tag 2 is reserved: queued records can have an unused ID there.
+    /// Set only in a record without lines.
+    #[prost(message, optional, tag = "3")]
+    pub(super) marker: Option<ProgressMarker>,
+}
+
+/// The effect of one round on the queued records.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ProgressMarker {
+    #[prost(fixed64, tag = "1")]
+    pub(super) id: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) records: Vec<RecordProgress>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct RecordProgress {
+    #[prost(fixed64, tag = "1")]
+    pub(super) record_id: u64,
+    /// The ascending indexes of the lines that are still held. All others have been forwarded.
+    #[prost(uint32, repeated, tag = "2")]
+    pub(super) held: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -58,14 +76,13 @@ impl StoredPair {
     }
 }
 
-/// Encodes lines as a record body.
-pub(super) fn write(loki: &LokiPayload, known_as: u64) -> Bytes {
-    let streams = loki.streams().iter().map(|stream| StoredStream {
-        labels: stream.labels.iter().map(StoredPair::of).collect(),
-        entries: stream.entries.iter().map(stored).collect(),
-    });
-    let streams = streams.collect();
-    StoredLines { streams, known_as }.encode_to_vec().into()
+/// Encodes a marker as a record body.
+pub(super) fn write_marker(marker: ProgressMarker) -> Bytes {
+    let record = StoredLines {
+        streams: Vec::new(),
+        marker: Some(marker),
+    };
+    record.encode_to_vec().into()
 }
 
 /// Encodes lines as records that are small enough to process at once. Yields each body with its

@@ -381,14 +381,14 @@ impl PipelineDriver {
     }
 
     /// Processes one record that arrives after `seconds`. Returns the output, the number of its
-    /// lines still pending, and the earlier records that are now complete.
+    /// lines still pending, and the lines of earlier records that are no longer pending.
     fn run(&mut self, seconds: u64, lines: &[&str]) -> (Vec<String>, usize, Vec<usize>) {
         let (sets, first) = (Rc::default(), self.next);
         let loki = loki(lines);
         let lines: Vec<PipelineLine> = PipelineLine::of(&loki.streams()[0], &sets, first).collect();
         self.next += lines.len();
         let now = self.start + Duration::from_secs(seconds);
-        self.pending_blocks.begin(&[first], self.next, [now; 2]);
+        self.pending_blocks.begin(first..self.next, [now; 2]);
         let mut pass = PipelinePass::new(
             &mut self.pending_blocks,
             sets,
@@ -398,7 +398,11 @@ impl PipelineDriver {
         let entries = out.streams().iter().flat_map(|stream| &stream.entries);
         let out = entries.map(|entry| entry.line.clone()).collect();
         let kept = (first..self.next).filter(|line| self.pending_blocks.has(*line));
-        (out, kept.count(), self.pending_blocks.finished())
+        (
+            out,
+            kept.count(),
+            Vec::from_iter(self.pending_blocks.end_round()),
+        )
     }
 }
 
@@ -430,9 +434,9 @@ fn multiline_timeout_is_per_stream_and_from_last_line() {
         assert_eq!((found, kept), (out, 1), "{second}");
         // The first record had lines of both streams.
         let expected = match second {
-            1 => vec![],
+            1 => vec![0],
             2 => vec![3],
-            3 => vec![0, 4],
+            3 => vec![1, 4],
             _ => vec![5],
         };
         let mut done = done;

@@ -2,22 +2,19 @@
 //!
 //! ```text
 //! source -> WAL -> Worker: stages, with pending blocks -> outputs
-//!            ^------------ lines held in blocks ---'
+//!            ^------------ progress markers -------'
 //! ```
 //!
 //! A line is acknowledged once it is in the WAL, and stays there until the output is durable. A
 //! crash therefore loses no part of a stack trace, and an incomplete one delays only its own
-//! stream. Lines that are still held when the rest of their record is done are rewritten as a new
-//! record, in the same commit as the output. The original is acknowledged just after that commit,
-//! and the new record follows any that were queued meanwhile. A crash can therefore repeat lines of a
-//! record that spans two blocks, or join its lines differently.
+//! stream. [`QueueProgress`] keeps a crash from repeating lines or joining them differently.
 
-use std::{collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
+use std::{rc::Rc, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
-        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, LokiStream,
-        Payload, QueueKey, RefusalKind, Signal,
+        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, Payload, QueueKey,
+        RefusalKind, Signal,
     },
     delivery::{Intake, body_of, record_of},
     graph::ComponentError,
@@ -30,9 +27,10 @@ use super::{
     line::PipelineLine,
     line_overhead,
     pending_blocks::PendingBlocks,
+    progress::{QueueProgress, identify_record},
     run,
     stage::{PipelinePass, StageMemory},
-    stored::{self, StoredLines},
+    stored::{self, RecordProgress, StoredLines},
 };
 
 /// Maximum memory of the lines in a round. Each round is one commit.
@@ -54,11 +52,7 @@ pub(super) struct TenantWorker {
     pending_blocks: PendingBlocks,
     /// Sequence number of the next line.
     next: usize,
-    /// Records with held lines, keyed by their first line number. The position is `None` until the
-    /// record is read back.
-    waiting: HashMap<usize, Option<wal::Position>>,
-    /// First line numbers of records that this worker wrote and has not read back, by record ID.
-    written: HashMap<u64, usize>,
+    progress: QueueProgress,
     /// Number of records read but not acknowledged.
     open: u64,
     started: Instant,
@@ -67,14 +61,17 @@ pub(super) struct TenantWorker {
 struct DecodedRecord {
     entry: wal::Entry,
     context: BatchContext,
-    known_as: u64,
+    id: u64,
+    /// The ID of the marker, if the record is one.
+    marker: Option<u64>,
     loki: LokiPayload,
 }
 
 /// Consecutive records with the same context.
 struct RecordBatch {
     context: BatchContext,
-    records: Vec<(wal::Position, LokiPayload)>,
+    /// The position, ID and lines of each record.
+    records: Vec<(wal::Position, u64, LokiPayload)>,
     /// Arrival time of the last record.
     arrived: Instant,
 }
@@ -83,7 +80,7 @@ struct RecordBatch {
 #[derive(Default)]
 struct BatchOutput {
     loki: Option<LokiPayload>,
-    /// New records for held lines.
+    /// The progress marker, if the round needs one.
     appends: Vec<(wal::Queue, wal::Record)>,
     effects: CommitEffects,
     /// Records to acknowledge once the output is durable.
@@ -102,8 +99,7 @@ impl TenantWorker {
             key,
             queue,
             next: 0,
-            waiting: HashMap::new(),
-            written: HashMap::new(),
+            progress: QueueProgress::default(),
             open: 0,
             started: Instant::now(),
         }
@@ -114,6 +110,14 @@ impl TenantWorker {
     /// # Errors
     /// Fails if the WAL is unreadable or has records from a newer version.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), ComponentError> {
+        let key = self.key.clone();
+        let queue = self.queue.clone();
+        let restoring = tokio::task::spawn_blocking(move || QueueProgress::restore(&key, &queue));
+        let Some(restored) = stop.run_until_cancelled(restoring).await else {
+            return Ok(());
+        };
+        self.progress = restored??;
+
         let reader = self.queue.reader();
         let mut reader = reader.map_err(|error| error.to_string())?;
         loop {
@@ -123,7 +127,7 @@ impl TenantWorker {
             };
             let is_idle = entries.is_empty();
             let mut rounds = self.rounds(entries);
-            if rounds.is_empty() {
+            if is_idle {
                 rounds.push(RecordBatch {
                     context: self.context(),
                     records: Vec::new(),
@@ -144,6 +148,9 @@ impl TenantWorker {
                 if !self.forward(context, outcome, &stop).await {
                     return Ok(());
                 }
+            }
+            for position in self.progress.take_obsolete_markers() {
+                self.settle(position);
             }
         }
     }
@@ -186,7 +193,9 @@ impl TenantWorker {
             };
             let (context, body) = body_of(&self.key, &entry.record)?;
             let lines = StoredLines::read(&body)?;
-            let (known_as, loki) = (lines.known_as, lines.loki());
+            let id = identify_record(entry.position, &body);
+            let marker = lines.marker.as_ref().map(|marker| marker.id);
+            let loki = lines.loki();
             bytes += body.len();
             for stream in loki.streams() {
                 bytes += stream.entries.len() * line_overhead(stream);
@@ -194,7 +203,8 @@ impl TenantWorker {
             entries.push(DecodedRecord {
                 entry,
                 context,
-                known_as,
+                id,
+                marker,
                 loki,
             });
         }
@@ -202,22 +212,19 @@ impl TenantWorker {
         Ok(entries)
     }
 
-    /// Groups records into rounds, skipping those whose lines this worker already holds.
+    /// Groups the records that have lines into rounds.
     fn rounds(&mut self, entries: Vec<DecodedRecord>) -> Vec<RecordBatch> {
         let mut rounds: Vec<RecordBatch> = Vec::new();
         for DecodedRecord {
             entry,
             context,
-            known_as,
+            id,
+            marker,
             loki,
         } in entries
         {
-            if let Some(first) = self.written.remove(&known_as) {
-                match self.waiting.get_mut(&first) {
-                    Some(position) => *position = Some(entry.position),
-                    // Its lines have been flushed in the meantime.
-                    None => self.settle(entry.position),
-                }
+            if let Some(marker) = marker {
+                self.progress.add_marker(marker, entry.position);
                 continue;
             }
             // Records from before a restart get a fresh timeout, because their continuation may
@@ -225,7 +232,7 @@ impl TenantWorker {
             let age = entry.record.accepted_at.elapsed().unwrap_or_default();
             let arrived = Instant::now().checked_sub(age);
             let arrived = arrived.map_or(self.started, |at| at.max(self.started));
-            let record = (entry.position, loki);
+            let record = (entry.position, id, loki);
             match rounds.last_mut() {
                 Some(round)
                     if (&round.context.metadata, round.context.merging)
@@ -247,18 +254,25 @@ impl TenantWorker {
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
     fn process(&mut self, round: RecordBatch, known: Instant) -> BatchOutput {
         let (sets, mut lines) = (Rc::default(), Vec::new());
-        let mut records: Vec<(Range<usize>, wal::Position, LokiPayload)> = Vec::new();
-        for (position, loki) in round.records {
+        let mut records = Vec::new();
+        let round_start = self.next;
+        for (position, record_id, loki) in round.records {
             let first = self.next;
+            let restored = self.progress.take_restored(record_id);
+            let is_unsent = |line: &PipelineLine| {
+                let index = (line.origin - first) as u32;
+                restored
+                    .as_ref()
+                    .is_none_or(|held| held.binary_search(&index).is_ok())
+            };
             for stream in loki.streams() {
-                lines.extend(PipelineLine::of(stream, &sets, self.next));
+                lines.extend(PipelineLine::of(stream, &sets, self.next).filter(is_unsent));
                 self.next += stream.entries.len();
             }
-            records.push((first..self.next, position, loki));
+            records.push((first..self.next, position, record_id));
         }
-        let firsts: Vec<usize> = records.iter().map(|(lines, ..)| lines.start).collect();
         let times = [round.arrived, known];
-        self.pending_blocks.begin(&firsts, self.next, times);
+        self.pending_blocks.begin(round_start..self.next, times);
         let memory = StageMemory::Remaining(memory_share(&self.component));
         let mut pass = PipelinePass::new(&mut self.pending_blocks, sets, memory);
         let loki = run(&self.component.pipeline, lines, &mut pass);
@@ -267,47 +281,21 @@ impl TenantWorker {
             loki: Some(loki).filter(|loki| loki.entries() > 0),
             ..BatchOutput::default()
         };
-        for (lines, position, loki) in records {
-            let rest = self.rest(&loki, lines.start);
-            let open = rest.entries();
-            if open > 0 {
-                self.waiting.insert(lines.start, Some(position));
-            }
-            if open == loki.entries() && open > 0 {
-                continue;
-            }
-            outcome.done.push(position);
-            if open > 0 {
-                let known_as = rand::random::<u64>().max(1);
-                self.waiting.insert(lines.start, None);
-                self.written.insert(known_as, lines.start);
-                let body = stored::write(&rest, known_as);
-                let record = record_of(&round.context, body, open);
-                outcome.appends.push((self.queue.unlimited(), record));
-            }
+        for (lines, position, record_id) in records {
+            let held = lines.clone().filter(|line| self.pending_blocks.has(*line));
+            let held = held.map(|line| (line - lines.start) as u32).collect();
+            let progress = RecordProgress { record_id, held };
+            self.progress
+                .add_record(lines.start, lines.len(), position, progress);
         }
-        let finished = self.pending_blocks.finished().into_iter();
-        let finished = finished.filter_map(|first| self.waiting.remove(&first).flatten());
-        outcome.done.extend(finished);
-        outcome
-    }
 
-    /// Returns the lines of a record that are still held.
-    fn rest(&self, loki: &LokiPayload, first: usize) -> LokiPayload {
-        let mut line = first..;
-        let streams = loki.streams().iter().map(|stream| {
-            let entries = stream.entries.iter().zip(line.by_ref());
-            let entries = entries.filter(|(_, line)| self.pending_blocks.has(*line));
-            LokiStream {
-                labels: stream.labels.clone(),
-                entries: entries.map(|(entry, _)| entry.clone()).collect(),
-            }
-        });
-        LokiPayload::new(
-            streams
-                .filter(|stream| !stream.entries.is_empty())
-                .collect(),
-        )
+        let (marker, finished) = self.progress.end_round(&self.pending_blocks.end_round());
+        if !marker.records.is_empty() {
+            let record = record_of(&round.context, stored::write_marker(marker), 0);
+            outcome.appends.push((self.queue.unlimited(), record));
+        }
+        outcome.done = finished;
+        outcome
     }
 
     /// Forwards the output, retrying until it is durable, and then acknowledges the input records.
@@ -363,8 +351,8 @@ impl TenantWorker {
                     with.effects
                         .dropped(ctx.id(), Signal::Logs, &context.tenant, reason, lines);
                     if lines == 0 {
-                        // The held lines exist only in their original records, so keep those.
-                        return true;
+                        // Without its marker, a round can only be repeated after a restart.
+                        break;
                     }
                     payload = LokiPayload::new(Vec::new());
                 }
