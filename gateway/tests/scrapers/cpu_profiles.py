@@ -25,3 +25,11 @@ if __name__ == "__main__":
         expect("a transformed profile keeps its samples", lambda: gateway.value("samples", "kept", "shop", "edited"))
         gateway.check_kill("samples")
         assert gateway.value("samples", "dropped") is None
+
+        # The first gateway shows when the second has had time to take samples.
+        hourly = Gateway(12346, {}, overlay=CONFIG | {"receivers": {"profiling": {"reporter_interval": "1h", "include_env_vars": "ROLE"}}})
+        for role in ("first", "second", "third"):
+            start(["env", f"ROLE={role}", sys.executable, "-c", WORKLOAD])
+            expect("a new process is sampled", lambda role=role: gateway.value("samples", role))
+        hourly.process.terminate()
+        expect("stopping forwards the current interval", lambda: hourly.value("samples", "kept"))

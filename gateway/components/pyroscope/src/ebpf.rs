@@ -419,12 +419,17 @@ impl Component {
             },
         };
         let pause = sampling.profiler.pause().min(PAUSE_MAX);
-        while !stop.is_cancelled() {
+        loop {
+            let is_stopping = stop.is_cancelled();
+            // After a reload, the next instance continues the interval.
+            if is_stopping && !self.ctx.services().listeners().is_shutting_down() {
+                break;
+            }
             sampling
                 .profiler
                 .read(|pid, container| self.targets.find(pid, container).is_some());
             let duration = sampling.since.elapsed();
-            if duration >= arguments.collect_interval {
+            if is_stopping || duration >= arguments.collect_interval {
                 sampling.since += duration;
                 let taken = sampling.profiler.take();
                 let times = Times {
@@ -432,6 +437,11 @@ impl Component {
                     duration: duration.as_nanos() as u64,
                     period: 0,
                 };
+                if is_stopping {
+                    return sender
+                        .blocking_send((taken, times))
+                        .map_err(|error| error.to_string());
+                }
                 if sender.try_send((taken, times)).is_err() {
                     dropped.inc();
                 }

@@ -39,6 +39,9 @@ use crate::scraper::Exports;
 /// Maximum sleep of the sampling thread, which limits how long it outlives the component.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// How long a stopping component waits for the samples of the current interval.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Arguments of `otelcol.receiver.profiling`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -107,12 +110,29 @@ impl graph::Component for Component {
             self.arguments.reporter_interval,
         );
         let variables = self.arguments.include_env_vars.clone();
+        let stop_sampling = stop.clone();
         // The thread is detached, because reading a large binary must not delay a shutdown.
         std::thread::Builder::new()
             .name("profiling".to_owned())
-            .spawn(move || sample(rate, interval, &variables, &sender))?;
+            .spawn(move || sample(rate, interval, &variables, &sender, &stop_sampling))?;
         let output = ScrapeOutput::new(&self.ctx, self.outputs.clone());
-        while let Some(next) = stop.run_until_cancelled(intervals.recv()).await {
+        let mut overdue = std::pin::pin!(async {
+            stop.cancelled().await;
+            tokio::time::sleep(FLUSH_TIMEOUT).await;
+        });
+        loop {
+            let next = tokio::select! {
+                biased;
+                next = intervals.recv() => next,
+                () = &mut overdue => {
+                    let component = &**self.ctx.id();
+                    tracing::warn!(component, "dropping the last profiles: symbolizing took more than {FLUSH_TIMEOUT:?}");
+                    break;
+                }
+            };
+            if next.is_none() && stop.is_cancelled() {
+                break;
+            }
             let (payload, health) = next.ok_or("the sampling thread has stopped")??;
             self.ctx.report(health);
             let (count, bytes) = (payload.items, payload.body.len() as u64);
@@ -136,12 +156,13 @@ impl graph::Component for Component {
     }
 }
 
-/// Samples until the channel is closed. An interval is extended while the channel is full.
+/// Samples until `stop` ends the last interval. An interval is extended while the channel is full.
 fn sample(
     rate: u32,
     interval: Duration,
     variables: &[String],
     sender: &mpsc::Sender<IntervalResult>,
+    stop: &CancellationToken,
 ) {
     let mut profiler = match Profiler::start(rate, true) {
         Ok(profiler) => profiler,
@@ -153,9 +174,10 @@ fn sample(
     };
     let mut since = Instant::now();
     while !sender.is_closed() {
+        let is_last = stop.is_cancelled();
         profiler.read(|_, _| true);
         let duration = since.elapsed();
-        if duration >= interval
+        if (is_last || duration >= interval)
             && let Ok(permit) = sender.try_reserve()
         {
             since += duration;
@@ -173,6 +195,9 @@ fn sample(
                 )),
             };
             permit.send(Ok((request::encode(&snapshot, times, variables), health)));
+            if is_last {
+                return;
+            }
         }
         std::thread::sleep(profiler.pause().min(PAUSE_MAX));
     }
