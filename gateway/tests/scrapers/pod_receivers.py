@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import socket
 import struct
 from pathlib import Path
@@ -63,7 +64,15 @@ def check_annotations() -> None:
     gateway.process = gateway.start()
     expected = ["new continues", "new started", "old continues"]
     expect("a kill loses and repeats no line", lambda: lines() == expected)
+    gateway.process.send_signal(signal.SIGSTOP)
+    unread = [f"old ends {number:05}" for number in range(10_000)]
+    for line in unread:
+        append(old, line)
+    old.unlink()
     run("kubectl delete pod old --force")
+    gateway.process.send_signal(signal.SIGCONT)
+    expected += unread
+    expect("a deleted pod's unread lines arrive", lambda: lines() == expected)
     expect("a deleted pod's receivers stop", lambda: health() == "running 2 receivers")
     start_pod("third")
     expect("its positions are reused", lambda: lines() == [*expected, "third started"])

@@ -335,6 +335,23 @@ impl<S: TailSource> TailedFiles<S> {
         self.source.count(self.running.len());
     }
 
+    /// Reads every open file to its end, even if it has been deleted, and closes it.
+    #[boxed]
+    pub async fn drain(&mut self) {
+        self.wanted.clear();
+        let mut idle = std::mem::take(&mut self.lively);
+        idle.append(&mut self.quiet);
+        idle.into_iter().for_each(|tail| self.leave(tail));
+
+        while let Some(read) = self.reading.join_next().await {
+            match read {
+                Ok((_, Some(tail))) => self.leave(tail),
+                Ok((_, None)) => {}
+                Err(error) => tracing::error!("file reader task failed: {error}"),
+            }
+        }
+    }
+
     /// Stops all reads. Lines that were not committed are read again later.
     #[boxed]
     pub async fn end(mut self) {

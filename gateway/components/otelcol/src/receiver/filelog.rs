@@ -350,6 +350,8 @@ pub struct Component {
     arguments: Arguments,
     /// The name under which the read positions are stored.
     positions: String,
+    /// Once cancelled, the receiver reads the rest of its files and ends.
+    drain: CancellationToken,
     ctx: ComponentContext,
 }
 
@@ -361,10 +363,15 @@ impl Component {
         output: &OutputBlock,
         resource: &BTreeMap<String, String>,
         positions: String,
+        drain: CancellationToken,
     ) -> Self {
         self.arguments.output = output.clone();
         self.arguments.resource.extend(resource.clone());
-        Self { positions, ..self }
+        Self {
+            positions,
+            drain,
+            ..self
+        }
     }
 
     fn report_rotated(&self, followed: Vec<rotated::FollowedFile>, included: Vec<String>) {
@@ -390,6 +397,7 @@ impl graph::Component for Component {
         Ok(Self {
             arguments,
             positions: ctx.id().to_string(),
+            drain: CancellationToken::new(),
             ctx,
         })
     }
@@ -444,6 +452,10 @@ impl graph::Component for Component {
                     if known.as_ref() != Some(&found) {
                         logs.follow(found.clone()).await?;
                         known = Some(found);
+                    }
+                    if self.drain.is_cancelled() {
+                        stop.run_until_cancelled(logs.drain()).await;
+                        break;
                     }
                 }
                 () = logs.until_due() => logs.poll_files().await?,

@@ -122,6 +122,7 @@ impl Component {
             let event = tokio::select! {
                 Some(event) = events.next() => event,
                 _ = ticks.tick() => {
+                    receivers.release_drained();
                     self.ctx.report(match &failure {
                         Some((at, health)) if at.elapsed() < FAILURE_LIFETIME => health.clone(),
                         _ => receivers.health(),

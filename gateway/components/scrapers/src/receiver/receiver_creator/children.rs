@@ -62,6 +62,8 @@ struct ChildReceiver {
     request: ReceiverRequest,
     health: HealthReport,
     stop: CancellationToken,
+    /// Makes a log receiver read the rest of its files and end.
+    drain: CancellationToken,
     /// Empty if the receiver could not be built.
     task: JoinSet<()>,
 }
@@ -75,6 +77,8 @@ impl ChildReceiver {
 
 pub(super) struct PodReceivers {
     by_pod: BTreeMap<String, Vec<ChildReceiver>>,
+    /// The log receivers of deleted pods that still have unread lines.
+    draining: BTreeMap<String, Vec<ChildReceiver>>,
     slots: LogSlots,
     output: OutputBlock,
     stop: CancellationToken,
@@ -89,6 +93,7 @@ impl PodReceivers {
         let slots = LogSlots::open(ctx).await?;
         Ok(Self {
             by_pod: BTreeMap::new(),
+            draining: BTreeMap::new(),
             slots,
             output: output.clone(),
             stop: CancellationToken::new(),
@@ -116,11 +121,30 @@ impl PodReceivers {
         }
     }
 
+    /// Stops the scrapers of a deleted pod. Its logs are read to their end.
     pub(super) async fn remove(&mut self, uid: &str) {
-        self.update(uid, Vec::new()).await;
-        self.by_pod.remove(uid);
-        let removed = key_of(uid);
-        self.slots.retain(|pod| pod != removed);
+        let draining = self.draining.entry(uid.to_owned()).or_default();
+        for mut child in self.by_pod.remove(uid).unwrap_or_default() {
+            if child.request.log_key.is_some() {
+                child.drain.cancel();
+                draining.push(child);
+            } else {
+                child.stop().await;
+            }
+        }
+    }
+
+    /// Frees the read positions of the deleted pods whose receivers have ended.
+    pub(super) fn release_drained(&mut self) {
+        self.draining.retain(|uid, children| {
+            children
+                .retain_mut(|child| child.task.try_join_next().is_none() && !child.task.is_empty());
+            if children.is_empty() {
+                let drained = key_of(uid);
+                self.slots.retain(|pod| pod != drained);
+            }
+            !children.is_empty()
+        });
     }
 
     /// Removes the pods that were deleted while they were not watched.
@@ -134,13 +158,14 @@ impl PodReceivers {
         for uid in deleted {
             self.remove(&uid).await;
         }
-        let keys: HashSet<u64> = uids.iter().map(|uid| key_of(uid)).collect();
+        let in_use = uids.iter().chain(self.draining.keys());
+        let keys: HashSet<u64> = in_use.map(|uid| key_of(uid)).collect();
         self.slots.retain(|pod| keys.contains(&pod));
     }
 
     pub(super) async fn stop(self) {
         self.stop.cancel();
-        for children in self.by_pod.into_values() {
+        for children in self.by_pod.into_values().chain(self.draining.into_values()) {
             for mut child in children {
                 child.stop().await;
             }
@@ -166,7 +191,8 @@ impl PodReceivers {
     async fn start(&self, uid: &str, request: ReceiverRequest) -> ChildReceiver {
         let (ctx, health) = self.ctx.child();
         let (stop, mut task) = (self.stop.child_token(), JoinSet::new());
-        match self.build(uid, &request, ctx.clone()).await {
+        let drain = CancellationToken::new();
+        match self.build(uid, &request, &drain, ctx.clone()).await {
             Ok(run) => {
                 task.spawn(supervise(run, request.name.clone(), ctx, stop.clone()));
             }
@@ -176,6 +202,7 @@ impl PodReceivers {
             request,
             health,
             stop,
+            drain,
             task,
         }
     }
@@ -184,6 +211,7 @@ impl PodReceivers {
         &self,
         uid: &str,
         request: &ReceiverRequest,
+        drain: &CancellationToken,
         ctx: ComponentContext,
     ) -> Result<RunReceiver, ComponentError> {
         if let Some(container) = &request.log_key {
@@ -193,6 +221,7 @@ impl PodReceivers {
                 &self.output,
                 &request.attributes,
                 positions,
+                drain.clone(),
             )));
         }
         match request.receiver.kind.as_str() {
