@@ -83,6 +83,20 @@ class CloudWatchTest(MotoTest):
         # The exporter may repeat a write after a kill, so the ledger counts what the receiver committed.
         self.assertEqual(self.accepted(), ITEMS + 2)
 
+    def test_prompt_stream_does_not_hide_a_late_one(self) -> None:
+        self.put("/other", "a", range(500, 505))
+        self.receive()
+        self.wait_until(lambda: len(self.stored()) == 5, "the prompt stream")
+        self.put("/other", "b", range(5))
+        self.wait_until(lambda: len(self.stored()) == 10, "the late stream")
+        self.put("/other", "a", range(600, 601))
+        self.wait_until(lambda: 600 in self.stored(), "a later poll")
+        self.process.kill()
+        self.put("/other", "b", range(5, 10))
+        self.kill_and_restart()
+        self.wait_until(lambda: len(self.stored()) == 16, "events that arrived during the restart")
+        self.assertEqual(self.accepted(), 16)
+
     def test_missing_group_does_not_block_a_named_stream(self) -> None:
         self.put("/other", "a", range(5))
         self.put("/other", "b", range(5, 10))

@@ -7,9 +7,10 @@
 //! Checkpoints are committed with the events, so a restart continues at the next event. Each node
 //! of a cluster reads all events, so run the receiver on one node.
 //!
-//! CloudWatch selects events by their timestamp, not by their arrival. An event that arrives more
-//! than `delay` after its timestamp can be missed. Raise `delay` for slow sources such as VPC flow
-//! logs, or use a subscription with `loki.source.awsfirehose`.
+//! CloudWatch selects events by their timestamp, not by their arrival. Each poll therefore reads an
+//! `overlap` again, and forwards only the events that are new. An event that arrives more than `delay`
+//! plus `overlap` after its timestamp can be missed. For slower sources, raise one of them or use a
+//! subscription with `loki.source.awsfirehose`.
 //!
 //! This component is tested against moto, but not against CloudWatch.
 //!
@@ -38,9 +39,10 @@
 mod api;
 mod arguments;
 mod checkpoint;
+mod overlap;
 mod records;
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use common::{
     clock,
@@ -61,6 +63,7 @@ use self::{
     api::{LogSelection, LogsClient},
     arguments::{Arguments, LogsBlock},
     checkpoint::Checkpoint,
+    overlap::{EVENTS_MAX, PollOverlap},
 };
 
 /// Selections that are read concurrently. Some regions allow only five requests per second.
@@ -132,15 +135,22 @@ impl Component {
     async fn poll_periodically(&self) -> Result<(), ComponentError> {
         self.ctx
             .report(Health::healthy("the first poll is in progress"));
-        let positions =
-            PositionStore::open(self.ctx.services().wal(), self.ctx.id(), ["checkpoint"]).await?;
+        let positions = PositionStore::open(
+            self.ctx.services().wal(),
+            self.ctx.id(),
+            ["checkpoint", "ingestion"],
+        )
+        .await?;
         let mut ticks = interval(self.logs.poll_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut client = None;
+        let mut overlaps = HashMap::new();
         loop {
             ticks.tick().await;
             let budget = self.ctx.services().memory().clone();
-            match response_memory::scope(budget, self.poll(&mut client, &positions)).await {
+            match response_memory::scope(budget, self.poll(&mut client, &positions, &mut overlaps))
+                .await
+            {
                 Ok(()) => self.ctx.report(Health::healthy("the last poll succeeded")),
                 Err(error) => {
                     tracing::warn!(component = %self.ctx.id(), "{error}; retrying at the next poll");
@@ -154,7 +164,8 @@ impl Component {
     async fn poll(
         &self,
         cached: &mut Option<LogsClient>,
-        positions: &PositionStore<1>,
+        positions: &PositionStore<2>,
+        overlaps: &mut HashMap<u64, Option<PollOverlap>>,
     ) -> Result<(), ComponentError> {
         let client = match cached.take() {
             Some(client) => client,
@@ -162,14 +173,22 @@ impl Component {
         };
         let groups = self.logs.groups.clone().unwrap_or_default();
         let selections = client.selections(&groups).await?;
-        let keys: HashSet<u64> = selections
+        let selections: HashMap<u64, &LogSelection> = selections
             .iter()
-            .map(|selection| client.key(selection))
+            .map(|selection| (client.key(selection), selection))
             .collect();
-        positions.retain_latest(UNUSED_CHECKPOINTS_MAX, |key| keys.contains(&key));
+        positions.retain_latest(UNUSED_CHECKPOINTS_MAX, |key| selections.contains_key(&key));
+        *overlaps = selections
+            .keys()
+            .map(|key| (*key, overlaps.remove(key).flatten()))
+            .collect();
+
         let mut reads = Vec::new();
-        for selection in &selections {
-            reads.push(self.read(&client, selection, positions).boxed());
+        for (key, overlap) in overlaps {
+            reads.push(
+                self.read(&client, selections[key], positions, overlap)
+                    .boxed(),
+            );
         }
         let results = stream::iter(reads)
             .buffer_unordered(CONCURRENT_READS_MAX)
@@ -183,12 +202,13 @@ impl Component {
         Ok(())
     }
 
-    /// Forwards the events that follow the checkpoint.
+    /// Forwards the events that follow the checkpoint, and late ones before it.
     async fn read(
         &self,
         client: &LogsClient,
         selection: &LogSelection,
-        positions: &PositionStore<1>,
+        positions: &PositionStore<2>,
+        overlap: &mut Option<PollOverlap>,
     ) -> Result<(), ComponentError> {
         let position = positions.of(client.key(selection))?;
         let end = milliseconds_ago(
@@ -196,17 +216,35 @@ impl Component {
                 .delay
                 .unwrap_or(self.logs.poll_interval.saturating_mul(2)),
         );
-        let [stored] = position.get().unwrap_or([Checkpoint::before(self.start).0]);
+        let [stored, mut ingestion] = position
+            .get()
+            .unwrap_or([Checkpoint::before(self.start).0, 0]);
         // A restart must not move the start of `initial_lookback`.
-        position.set([stored]);
+        position.set([stored, ingestion]);
         let start_from = clock::of_rfc3339(&self.logs.start_from).unwrap_or(0) / 1_000_000;
         let start = Checkpoint(stored).max(Checkpoint::before(start_from));
         if start.time() >= end {
             return Ok(());
         }
+
+        let polled_at = milliseconds_ago(Duration::ZERO);
+        let overlap_before = |time: u64| {
+            time.saturating_sub(self.logs.overlap.as_millis() as u64)
+                .max(start_from)
+        };
+        let overlap = overlap
+            .get_or_insert_with(|| PollOverlap::restore(overlap_before(start.time()), ingestion));
+        // After a failure, new events take precedence.
+        let reads_overlap = !std::mem::replace(&mut overlap.is_interrupted, true);
+        let from = if reads_overlap {
+            overlap.start.min(start.time())
+        } else {
+            start.time()
+        };
+
         let output = SourceOutput::to(&self.ctx, self.outputs.clone()).for_default_tenant();
-        let mut request = selection.request(start.time(), end, self.logs.max_events_per_request);
-        let mut current = Checkpoint::before(start.time());
+        let mut request = selection.request(from, end, self.logs.max_events_per_request);
+        let mut current = Checkpoint::before(from);
         loop {
             let mut context = BatchContext::default();
             let mut memory = WorkingMemory::new(self.ctx.services().memory(), &context);
@@ -217,13 +255,24 @@ impl Component {
                     selection.group
                 ))
             })?;
-            page.events
-                .retain(|event| current.advance(event.timestamp) > start);
+            memory.attach_all(&mut context)?;
+            page.events.retain(|event| {
+                overlap.admit_event(event, current.advance(event.timestamp) > start)
+            });
+            if overlap.evict_surplus(overlap_before(end)) {
+                tracing::warn!(
+                    component = %self.ctx.id(),
+                    group = selection.group,
+                    "logs.overlap covers only the last {EVENTS_MAX} events; raise logs.delay if events arrive later"
+                );
+            }
+            if reads_overlap && current >= start {
+                ingestion = overlap.newest_ingestion.min(polled_at);
+            }
             if !page.events.is_empty() {
                 let payload = records::encode(client, &selection.group, page.events);
-                memory.attach_all(&mut context)?;
                 let attached = AttachedState {
-                    notes: position.to([current.0]),
+                    notes: position.to([current.max(start).0, ingestion]),
                     reservation: context.reservation,
                     ..AttachedState::default()
                 };
@@ -236,9 +285,12 @@ impl Component {
             }
         }
         let idle = Checkpoint::before(end.saturating_sub(IDLE_LOOKBACK.as_millis() as u64));
-        if idle > current.max(start) {
-            position.set([idle.0]);
+        overlap.is_interrupted = false;
+        if reads_overlap {
+            overlap.advance_to(overlap_before(end));
+            ingestion = overlap.newest_ingestion.min(polled_at);
         }
+        position.set([idle.max(current).max(start).0, ingestion]);
         Ok(())
     }
 }

@@ -85,6 +85,8 @@ pub(super) struct LogEvent {
     #[serde(default)]
     pub(super) message: String,
     pub(super) timestamp: u64,
+    #[serde(default)]
+    pub(super) ingestion_time: u64,
 }
 
 #[derive(Default, Deserialize)]

@@ -67,6 +67,10 @@ pub(super) struct LogsBlock {
     /// Maximum number of events in one response.
     #[attr(default = 1000)]
     pub(super) max_events_per_request: u16,
+    /// How much of the time that earlier polls covered is read again to find late events. It covers
+    /// at most 20,000 events per group or stream filter; `"0s"` disables it. Specific to Corten.
+    #[attr(default = "15m")]
+    pub(super) overlap: Duration,
     /// How often to poll for new events.
     #[attr(default = "1m")]
     pub(super) poll_interval: Duration,
@@ -84,6 +88,7 @@ impl Default for LogsBlock {
             delay: None,
             initial_lookback: Duration::ZERO,
             max_events_per_request: 1000,
+            overlap: Duration::from_secs(15 * 60),
             poll_interval: Duration::from_secs(60),
             start_from: String::new(),
             groups: None,
