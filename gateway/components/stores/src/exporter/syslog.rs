@@ -2,11 +2,14 @@
 //!
 //! A message consists of the record's timestamp and its attributes `priority`, `version`,
 //! `hostname`, `appname`, `proc_id`, `msg_id`, `structured_data` and `message`. Without a `message`
-//! attribute, the body is sent. Over TCP without octet counting, a line break is sent as `#012`.
+//! attribute, the body is sent. The priority defaults to `local4` with the record's severity, and the
+//! host, application and process to the resource's `host.name`, `service.name` and `process.pid`.
+//! Over TCP without octet counting, a line break is sent as `#012`.
 //!
-//! Syslog has no acknowledgements. Over TCP, each batch has its own connection, and is retried if the
-//! server resets it, or if a server that has closed earlier connections does not close it within
-//! `timeout`. Over UDP, lost packets are not detected.
+//! Syslog has no acknowledgements. Over TCP, each batch has its own connection, which Corten keeps open
+//! for at least 250 ms. The batch is retried if the peer resets the connection or closes it first, as
+//! a load balancer without a live server does, or if a peer that usually closes promptly does not.
+//! Over UDP, lost packets are not detected.
 //!
 //! ```alloy
 //! otelcol.exporter.syslog "default" {
@@ -15,16 +18,10 @@
 //! }
 //! ```
 
+mod confirmation;
 mod message;
 
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use common::ArgumentError;
 use engine::{
@@ -42,9 +39,10 @@ use protos::Signal;
 use tokio::{
     io::AsyncWriteExt,
     net::{UdpSocket, lookup_host},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
+use self::confirmation::CloseObserver;
 use crate::{
     item::{ItemContext, OtlpItem},
     outcomes::AttemptOutcomes,
@@ -154,7 +152,7 @@ impl ExporterArguments for Arguments {
             url: format!("{scheme}://{address}").parse()?,
             arguments: self.clone(),
             address,
-            has_closed: AtomicBool::new(false),
+            closes: CloseObserver::default(),
             tls,
         };
         Ok(RecordBackend::new(store, ctx))
@@ -166,37 +164,30 @@ pub(crate) struct SyslogStore {
     address: String,
     url: Uri,
     dialer: Dialer,
-    /// Whether the server has ever closed a connection after reading it.
-    has_closed: AtomicBool,
+    closes: CloseObserver,
     tls: Option<Arc<ClientTls>>,
 }
 
 impl SyslogStore {
     async fn send_stream(&self, body: &[u8]) -> io::Result<()> {
         let sending = async {
+            let started = Instant::now();
             let mut stream = self
                 .dialer
                 .dial(&self.url, None)
                 .await
                 .map_err(io::Error::other)?;
+            let round_trip = started.elapsed();
             stream.write_all(body).await?;
-            stream.shutdown().await.map(|()| stream)
+            stream.flush().await.map(|()| (stream, round_trip))
         };
-        let mut stream = timeout(self.timeout(), sending).await??;
-        // A server that has read everything closes the connection, and one that exits earlier resets
-        // it. Retrying for a server that never closes would repeat the batch indefinitely.
-        let mut discarded = tokio::io::sink();
-        match timeout(self.timeout(), tokio::io::copy(&mut stream, &mut discarded)).await {
-            Ok(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
-            Ok(_) => {
-                self.has_closed.store(true, Ordering::Relaxed);
-                Ok(())
-            }
-            Err(_) if self.has_closed.load(Ordering::Relaxed) => Err(io::Error::other(
-                "the server has not read the batch within the timeout",
-            )),
-            Err(_) => Ok(()),
-        }
+        let (stream, round_trip) = timeout(self.timeout(), sending).await??;
+
+        Box::pin(
+            self.closes
+                .confirm_batch(stream, round_trip, self.timeout()),
+        )
+        .await
     }
 
     async fn send_packets(&self, chunk: &RecordChunk<'_>) -> io::Result<()> {
@@ -235,7 +226,7 @@ impl RecordStore for SyslogStore {
             enable_octet_counting,
             ..
         } = self.arguments;
-        let message = message::format(protocol, record, context.log_time(record));
+        let message = message::format(protocol, record, context);
         let frame = match network {
             _ if enable_octet_counting => format!("{} {message}\n", message.len() + 1),
             // A line break would start a new message, with a header that the client controls.

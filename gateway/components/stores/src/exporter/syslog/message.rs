@@ -4,34 +4,51 @@ use protos::otlp::logs::v1::LogRecord;
 use serde_json::Value as Json;
 
 use super::SyslogProtocol;
-use crate::value::{text, timestamp, to_json, to_map};
+use crate::{
+    item::ItemContext,
+    value::{text, timestamp, to_json, to_map},
+};
 
-/// `local4.notice`, which is the Collector's default.
-const DEFAULT_PRIORITY: u8 = 165;
+/// `local4`, which is the Collector's default.
+const DEFAULT_FACILITY: u8 = 20;
 
 const PRIORITY_MAX: u8 = 191;
 
 /// Formats a message without a delimiter. The length limits are those of RFC 5424.
-pub(super) fn format(protocol: SyslogProtocol, record: &LogRecord, time: u64) -> String {
-    let (attributes, time) = (Json::from(to_map(&record.attributes)), timestamp(time));
+pub(super) fn format(
+    protocol: SyslogProtocol,
+    record: &LogRecord,
+    context: &ItemContext<'_>,
+) -> String {
+    let (attributes, time) = (
+        Json::from(to_map(&record.attributes)),
+        timestamp(context.log_time(record)),
+    );
     let number = |key: &str| text(&attributes[key]).parse::<u8>().ok();
-    let field = |key: &str, length_max: usize| token(&text(&attributes[key]), length_max);
+    let field = |key: &str, resource_key: &str, length_max: usize| {
+        let value = attributes
+            .get(key)
+            .or_else(|| context.resource.get(resource_key));
+        token(&text(value.unwrap_or(&Json::Null)), length_max)
+    };
     let priority = number("priority")
         .filter(|priority| *priority <= PRIORITY_MAX)
-        .unwrap_or(DEFAULT_PRIORITY);
-    let (host, app) = (field("hostname", 255), field("appname", 48));
+        .unwrap_or(DEFAULT_FACILITY * 8 + map_severity(record.severity_number));
+    let host = field("hostname", "host.name", 255);
+    let app = field("appname", "service.name", 48);
+    let process = field("proc_id", "process.pid", 128);
     let header = match protocol {
         SyslogProtocol::Rfc5424 => {
             let version = number("version").unwrap_or(1).max(1);
-            let (process, id) = (field("proc_id", 128), field("msg_id", 32));
+            let id = token(&text(&attributes["msg_id"]), 32);
             let data = structured_data(&attributes["structured_data"]);
             format!("<{priority}>{version} {time:.6} {host} {app} {process} {id} {data}")
         }
         SyslogProtocol::Rfc3164 => {
-            let tag = if app == "-" {
-                String::new()
-            } else {
-                format!(" {app}:")
+            let tag = match (app.as_str(), process.as_str()) {
+                ("-", _) => String::new(),
+                (_, "-") => format!(" {app}:"),
+                _ => format!(" {app}[{process}]:"),
             };
             format!(
                 "<{priority}>{} {host}{tag}",
@@ -44,6 +61,18 @@ pub(super) fn format(protocol: SyslogProtocol, record: &LogRecord, time: u64) ->
     match message.trim_end_matches(['\r', '\n']) {
         "" => header,
         message => format!("{header} {message}"),
+    }
+}
+
+/// Maps an OTLP severity to syslog's. FATAL is `crit`, because servers broadcast `emerg` to all terminals.
+fn map_severity(severity_number: i32) -> u8 {
+    match severity_number {
+        1..=8 => 7,
+        9 => 6,
+        13..=16 => 4,
+        17 => 3,
+        18..=24 => 2,
+        _ => 5,
     }
 }
 
