@@ -2,7 +2,9 @@
 
 import contextlib
 import gzip
+import http.client
 import http.server
+import itertools
 import json
 import os
 import re
@@ -156,6 +158,29 @@ class StoreTest(ProcessTest):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         self.addCleanup(server.shutdown)
         return f"http://127.0.0.1:{server.server_port}"
+
+    def lose_responses(self, url: str) -> str:
+        """Starts a proxy that responds with 504 after it has forwarded each of the first two writes, and returns its URL."""
+        writes = itertools.count()
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                with contextlib.closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=60)) as server:
+                    server.request(self.command, self.path, self.rfile.read(int(self.headers["Content-Length"] or 0)), dict(self.headers))
+                    response = server.getresponse()
+                    self.send_response_only(504 if self.command != "GET" and next(writes) < 2 else response.status)
+                    del response.headers["Transfer-Encoding"]
+                    for name, value in response.getheaders():
+                        self.send_header(name, value)
+                    self.end_headers()
+                    self.wfile.write(response.read())
+
+            do_POST = do_PUT = do_GET
+
+        proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        self.addCleanup(proxy.shutdown)
+        return f"http://127.0.0.1:{proxy.server_port}"
 
     def files(self, pattern: str) -> str:
         return "".join(path.read_text(errors="replace") for path in self.directory.glob(pattern))

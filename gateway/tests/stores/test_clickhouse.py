@@ -40,6 +40,15 @@ class ClickhouseTest(StoreTest):
         self.assertEqual(self.deliver("logs", (item("logs", day) | {"timeUnixNano": str(START - day * DAY)} for day in range(120))), 0)
         self.assertEqual(numbers("logs", self.read("otel_logs")), list(range(120)))
 
+    def test_retries_store_each_row_once(self) -> None:
+        self.deliver("logs", [item("logs", 0)])
+        url = self.lose_responses(self.serve(self.respond))
+        config = exporter("clickhouse", url, 'database = "otel"', "create_schema = false", "async_insert = false")
+        self.gateway(config, output(["logs"], "exporter.clickhouse.test"))
+        for _ in range(2):
+            self.deliver("logs", [item("logs", 1)])
+        self.assertEqual(numbers("logs", self.read("otel_logs")), [0, 1, 1])
+
     def test_user_who_may_only_insert(self) -> None:
         self.deliver("logs", [item("logs", 0)])
         self.may_create = False

@@ -72,3 +72,30 @@ class ElasticsearchTest(StoreTest):
         fields = json.loads(get(f"{url}/metrics-*/_field_caps?fields=metrics.*"))["fields"]
         self.assertEqual(fields["metrics.calls"]["long"]["time_series_metric"], "counter")
         self.assertEqual(fields["metrics.load.peak"]["double"]["time_series_metric"], "gauge")
+
+        def count(index: str) -> int:
+            call("POST", f"{url}/{index}/_refresh")
+            return json.loads(get(f"{url}/{index}/_count"))["count"]
+
+        def record_for(index: str) -> dict[str, object]:
+            return item("logs", 0, **{"elasticsearch.index": index})
+
+        self.gateway(exporter("elasticsearch", self.lose_responses(url)), output(["logs"], "exporter.elasticsearch.test"))
+        with self.subTest("retries store each of two equal records once"):
+            self.deliver("logs", [record_for("live")] * 2)
+            self.assertEqual(count("live"), 2)
+        with self.subTest("other indexes pass one that is closed or read-only"):
+            call("PUT", f"{url}/frozen", {"settings": {"index.blocks.read_only": True}})
+            call("PUT", f"{url}/closed")
+            call("POST", f"{url}/closed/_close")
+            for total in 3, 4:
+                self.send("logs", map(record_for, ("frozen", "closed", "live")))
+                self.wait_until(lambda total=total: count("live") == total, "the live index")
+            call("PUT", f"{url}/frozen/_settings", {"index.blocks.read_only": False})
+            call("POST", f"{url}/closed/_open")
+            self.drain()
+            self.assertEqual(count("frozen,closed"), 4)
+        with self.subTest("an index that rejects IDs"):
+            call("PUT", f"{url}/series", time_series_index())
+            self.assertEqual(self.deliver("logs", [record_for("series")]), 0)
+            self.assertEqual(count("series"), 1)

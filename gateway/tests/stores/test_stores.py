@@ -139,7 +139,11 @@ class ExporterTest(StoreTest):
             call("POST", f"{url}/dated-1970/_close")
             use("opensearch", "dated", 'logs_index_time_format = "yyyy"')
             self.send("logs", [item("logs", 0) | {"timeUnixNano": "1"}])
-            self.wait_until(lambda: self.send("logs", [item("logs", 1)]) or self.metric("corten_dead_letter_items") == 1, "a dead letter")
+            self.send("logs", [item("logs", 1)])
+            self.wait_until(lambda: numbers("logs", read("dated-2*")) == [1], "the current record")
+            call("POST", f"{url}/dated-1970/_open")
+            self.drain()
+            self.assertEqual(numbers("logs", read("dated-1970")), [0])
         call("PUT", f"{url}/_cluster/settings", {"transient": {"action.auto_create_index": False}})
         call("PUT", f"{url}/old", {"aliases": {"alias": {"is_write_index": False}}})
         for index, error in ("alias", "no write index"), ("missing", "index_not_found"):
@@ -250,7 +254,7 @@ class ExporterTest(StoreTest):
         elements = [{"key": f"{name}@1", "value": {"kvlistValue": {"values": attributes({name: "]"})}}} for name in "ab"]
         data = {"key": "structured_data", "value": {"kvlistValue": {"values": elements}}}
         self.send("logs", [{"timeUnixNano": "123456789", "body": {"stringValue": "text"}, "attributes": [data]}])
-        self.assertEqual(read(), '<165>1 1970-01-01T00:00:00.123456Z - - - - [a@1 a="\\]"][b@1 b="\\]"] text\n')
+        self.assertEqual(read(), '<165>1 1970-01-01T00:00:00.123456Z - shop - - [a@1 a="\\]"][b@1 b="\\]"] text\n')
         self.send("logs", [item("logs", 0)])
         with server.accept()[0]:
             self.assertEqual(numbers("logs", read()), [0])
@@ -269,6 +273,24 @@ class ExporterTest(StoreTest):
         self.gateway(config, output(["logs"], "exporter.awss3.test", "exporter.s3logs.test"))
         self.deliver("logs", [item("logs", 0)])
         self.assertEqual(matches, [True, True])
+
+    def test_s3_retries_store_one_object(self) -> None:
+        port = free_port()
+        self.start(port, sys.executable, "-m", "moto.server", "--host=127.0.0.1", f"--port={port}")
+        url = f"http://127.0.0.1:{port}"
+        s3 = boto3.Session("test", "test", region_name="us-east-1").client("s3", endpoint_url=url)
+        self.environment |= {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+        for bucket, kind, arguments in (
+            ("archive", "awss3", block("s3_uploader", "LOCATION")),
+            ("unique", "s3logs", 'LOCATION\npath = "%{uuid_flush}"'),
+            ("numbered", "s3logs", 'LOCATION\npath = "%{index}"'),
+        ):
+            s3.create_bucket(Bucket=bucket)
+            location = f'endpoint = "{self.lose_responses(url)}"\ns3_bucket = "{bucket}"'
+            config = block(f'otelcol.exporter.{kind} "test"', arguments.replace("LOCATION", location), RETRY)
+            self.gateway(config, output(["logs"], f"exporter.{kind}.test"))
+            self.deliver("logs", [item("logs", 0)])
+            self.assertEqual(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 1, bucket)
 
     def test_s3_replay_of_a_decompressed_copy_in_a_repeated_hour(self) -> None:
         port = free_port()

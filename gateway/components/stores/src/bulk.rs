@@ -1,20 +1,31 @@
 //! The bulk API of Elasticsearch and OpenSearch.
 
-use std::time::Duration;
+mod response;
 
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
 use common::ArgumentError;
-use engine::{delivery::DeliveryVerdict, graph::ComponentError};
+use engine::{
+    delivery::DeliveryVerdict,
+    graph::{ComponentContext, ComponentError},
+};
 use otelcol::exporter::otlphttp::HttpClientBlock;
 use protos::{Signal, otlp::logs::v1::LogRecord};
-use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use uuid::Uuid;
 
+use self::response::{BulkResponse, DocumentOutcome, RESPONSE_FILTER};
 use crate::{
     http_client::{PostClient, check_request_status, parse_url},
     item::{ItemContext, OtlpItem},
-    outcomes::{AttemptOutcomes, busy},
+    outcomes::{AttemptOutcomes, busy, deferred},
     records::{EncodeError, RecordChunk, RecordStore, RecordWriter},
-    value::{JsonMap, to_json, without_empty},
+    value::{JsonMap, to_json},
+    write_id::WriteIds,
 };
 
 /// The Collector's request size, which is below the 10 MiB limit of small managed clusters.
@@ -26,15 +37,6 @@ const DOCUMENTS_MAX: usize = 2000;
 /// A longer document ID fails the whole request.
 const ID_BYTES_MAX: usize = 512;
 
-/// The starts of `illegal_argument_exception` messages that apply to every document.
-const CONFIGURATION_ERRORS: [&str; 3] = [
-    "no write index is defined",
-    "only write ops with an op_type of create",
-    "pipeline with id",
-];
-
-const RESPONSE_FILTER: &str = "items.*.status,items.*.error.type,items.*.error.reason";
-
 /// The cluster and its ingest pipeline.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct ClusterArguments {
@@ -42,6 +44,10 @@ pub(crate) struct ClusterArguments {
     /// unreachable nodes.
     #[attr(default)]
     additional_endpoints: Vec<String>,
+    /// Whether log and span documents get IDs that stay the same in a retry, which prevents duplicates
+    /// but costs the cluster a lookup. It turns itself off if an index rejects IDs. Specific to Corten.
+    #[attr(default = true)]
+    generate_document_ids: bool,
     /// The ingest pipeline that processes the documents.
     #[attr(default)]
     pipeline: String,
@@ -79,11 +85,11 @@ pub(crate) trait DocumentMapping: Send + Sync + 'static {
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError>;
 
-    /// Whether the timestamp of an item selects its index.
-    fn has_dated_indexes(&self) -> bool;
+    /// Whether all items of a signal go to the same index.
+    fn has_fixed_index(&self, signal: Signal) -> bool;
 }
 
-/// Writes a bulk operation. The cluster generates the ID if it is empty.
+/// Writes a bulk operation. If the ID is empty, one is generated later.
 pub(crate) fn write_document(
     out: &mut RecordWriter<'_>,
     action: &str,
@@ -96,7 +102,10 @@ pub(crate) fn write_document(
             "the document ID is longer than 512 bytes",
         ));
     }
-    let target = without_empty(json!({ "_index": index, "_id": id }));
+    let target = match id {
+        "" => json!({ "_index": index }),
+        _ => json!({ "_id": id, "_index": index }),
+    };
     out.push(format!("{{\"{action}\":{target}}}\n{document}\n"))
 }
 
@@ -138,61 +147,44 @@ pub(crate) fn check_index(argument: &'static str, name: &str) -> Result<(), Argu
     Err(ArgumentError::new(argument, message))
 }
 
-pub(crate) struct BulkStore<M> {
-    pub(crate) client: PostClient,
-    pub(crate) mapping: M,
-}
-
-#[derive(Deserialize)]
-struct BulkResponse {
-    items: Vec<BulkItem>,
-}
-
-#[derive(Deserialize)]
-struct BulkItem {
-    #[serde(alias = "index")]
-    create: DocumentResult,
-}
-
-#[derive(Deserialize)]
-struct DocumentResult {
-    status: u16,
-    #[serde(default)]
-    error: Json,
-}
-
-impl DocumentResult {
-    fn record(&self, item: u64, has_dated_indexes: bool, outcomes: &mut AttemptOutcomes) {
-        // With 409, an earlier attempt has created the document with this ID.
-        if matches!(self.status, 200..=299 | 409) {
-            return;
+/// Adds an ID to each operation for which [`write_document`] got none.
+fn add_document_ids(chunk: &RecordChunk<'_>, write_id: Uuid) -> Bytes {
+    let prefix = write_id.simple().to_string();
+    let mut body = Vec::with_capacity(chunk.body.len());
+    for (index, record) in chunk.split_records().enumerate() {
+        let colon = record.bytes.iter().position(|byte| *byte == b':');
+        let (action, rest) = record
+            .bytes
+            .split_at(colon.unwrap_or_default() + ":{".len());
+        body.extend_from_slice(action);
+        if !rest.starts_with(b"\"_id\"") {
+            body.extend_from_slice(format!("\"_id\":\"{prefix}{index:04x}\",").as_bytes());
         }
-        let [kind, reason] =
-            ["type", "reason"].map(|key| self.error[key].as_str().unwrap_or_default());
-        let message = format!("document status {}: {kind}: {reason}", self.status);
-        // A full disk, a closed index, the shard limit and configuration errors have statuses that
-        // would otherwise blame the document.
-        let is_cluster_state = matches!(
-            kind,
-            "cluster_block_exception" | "index_closed_exception" | "validation_exception"
-        ) || CONFIGURATION_ERRORS
-            .iter()
-            .any(|start| reason.starts_with(*start));
-        // Lifecycle policies close old indexes permanently, and one late item must not stop the queue.
-        let is_retired = kind == "index_closed_exception"
-            || (self.status == 403 && reason.contains("FORBIDDEN/8/"));
-        let verdict = match self.status {
-            _ if is_retired && has_dated_indexes => DeliveryVerdict::Pause { message },
-            _ if is_cluster_state => DeliveryVerdict::Unready { message },
-            408 | 429 | 503 => busy(message),
-            401 | 403 | 404 => DeliveryVerdict::Pause { message },
-            500.. => DeliveryVerdict::Failed {
-                after: None,
-                message,
-            },
-            _ => return outcomes.reject(item, "invalid", Some(&message)),
-        };
-        outcomes.fail([item], verdict);
+        body.extend_from_slice(rest);
+    }
+    body.into()
+}
+
+pub(crate) struct BulkStore<M> {
+    client: PostClient,
+    mapping: M,
+    write_ids: WriteIds,
+    generates_ids: AtomicBool,
+}
+
+impl<M> BulkStore<M> {
+    pub(crate) fn new(
+        cluster: &ClusterArguments,
+        client: PostClient,
+        mapping: M,
+        ctx: &ComponentContext,
+    ) -> Self {
+        Self {
+            client,
+            mapping,
+            write_ids: WriteIds::new(ctx),
+            generates_ids: AtomicBool::new(cluster.generate_document_ids),
+        }
     }
 }
 
@@ -215,7 +207,17 @@ impl<M: DocumentMapping> RecordStore for BulkStore<M> {
         chunk: RecordChunk<'_>,
         outcomes: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
-        let response = self.client.post(chunk.request, chunk.body).await?;
+        let signal = chunk.request.otlp()?;
+        // A time series index derives the ID from the dimensions and the timestamp.
+        let is_metrics = signal == Signal::Metrics;
+        let generates_ids = !is_metrics && self.generates_ids.load(Ordering::Relaxed);
+        let claim = generates_ids.then(|| self.write_ids.claim(chunk.request, &chunk.body));
+        let body = match &claim {
+            Some(claim) => add_document_ids(&chunk, claim.id),
+            None => chunk.body,
+        };
+
+        let response = self.client.post(chunk.request, body).await?;
         check_request_status(&response)?;
         let parsed = serde_json::from_slice::<BulkResponse>(&response.body).ok();
         let Some(parsed) = parsed.filter(|parsed| parsed.items.len() == chunk.records.len()) else {
@@ -225,17 +227,40 @@ impl<M: DocumentMapping> RecordStore for BulkStore<M> {
                 message,
             });
         };
-        let has_new_points = chunk.request.otlp()? == Signal::Metrics && !chunk.request.again;
-        for (result, record) in parsed.items.iter().zip(chunk.records) {
-            if has_new_points && result.create.status == 409 {
-                let message =
-                    "document status 409: the time series already has a point in this millisecond";
-                outcomes.reject(record.item, "invalid", Some(message));
-                continue;
+
+        let mut has_stored = false;
+        for (document, record) in parsed.items.iter().zip(chunk.records) {
+            match document.result.classify() {
+                DocumentOutcome::Conflict if is_metrics && !chunk.request.again => {
+                    let message = "document status 409: the time series already has a point in this millisecond";
+                    outcomes.reject(record.item, "invalid", Some(message));
+                }
+                DocumentOutcome::Created | DocumentOutcome::Conflict => has_stored = true,
+                DocumentOutcome::IdUnsupported(message) if generates_ids => {
+                    if self.generates_ids.swap(false, Ordering::Relaxed) {
+                        tracing::warn!(
+                            "sending documents without IDs, so retries can duplicate them: {message}"
+                        );
+                    }
+                    outcomes.fail([record.item], busy(message));
+                }
+                DocumentOutcome::IdUnsupported(message) | DocumentOutcome::Rejected(message) => {
+                    outcomes.reject(record.item, "invalid", Some(&message));
+                }
+                // No other data could pass, so this is an outage of the destination.
+                DocumentOutcome::IndexUnavailable(message)
+                    if self.mapping.has_fixed_index(signal) =>
+                {
+                    outcomes.fail([record.item], DeliveryVerdict::Unready { message })
+                }
+                DocumentOutcome::IndexUnavailable(message) => {
+                    outcomes.fail([record.item], deferred(message))
+                }
+                DocumentOutcome::Failed(verdict) => outcomes.fail([record.item], verdict),
             }
-            result
-                .create
-                .record(record.item, self.mapping.has_dated_indexes(), outcomes);
+        }
+        if has_stored && let Some(claim) = claim {
+            claim.confirm();
         }
         Ok(chunk.records.len())
     }

@@ -35,6 +35,9 @@ use url::Url;
 
 use crate::outcomes::busy;
 
+/// How much of a response is searched and quoted for an error message.
+const ERROR_BYTES_MAX: usize = 512;
+
 /// A client for one or more equivalent URLs, which it uses in turn.
 pub(crate) struct PostClient {
     client: PooledClient,
@@ -123,14 +126,15 @@ impl PostClient {
         request: &ExportRequest,
         body: Bytes,
     ) -> Result<BackendResponse, DeliveryVerdict> {
-        self.post_with(request, &self.headers, body).await
+        self.post_with(request, &self.headers, "", body).await
     }
 
-    /// Like [`Self::post`], with other headers.
+    /// Like [`Self::post`], with other headers. `url_suffix` adds encoded query parameters.
     pub(crate) async fn post_with(
         &self,
         request: &ExportRequest,
         headers: &HeaderMap,
+        url_suffix: &str,
         body: Bytes,
     ) -> Result<BackendResponse, DeliveryVerdict> {
         let compression = self.compression;
@@ -144,8 +148,9 @@ impl PostClient {
         let mut index = first;
         loop {
             let (url, user) = &self.urls[index];
+            let url: Uri = format!("{url}{url_suffix}").parse().map_err(busy)?;
             let result = self
-                .post_to(url, user.as_ref(), request, headers.clone(), body.clone())
+                .post_to(&url, user.as_ref(), request, headers.clone(), body.clone())
                 .await;
             index = (index + 1) % self.urls.len();
             if index == first || !matches!(result, Err(DeliveryVerdict::Retry { .. })) {
@@ -245,36 +250,55 @@ pub(crate) fn context_keys(block: &HttpClientBlock) -> Vec<String> {
     auth.map_or_else(Vec::new, |auth| auth.context_keys())
 }
 
-/// Classifies a response by its status.
+/// The status and the start of the body, on one line.
+pub(crate) fn describe_response(response: &BackendResponse) -> String {
+    let start = &response.body[..response.body.len().min(ERROR_BYTES_MAX)];
+    let text = String::from_utf8_lossy(start).replace(char::is_control, " ");
+
+    match text.trim() {
+        "" => format!("HTTP status {}", response.status),
+        text => format!("HTTP status {}: {text}", response.status),
+    }
+}
+
+/// Whether a response comes from a login page, a proxy or a TLS port instead of the store's API.
+fn is_from_another_service(response: &BackendResponse) -> bool {
+    let start = &response.body[..response.body.len().min(ERROR_BYTES_MAX)];
+    let text = String::from_utf8_lossy(start).to_ascii_lowercase();
+    let text = text.trim_start_matches('\u{feff}').trim_start();
+    let is_page = text.starts_with('<') && (text.contains("<html") || text.contains("<!doctype"));
+
+    is_page || text.starts_with("client sent an http request to an https server")
+}
+
+/// Classifies a response by its status. Error messages have a meaning only to their own store.
 pub(crate) fn check_status(response: &BackendResponse) -> Result<(), DeliveryVerdict> {
-    let status = response.status;
-    let with_body = |body: &[u8]| classify::http(Signal::Logs, status, &response.headers, body);
-    let detailed = match with_body(&response.body) {
-        DeliveryVerdict::Delivered => return Ok(()),
-        DeliveryVerdict::Pause { .. } if status.is_success() => {
+    if response.status.is_success() {
+        if is_from_another_service(response) {
             let message =
                 "the endpoint responded with a web page; check its port and path".to_owned();
             return Err(DeliveryVerdict::Pause { message });
         }
-        verdict @ DeliveryVerdict::Pause { .. } => return Err(verdict),
-        verdict => verdict,
-    };
-    // The phrases that the classifier recognises are those of other backends, and an error can
-    // quote the data. Only the message is therefore taken from the body.
-    let message = detailed.message().to_owned();
-    Err(match with_body(&[]) {
-        DeliveryVerdict::Refused(_) if matches!(detailed, DeliveryVerdict::TooLarge { .. }) => {
-            detailed
-        }
-        DeliveryVerdict::Refused(_) => DeliveryVerdict::refused("invalid", message),
-        DeliveryVerdict::Retry { cause, after, .. } => {
-            DeliveryVerdict::retry(cause, after, message)
-        }
-        DeliveryVerdict::Unanswered { after, .. } => DeliveryVerdict::Unanswered { after, message },
-        DeliveryVerdict::Failed { after, .. } => DeliveryVerdict::Failed { after, message },
-        DeliveryVerdict::TooLarge { .. } => DeliveryVerdict::TooLarge { message },
-        _ => DeliveryVerdict::Pause { message },
-    })
+        return Ok(());
+    }
+
+    let message = describe_response(response);
+    Err(
+        match classify::http(Signal::Logs, response.status, &response.headers, &[]) {
+            DeliveryVerdict::Refused(_) if !is_from_another_service(response) => {
+                DeliveryVerdict::refused("invalid", message)
+            }
+            DeliveryVerdict::Retry { cause, after, .. } => {
+                DeliveryVerdict::retry(cause, after, message)
+            }
+            DeliveryVerdict::Unanswered { after, .. } => {
+                DeliveryVerdict::Unanswered { after, message }
+            }
+            DeliveryVerdict::Failed { after, .. } => DeliveryVerdict::Failed { after, message },
+            DeliveryVerdict::TooLarge { .. } => DeliveryVerdict::TooLarge { message },
+            _ => DeliveryVerdict::Pause { message },
+        },
+    )
 }
 
 /// Like [`check_status`], for an API whose client errors concern the request and never its data.

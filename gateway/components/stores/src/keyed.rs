@@ -60,6 +60,14 @@ impl LineArguments {
         Err(ArgumentError::new("path", why))
     }
 
+    /// The start that all paths share, or `None` if the data does not select the path.
+    pub(crate) fn shared_prefix(&self) -> Option<&str> {
+        match self.path.split_once(TENANT) {
+            Some((prefix, _)) => Some(prefix),
+            None => (!self.path_attribute.is_empty()).then_some(self.path.as_str()),
+        }
+    }
+
     pub(crate) fn path_of(
         &self,
         context: &ItemContext<'_>,

@@ -21,3 +21,4 @@ mod tenant;
 #[cfg(test)]
 mod tests;
 mod value;
+mod write_id;

@@ -1,5 +1,7 @@
 //! Collects the outcome of each item of one attempt.
 
+use std::collections::HashSet;
+
 use engine::{
     batch::{Refusal, RefusalKind},
     delivery::{DeliveryVerdict, ItemOutcomes, RejectedItems, RetryCause},
@@ -34,18 +36,40 @@ impl AttemptOutcomes {
         }
     }
 
-    /// Records that items failed. The first verdict applies to all failed items.
+    /// Records that items failed. One verdict applies to all failed items: the first that concerns the
+    /// whole backend, or else the first.
     pub(crate) fn fail(&mut self, items: impl IntoIterator<Item = u64>, verdict: DeliveryVerdict) {
         self.remaining.extend(items);
-        self.verdict.get_or_insert(verdict);
+        self.verdict = Some(match (self.verdict.take(), verdict) {
+            (None, verdict) => verdict,
+            // A permanent verdict must not extend to items that only failed temporarily.
+            (Some(DeliveryVerdict::Refused(_)), verdict)
+            | (Some(verdict), DeliveryVerdict::Refused(_)) => verdict,
+            (Some(first), verdict) if is_deferred(&first) && !is_deferred(&verdict) => verdict,
+            (Some(first), _) => first,
+        });
     }
 
     /// The verdict for a request of this many items.
     pub(crate) fn into_verdict(mut self, items: u64) -> DeliveryVerdict {
         self.remaining.sort_unstable();
         self.remaining.dedup();
-        let verdict = self.verdict.unwrap_or(DeliveryVerdict::Delivered);
-        if self.rejected.is_empty() && [0, items].contains(&(self.remaining.len() as u64)) {
+
+        // An item can have several records, but only one outcome. Its dead letter has all of them.
+        let mut rejected = HashSet::new();
+        for group in &mut self.rejected {
+            group.indexes.retain(|item| rejected.insert(*item));
+        }
+        self.rejected.retain(|group| !group.indexes.is_empty());
+        self.remaining.retain(|item| !rejected.contains(item));
+
+        let verdict = self
+            .verdict
+            .filter(|_| !self.remaining.is_empty())
+            .unwrap_or(DeliveryVerdict::Delivered);
+        let is_uniform =
+            self.rejected.is_empty() && [0, items].contains(&(self.remaining.len() as u64));
+        if is_uniform && !is_deferred(&verdict) {
             return verdict;
         }
         DeliveryVerdict::Itemized(Box::new(ItemOutcomes {
@@ -69,4 +93,16 @@ pub(crate) fn not_translated(refusal: Refusal) -> DeliveryVerdict {
 /// The verdict for a transient failure that does not depend on the data.
 pub(crate) fn busy(error: impl ToString) -> DeliveryVerdict {
     DeliveryVerdict::retry(RetryCause::Busy, None, error.to_string())
+}
+
+/// The verdict for items that must wait for their index, table, bucket or file while others pass.
+pub(crate) fn deferred(message: impl Into<String>) -> DeliveryVerdict {
+    DeliveryVerdict::Throttled {
+        after: None,
+        message: message.into(),
+    }
+}
+
+pub(crate) fn is_deferred(verdict: &DeliveryVerdict) -> bool {
+    matches!(verdict, DeliveryVerdict::Throttled { .. })
 }

@@ -77,6 +77,29 @@ pub(crate) struct RecordChunk<'a> {
     pub(crate) records: &'a [RecordSpan],
 }
 
+impl RecordChunk<'_> {
+    /// The bytes of each record, with the index of its item.
+    pub(crate) fn split_records(&self) -> impl Iterator<Item = ItemRecord> {
+        let mut rest = self.body.clone();
+        self.records.iter().map(move |record| ItemRecord {
+            item: record.item,
+            bytes: rest.split_to(record.bytes.len()),
+        })
+    }
+}
+
+pub(crate) struct ItemRecord {
+    pub(crate) item: u64,
+    pub(crate) bytes: Bytes,
+}
+
+/// Concatenates records after a header.
+pub(crate) fn join_records(header: &str, records: &[ItemRecord]) -> Bytes {
+    let mut parts = vec![header.as_bytes()];
+    parts.extend(records.iter().map(|record| &record.bytes[..]));
+    parts.concat().into()
+}
+
 /// A translated request.
 #[derive(Default)]
 pub(crate) struct EncodedRecords {

@@ -1,5 +1,8 @@
 //! The layout of an archive in S3, and the client that the exporter and the receiver share.
 
+pub(crate) mod object_id;
+pub(crate) mod response;
+
 use std::time::Duration;
 
 use common::{

@@ -1,5 +1,8 @@
 //! The records that each exporter writes, and the verdicts for its backend's responses.
 
+mod responses;
+mod retries;
+
 use std::time::{Duration, UNIX_EPOCH};
 
 use common::testing::{decode, mock_server};
@@ -374,6 +377,40 @@ fn syslog_frames_each_record_as_one_message() {
 }
 
 #[test]
+fn syslog_header_has_the_severity_service_and_process() {
+    let record = json!({ "severityNumber": 21, "attributes": attributes(&[("hostname", "web"), ("proc_id", "4242")]) });
+    let request = request(Signal::Logs, "sshd", json!([record]));
+    let text = "endpoint = \"::1\"\nnetwork = \"udp\"\nprotocol = \"rfc3164\"";
+
+    assert_eq!(
+        encoded(backend::<syslog::Arguments>(text), &request),
+        "<162>Jan  1 00:00:02 web sshd[4242]:\n"
+    );
+}
+
+#[tokio::test]
+async fn file_is_rotated_when_its_format_changes() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("out");
+    let mut contents = Vec::new();
+    for argument in ["", "compression = \"zstd\"", "format = \"proto\"", ""] {
+        let backend = backend::<file::Arguments>(&format!("path = {path:?}\n{argument}")).unwrap();
+        for _ in 0..2 {
+            assert_eq!(backend.send(span()).await, DeliveryVerdict::Delivered);
+        }
+        contents.push(std::fs::read(&path).unwrap());
+    }
+
+    let entries = std::fs::read_dir(directory.path()).unwrap();
+    let mut stored: Vec<_> = entries
+        .map(|entry| std::fs::read(entry.unwrap().path()).unwrap())
+        .collect();
+    stored.sort();
+    contents.sort();
+    assert_eq!(stored, contents);
+}
+
+#[test]
 fn zipkin_span_has_endpoints_and_status() {
     let expected = json!({
         "traceId": "1".repeat(32), "id": "2".repeat(16), "kind": "CLIENT", "name": "GET",
@@ -446,44 +483,6 @@ async fn error_text_does_not_override_the_status() {
             "{verdict:?}"
         );
         assert!(verdict.message().contains(text), "{verdict:?}");
-    }
-}
-
-#[tokio::test]
-async fn bulk_errors_of_the_cluster_keep_the_data_queued() {
-    let dated = "traces_index_time_format = \"yyyy\"";
-    for (argument, error, waits) in [
-        (
-            dated,
-            json!({ "reason": "no write index is defined for alias [a]" }),
-            true,
-        ),
-        ("", json!({ "type": "index_closed_exception" }), true),
-        (dated, json!({ "type": "index_closed_exception" }), false),
-    ] {
-        let body = json!({ "items": [{ "create": { "status": 400, "error": error } }] });
-        let verdict = send::<opensearch::Arguments>(argument, &[(200, body)], span()).await;
-        assert_eq!(matches!(verdict, DeliveryVerdict::Unready { .. }), waits);
-        assert_eq!(matches!(verdict, DeliveryVerdict::Pause { .. }), !waits);
-    }
-}
-
-#[tokio::test]
-async fn clickhouse_errors_are_classified_by_code() {
-    for (error, is_overload) in [
-        ("parts (3001)", true),
-        ("partitions for single INSERT block", false),
-    ] {
-        let responses = [
-            (500, json!("Code: 497. Not enough privileges")),
-            (500, format!("Code: 252. Too many {error}").into()),
-        ];
-        let verdict = send::<clickhouse::Arguments>("", &responses, logs("a", 2, &[])).await;
-        assert_eq!(
-            matches!(verdict, DeliveryVerdict::Retry { .. }),
-            is_overload
-        );
-        assert_eq!(matches!(verdict, DeliveryVerdict::Refused(_)), !is_overload);
     }
 }
 

@@ -4,6 +4,8 @@
 //! which Corten accepted the batch's oldest data, so an outage does not change it. By default, a
 //! batch waits up to 5 seconds for more data. Credentials are looked up as in the AWS SDKs.
 //!
+//! IDs sort by that time. A retry has the same ID, so it replaces the object instead of adding a copy.
+//!
 //! This component is tested against moto, but not against Amazon S3.
 //!
 //! ```alloy
@@ -35,12 +37,13 @@ use protos::{LogRecord, Signal};
 use uuid::Uuid;
 
 use crate::{
-    http_client::{check_request_status, header_value, http_request},
+    http_client::{header_value, http_request},
     item::working_memory,
-    outcomes::{AttemptOutcomes, busy},
+    outcomes::{AttemptOutcomes, busy, is_deferred},
     partition::{by_resource, otlp_json, string_attribute},
     queued::{DeliveryBlocks, ExporterArguments},
-    s3::{ArchiveArguments, S3Archive, is_bucket_name},
+    s3::{ArchiveArguments, S3Archive, is_bucket_name, object_id, response::check_upload},
+    write_id::WriteIds,
 };
 
 /// S3's limit.
@@ -85,7 +88,7 @@ struct UploaderBlock {
     /// Whether to use HTTP instead of HTTPS, unless `endpoint` has a scheme.
     #[attr(default = false)]
     disable_ssl: bool,
-    /// The ID in object names: `uuidv7`, or empty for a random number.
+    /// The ID in object names: `uuidv7`, or empty for a number.
     #[attr(default = "")]
     unique_key_func_name: ObjectIdFormat,
     /// The retry strategy of the AWS SDK.
@@ -232,6 +235,7 @@ impl ExporterArguments for Arguments {
             archive: S3Archive::new(&uploader.archive, uploader.disable_ssl)?,
             arguments: self.clone(),
             budget: ctx.services().memory().clone(),
+            write_ids: WriteIds::new(ctx),
             headers,
         })
     }
@@ -242,6 +246,7 @@ pub(crate) struct S3Backend {
     archive: S3Archive,
     headers: HeaderMap,
     budget: MemoryBudget,
+    write_ids: WriteIds,
 }
 
 impl S3Backend {
@@ -257,7 +262,10 @@ impl S3Backend {
         let time = Timestamp::try_from(request.accepted_at).unwrap_or_else(|_| clock::timestamp());
         let (mut outcomes, mut groups) = (AttemptOutcomes::default(), groups.into_iter());
         while let Some(((bucket, prefix), group)) = groups.next() {
-            let Some(url) = self.new_object(bucket.as_ref(), prefix.as_ref(), signal, time) else {
+            let claim = self.write_ids.claim(&request, &group.body);
+            let Some(url) =
+                self.new_object(bucket.as_ref(), prefix.as_ref(), signal, time, claim.id)
+            else {
                 for item in group.items {
                     outcomes.reject(
                         item,
@@ -267,10 +275,14 @@ impl S3Backend {
                 }
                 continue;
             };
-            if let Err(verdict) = self.upload(url, signal, group.body).await {
-                let unsent = groups.flat_map(|(_, group)| group.items);
-                outcomes.fail(group.items.into_iter().chain(unsent), verdict);
-                break;
+            match self.upload(url, signal, group.body).await {
+                Ok(()) => claim.confirm(),
+                Err(verdict) if is_deferred(&verdict) => outcomes.fail(group.items, verdict),
+                Err(verdict) => {
+                    let unsent = groups.flat_map(|(_, group)| group.items);
+                    outcomes.fail(group.items.into_iter().chain(unsent), verdict);
+                    break;
+                }
             }
         }
         Ok(outcomes.into_verdict(request.items))
@@ -282,6 +294,7 @@ impl S3Backend {
         prefix: Option<&String>,
         signal: Signal,
         time: Timestamp,
+        id: Uuid,
     ) -> Option<Uri> {
         let uploader = &self.arguments.s3_uploader;
         let bucket = bucket.unwrap_or(&uploader.archive.s3_bucket);
@@ -291,8 +304,8 @@ impl S3Backend {
             prefix.unwrap_or(&uploader.archive.s3_prefix)
         );
         let id = match uploader.unique_key_func_name {
-            ObjectIdFormat::Number => Uuid::new_v4().as_u64_pair().1.to_string(),
-            ObjectIdFormat::Uuid => Uuid::now_v7().to_string(),
+            ObjectIdFormat::Number => object_id::format_number(id),
+            ObjectIdFormat::Uuid => id.to_string(),
         };
         let (format, (_, compression)) = (
             self.arguments.marshaler.format.extension(),
@@ -344,7 +357,13 @@ impl S3Backend {
             .client
             .send(request, limit(self.arguments.timeout))
             .await;
-        check_request_status(&response.map_err(|error| DeliveryVerdict::no_response(&error))?)
+        let response = response.map_err(|error| DeliveryVerdict::no_response(&error))?;
+
+        let keys = &self.arguments.resource_attrs_to_s3;
+        check_upload(
+            &response,
+            !keys.s3_bucket.is_empty() || !keys.s3_prefix.is_empty(),
+        )
     }
 }
 

@@ -4,6 +4,11 @@
 //! as maps of strings. Columns that an existing table lacks are skipped. The native protocol on port
 //! 9000 is not supported.
 //!
+//! Each insert has an `insert_deduplication_token` that its retries share. ClickHouse uses it for
+//! replicated tables, and for tables with `non_replicated_deduplication_window`, which Corten sets on
+//! those that it creates. If the server does not deduplicate asynchronous inserts, retries can store
+//! a second copy unless `async_insert` is `false`.
+//!
 //! The statements and rows are tested with ClickHouse's embedded engine, but not with its server.
 //!
 //! ```alloy
@@ -17,6 +22,7 @@
 //! }
 //! ```
 
+mod response;
 mod row;
 mod schema;
 
@@ -25,6 +31,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Buf;
 use engine::{
     delivery::{DeliveryVerdict, ExportRequest},
     graph::{ComponentContext, ComponentError},
@@ -35,23 +42,24 @@ use otelcol::exporter::otlphttp::HttpClientBlock;
 use protos::Signal;
 use syntax::Secret;
 
-use self::schema::{SchemaArguments, SignalTable};
+use self::{
+    response::{ACCESS_DENIED, check_response, has_too_many_partitions, parse_error_code},
+    schema::{SchemaArguments, SignalTable},
+};
 use crate::{
-    http_client::{PostClient, check_request_status, context_keys, parse_url},
+    http_client::{PostClient, context_keys, parse_url},
     item::{ItemContext, OtlpItem},
-    outcomes::{AttemptOutcomes, busy},
+    outcomes::AttemptOutcomes,
     queued::{DeliveryBlocks, ExporterArguments},
-    records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+    records::{
+        EncodeError, ItemRecord, RecordBackend, RecordChunk, RecordStore, RecordWriter,
+        join_records,
+    },
+    write_id::WriteIds,
 };
 
 /// Below the 10 MiB up to which ClickHouse buffers an asynchronous insert.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
-
-/// Errors with status 500 that do not depend on the rows: too many queries, the memory limit, a
-/// read-only replica, a full disk, too many parts, and a failure of Keeper.
-const OVERLOAD_CODES: [u32; 6] = [202, 241, 242, 243, 252, 999];
-
-const ACCESS_DENIED: u32 = 497;
 
 const QUERY_SETTINGS: [(&str, &str); 4] = [
     ("date_time_input_format", "best_effort"),
@@ -101,9 +109,7 @@ impl ExporterArguments for Arguments {
 
     fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
         let mut url = parse_url("client.endpoint", &self.client.endpoint, "/")?;
-        url.query_pairs_mut()
-            .extend_pairs(QUERY_SETTINGS)
-            .append_pair("async_insert", if self.async_insert { "1" } else { "0" });
+        url.query_pairs_mut().extend_pairs(QUERY_SETTINGS);
         let mut client = PostClient::new(&self.client, &[url], "text/plain")?;
         let user = match (self.username.as_str(), &self.password) {
             ("", Some(_)) => "default",
@@ -115,6 +121,8 @@ impl ExporterArguments for Arguments {
             schema: self.schema.clone(),
             creates_tables: self.create_schema,
             created: Default::default(),
+            async_insert: self.async_insert,
+            write_ids: WriteIds::new(ctx),
         };
         Ok(RecordBackend::new(store, ctx))
     }
@@ -125,6 +133,8 @@ pub(crate) struct ClickhouseStore {
     schema: SchemaArguments,
     creates_tables: bool,
     created: [AtomicBool; SignalTable::ALL.len()],
+    async_insert: bool,
+    write_ids: WriteIds,
 }
 
 impl ClickhouseStore {
@@ -132,48 +142,46 @@ impl ClickhouseStore {
         &self,
         request: &ExportRequest,
         table: SignalTable,
-        statement: Vec<u8>,
-    ) -> Result<(), DeliveryVerdict> {
+        rows: &[ItemRecord],
+    ) -> Result<BackendResponse, DeliveryVerdict> {
         let created = &self.created[table as usize];
         if self.creates_tables && !created.load(Ordering::Relaxed) {
             for statement in self.schema.creation(table) {
                 let response = self.client.post(request, statement.into()).await?;
                 // ClickHouse checks the privilege even if the table exists.
-                if error_code(&response) != Some(ACCESS_DENIED) {
+                if parse_error_code(&response) != Some(ACCESS_DENIED) {
                     check_response(&response)?;
                 }
             }
             created.store(true, Ordering::Relaxed);
         }
-        let response = self.client.post(request, statement.into()).await?;
+
+        let header = format!(
+            "INSERT INTO {} FORMAT JSONEachRow\n",
+            self.schema.name(table, "")
+        );
+        let statement = join_records(&header, rows);
+        let claim = self.write_ids.claim(request, &statement);
+        // A retry is not merged with other inserts, so that its token can discard only its own rows.
+        let is_async = self.async_insert && !request.again && request.attempt == 0;
+        let settings = format!(
+            "&async_insert={}&insert_deduplication_token={}",
+            u8::from(is_async),
+            claim.id
+        );
+
+        let response = self
+            .client
+            .post_with(request, &self.client.headers, &settings, statement)
+            .await?;
         if response.status == StatusCode::NOT_FOUND {
             created.store(false, Ordering::Relaxed);
         }
-        check_response(&response)
-    }
-}
-
-fn error_code(response: &BackendResponse) -> Option<u32> {
-    let body = String::from_utf8_lossy(&response.body);
-    let (_, rest) = body.split_once("Code: ")?;
-    rest.split(['.', ',']).next()?.parse().ok()
-}
-
-fn check_response(response: &BackendResponse) -> Result<(), DeliveryVerdict> {
-    // Every row fits the columns, so a client error means that the table has other types.
-    check_request_status(response).map_err(|verdict| {
-        if verdict
-            .message()
-            .contains("Too many partitions for single INSERT")
-        {
-            // Bisection finds parts that span fewer days.
-            DeliveryVerdict::refused("invalid", verdict.message())
-        } else if error_code(response).is_some_and(|code| OVERLOAD_CODES.contains(&code)) {
-            busy(verdict.message())
-        } else {
-            verdict
+        if check_response(&response).is_ok() {
+            claim.confirm();
         }
-    })
+        Ok(response)
+    }
 }
 
 impl RecordStore for ClickhouseStore {
@@ -197,27 +205,35 @@ impl RecordStore for ClickhouseStore {
         chunk: RecordChunk<'_>,
         outcomes: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
-        let (start, mut has_inserted) = (chunk.records[0].bytes.start, false);
-        for table in SignalTable::ALL {
-            let mut statement = format!(
-                "INSERT INTO {} FORMAT JSONEachRow\n",
-                self.schema.name(table, "")
-            )
-            .into_bytes();
-            let mut items = Vec::new();
-            for record in chunk.records {
-                let bytes = &chunk.body[record.bytes.start - start..record.bytes.end - start];
-                if let Some(row) = bytes.strip_prefix(&[table as u8]) {
-                    statement.extend_from_slice(row);
-                    items.push(record.item);
-                }
+        let mut pending = Vec::new();
+        for table in SignalTable::ALL.into_iter().rev() {
+            let mut rows: Vec<_> = chunk.split_records().collect();
+            rows.retain_mut(|row| row.bytes.get_u8() == table as u8);
+            if !rows.is_empty() {
+                pending.push((table, rows));
             }
-            if items.is_empty() {
+        }
+
+        let mut has_inserted = false;
+        while let Some((table, mut rows)) = pending.pop() {
+            let response = self.insert(chunk.request, table, &rows).await;
+            if rows.len() > 1 && response.as_ref().is_ok_and(has_too_many_partitions) {
+                let second_half = rows.split_off(rows.len() / 2);
+                pending.extend([(table, second_half), (table, rows)]);
                 continue;
             }
-            match self.insert(chunk.request, table, statement).await {
+            match response.and_then(|response| check_response(&response)) {
                 Ok(()) => has_inserted = true,
-                Err(verdict) if has_inserted => outcomes.fail(items, verdict),
+                // A fault of one table does not hold back the rows of the others.
+                Err(verdict)
+                    if has_inserted
+                        || matches!(
+                            verdict,
+                            DeliveryVerdict::Pause { .. } | DeliveryVerdict::Failed { .. }
+                        ) =>
+                {
+                    outcomes.fail(rows.iter().map(|row| row.item), verdict);
+                }
                 Err(verdict) => return Err(verdict),
             }
         }

@@ -14,6 +14,7 @@
 //! for explicit buckets, `histogram:raw`.
 //!
 //! Rejected documents become dead letters, and only the failed documents of a request are retried.
+//! Documents for an index that is closed, blocked or missing stay queued while others are delivered.
 //!
 //! This component is tested against the minimal distribution of Elasticsearch 8.19. That lacks the
 //! built-in templates and the field types of histograms and summaries, so those are untested.
@@ -84,7 +85,7 @@ pub(crate) struct Arguments {
     #[attr(default)]
     traces_index: String,
     /// Whether the log attribute `elasticsearch.document_id` sets the document ID, which prevents
-    /// duplicates after a retry.
+    /// duplicates even if a client sends a record twice.
     #[attr(default = false)]
     logs_dynamic_id: bool,
     #[squash]
@@ -158,6 +159,15 @@ impl Arguments {
         check_index("traces_index", &self.traces_index)
     }
 
+    fn configured_index(&self, signal: Signal) -> Option<&str> {
+        let index = match signal {
+            Signal::Logs => &self.logs_index,
+            Signal::Metrics => &self.metrics_index,
+            Signal::Traces => &self.traces_index,
+        };
+        Some(index.as_str()).filter(|index| !index.is_empty())
+    }
+
     /// Returns the index of a document, and its `data_stream` field or null.
     fn route(
         &self,
@@ -168,12 +178,7 @@ impl Arguments {
     ) -> (String, Json) {
         let date = self.logstash_format.suffix(time).unwrap_or_default();
         let find = |key: &str| routing_attribute(context, attributes, key);
-        let configured = match signal {
-            Signal::Logs => &self.logs_index,
-            Signal::Metrics => &self.metrics_index,
-            Signal::Traces => &self.traces_index,
-        };
-        let configured = Some(configured.as_str()).filter(|index| !index.is_empty());
+        let configured = self.configured_index(signal);
         // A client must not leave the data streams of its tenant.
         let is_per_tenant = self.delivery.tenant_attribute.starts_with("data_stream.");
         let requested = find("elasticsearch.index").filter(|_| !is_per_tenant);
@@ -284,8 +289,8 @@ impl Arguments {
 }
 
 impl DocumentMapping for Arguments {
-    fn has_dated_indexes(&self) -> bool {
-        self.logstash_format.enabled
+    fn has_fixed_index(&self, signal: Signal) -> bool {
+        !self.logstash_format.enabled && self.configured_index(signal).is_some()
     }
 
     fn encode(
@@ -347,10 +352,7 @@ impl ExporterArguments for Arguments {
         client.authorize_user(&self.user, self.password.as_ref())?;
         client.authorize("api_key", "ApiKey", self.api_key.as_ref())?;
         Ok(RecordBackend::new(
-            BulkStore {
-                client,
-                mapping: self.clone(),
-            },
+            BulkStore::new(&self.cluster, client, self.clone(), ctx),
             ctx,
         ))
     }

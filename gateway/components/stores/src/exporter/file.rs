@@ -39,7 +39,7 @@ use self::{
 };
 use crate::{
     item::working_memory,
-    outcomes::{AttemptOutcomes, busy},
+    outcomes::{AttemptOutcomes, busy, deferred},
     partition::{by_resource, otlp_json, string_attribute},
     queued::{DeliveryBlocks, ExporterArguments},
 };
@@ -48,7 +48,7 @@ use crate::{
 const ZSTD_LEVEL: i64 = 3;
 
 /// Errors that an attribute value in the path can cause.
-pub(super) const NAME_ERRORS: [ErrorKind; 5] = [
+const NAME_ERRORS: [ErrorKind; 5] = [
     ErrorKind::AlreadyExists,
     ErrorKind::InvalidFilename,
     ErrorKind::InvalidInput,
@@ -226,16 +226,43 @@ impl FileStore {
                 message = Codec::Zstd.compress_at(&message, self.level).into();
             }
             if let Err(error) = self.writer.append(Path::new(&path), &message) {
-                let message = format!("failed to write to {path:?}: {error}");
-                // With `Pause`, the items become dead letters if other files can be written.
-                let verdict = if arguments.group_by.enabled && NAME_ERRORS.contains(&error.kind()) {
-                    DeliveryVerdict::Pause { message }
-                } else {
-                    DeliveryVerdict::Unready { message }
-                };
-                outcomes.fail(group.items, verdict);
+                let shared_prefix = arguments
+                    .path
+                    .split('*')
+                    .next()
+                    .filter(|_| arguments.group_by.enabled);
+                record_write_error(&path, shared_prefix, &error, group.items, &mut outcomes);
             }
         }
         Ok(outcomes.into_verdict(request.items))
+    }
+}
+
+/// Records a failed write. `shared_prefix` is the configured start of a path that the data selects.
+pub(super) fn record_write_error(
+    path: &str,
+    shared_prefix: Option<&str>,
+    error: &std::io::Error,
+    items: Vec<u64>,
+    outcomes: &mut AttemptOutcomes,
+) {
+    let message = format!("failed to write to {path:?}: {error}");
+    let is_name_error = NAME_ERRORS.contains(&error.kind());
+    let has_directory = |prefix: &str| {
+        prefix
+            .rfind('/')
+            .is_none_or(|end| Path::new(&prefix[..=end]).is_dir())
+    };
+
+    match shared_prefix {
+        Some(prefix) if is_name_error && has_directory(prefix) => {
+            for item in items {
+                outcomes.reject(item, "invalid", Some(&message));
+            }
+        }
+        Some(_) if is_name_error || error.kind() == ErrorKind::PermissionDenied => {
+            outcomes.fail(items, deferred(message))
+        }
+        _ => outcomes.fail(items, DeliveryVerdict::Unready { message }),
     }
 }

@@ -26,6 +26,7 @@
 //! ```
 
 mod line;
+mod response;
 mod schema;
 
 use std::time::Duration;
@@ -39,13 +40,18 @@ use otelcol::exporter::otlphttp::HttpClientBlock;
 use protos::Signal;
 use syntax::Secret;
 
+use self::response::{WriteError, check_response};
 use crate::{
-    http_client::{PostClient, check_status, context_keys, parse_url},
+    http_client::{PostClient, context_keys, parse_url},
     item::{ItemContext, OtlpItem},
-    outcomes::AttemptOutcomes,
+    outcomes::{AttemptOutcomes, deferred},
     queued::{DeliveryBlocks, ExporterArguments},
-    records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+    records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter, join_records},
 };
+
+/// The writes that one attempt may spend on finding a chunk's rejected lines. It exceeds the depth
+/// of a bisection, so every attempt makes progress.
+const WRITES_MAX: usize = 64;
 
 /// Arguments of `otelcol.exporter.influxdb`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -67,7 +73,7 @@ pub(crate) struct Arguments {
     /// The attributes that become tags of log records.
     #[attr(default = ["service.name"])]
     log_record_dimensions: Vec<String>,
-    /// The attributes that become tags of spans.
+    /// The attributes that become tags of spans. As in the Collector, the span's own name is a field.
     #[attr(default = ["service.name", "span.name"])]
     span_dimensions: Vec<String>,
     /// Maximum uncompressed bytes of a request.
@@ -204,10 +210,43 @@ impl RecordStore for InfluxStore {
     async fn write(
         &self,
         chunk: RecordChunk<'_>,
-        _: &mut AttemptOutcomes,
+        outcomes: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
-        // Writes are idempotent, so bisection can find rejected points by resending the others.
-        check_status(&self.client.post(chunk.request, chunk.body).await?)?;
+        // Writes are idempotent, so lines are resent until InfluxDB accepts or rejects a whole write.
+        let mut pending: Vec<Vec<_>> = vec![chunk.split_records().collect()];
+        let mut verdict =
+            deferred("InfluxDB rejected part of a request; retrying to find the rejected points");
+        for _ in 0..WRITES_MAX {
+            let Some(lines) = pending.pop() else { break };
+            let response = self
+                .client
+                .post(chunk.request, join_records("", &lines))
+                .await;
+            match response
+                .map_err(WriteError::Request)
+                .and_then(|response| check_response(&response))
+            {
+                Ok(()) => {}
+                Err(WriteError::Lines(rejection)) if rejection.covers(lines.len()) => {
+                    for line in lines {
+                        outcomes.reject(line.item, rejection.reason(), Some(&rejection.message));
+                    }
+                }
+                Err(WriteError::Lines(rejection)) => pending.extend(rejection.split_lines(lines)),
+                Err(WriteError::Request(failure)) if lines.len() == chunk.records.len() => {
+                    return Err(failure);
+                }
+                Err(WriteError::Request(failure)) => {
+                    pending.push(lines);
+                    verdict = failure;
+                    break;
+                }
+            }
+        }
+
+        if !pending.is_empty() {
+            outcomes.fail(pending.iter().flatten().map(|line| line.item), verdict);
+        }
         Ok(chunk.records.len())
     }
 

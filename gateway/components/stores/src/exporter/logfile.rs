@@ -33,7 +33,7 @@ use tokio::{sync::Mutex, task::spawn_blocking};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::file::{
-    NAME_ERRORS,
+    record_write_error,
     writer::{directory_of, open_locked},
 };
 use crate::{
@@ -148,14 +148,13 @@ impl RecordStore for LogFileStore {
                 append(&file, &arguments.lines.codec().compress(&body))
             });
             if let Err(error) = written.await.map_err(busy)? {
-                let message = format!("failed to write to {path:?}: {error}");
-                // With `Pause`, the items become dead letters if other files can be written.
-                let verdict = if NAME_ERRORS.contains(&error.kind()) {
-                    DeliveryVerdict::Pause { message }
-                } else {
-                    DeliveryVerdict::Unready { message }
-                };
-                outcomes.fail(group.items, verdict);
+                record_write_error(
+                    &path,
+                    self.arguments.lines.shared_prefix(),
+                    &error,
+                    group.items,
+                    outcomes,
+                );
             }
         }
         Ok(chunk.records.len())

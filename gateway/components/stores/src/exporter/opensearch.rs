@@ -104,9 +104,13 @@ pub(crate) struct OpenSearchMapping {
 }
 
 impl DocumentMapping for OpenSearchMapping {
-    fn has_dated_indexes(&self) -> bool {
-        !self.arguments.logs_index_time_format.is_empty()
-            || !self.arguments.traces_index_time_format.is_empty()
+    fn has_fixed_index(&self, signal: Signal) -> bool {
+        let arguments = &self.arguments;
+        let (index, time_format) = match signal {
+            Signal::Logs => (&arguments.logs_index, &arguments.logs_index_time_format),
+            _ => (&arguments.traces_index, &arguments.traces_index_time_format),
+        };
+        !index.contains("%{") && time_format.is_empty()
     }
 
     fn encode(
@@ -198,6 +202,9 @@ impl ExporterArguments for Arguments {
             arguments: self.clone(),
         };
         let client = self.cluster.bulk_client()?;
-        Ok(RecordBackend::new(BulkStore { client, mapping }, ctx))
+        Ok(RecordBackend::new(
+            BulkStore::new(&self.cluster, client, mapping, ctx),
+            ctx,
+        ))
     }
 }

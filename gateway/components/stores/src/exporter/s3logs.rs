@@ -5,6 +5,9 @@
 //! time of the upload in UTC. `%{index}` needs `s3:GetObject` and `s3:ListBucket`. Uploads are
 //! conditional, so they do not replace an object. To archive OTLP, use `otelcol.exporter.awss3`.
 //!
+//! With `%{index}` or `%{uuid_flush}`, and without `%{hms_slice}`, a retry recognises the object that
+//! an earlier attempt stored, and does not add a copy.
+//!
 //! This component is tested against moto, but not against Amazon S3.
 //!
 //! ```alloy
@@ -23,7 +26,7 @@ use common::{clock, sigv4::Sigv4};
 use data_encoding::BASE64;
 use engine::{
     batch::{MergeSettings, offload},
-    delivery::DeliveryVerdict,
+    delivery::{DeliveryVerdict, ExportRequest},
     graph::{ComponentContext, ComponentError},
     net::client::BackendResponse,
 };
@@ -36,13 +39,14 @@ use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use crate::{
-    http_client::{check_request_status, http_request},
+    http_client::http_request,
     item::{ItemContext, OtlpItem},
     keyed::{self, LineArguments},
-    outcomes::{AttemptOutcomes, busy},
+    outcomes::{AttemptOutcomes, busy, is_deferred},
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
-    s3::{ArchiveArguments, S3Archive},
+    s3::{ArchiveArguments, S3Archive, response::check_upload},
+    write_id::WriteIds,
 };
 
 /// The maximum size of an object before compression.
@@ -50,6 +54,11 @@ const CHUNK_BYTES_MAX: usize = 8 << 20;
 
 /// Ends the search for a free index if a server responds with 200 to every key.
 const INDEX_MAX: u64 = 1 << 32;
+
+/// How many of the newest numbered objects a retry checks for its own.
+const RETRY_LOOKBACK: u64 = 16;
+
+const WRITE_ID_HEADER: &str = "x-amz-meta-corten-write-id";
 
 const INDEX: &str = "%{index}";
 
@@ -144,6 +153,7 @@ impl ExporterArguments for Arguments {
             arguments: self.clone(),
             archive,
             turn: Mutex::default(),
+            write_ids: WriteIds::new(ctx),
         };
         Ok(RecordBackend::new(store, ctx))
     }
@@ -154,6 +164,7 @@ pub(crate) struct S3LogStore {
     archive: S3Archive,
     /// Keeps concurrent batches from choosing the same index.
     turn: Mutex<()>,
+    write_ids: WriteIds,
 }
 
 fn unready(error: impl ToString) -> DeliveryVerdict {
@@ -190,21 +201,30 @@ impl S3LogStore {
             .map_err(|error| DeliveryVerdict::no_response(&error))
     }
 
-    async fn exists(&self, url: Uri) -> Result<bool, DeliveryVerdict> {
+    fn check_response(&self, response: &BackendResponse) -> Result<(), DeliveryVerdict> {
+        check_upload(response, self.arguments.lines.shared_prefix().is_some())
+    }
+
+    /// Returns the headers of an object, if it exists.
+    async fn find_object(&self, url: Uri) -> Result<Option<http::HeaderMap>, DeliveryVerdict> {
         let mut headers = self.archive.signer.sign_get(&url).await.map_err(unready)?;
         headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
         let response = self.send(Method::GET, url, headers, Bytes::new()).await?;
         match response.status {
-            StatusCode::NOT_FOUND => Ok(false),
-            StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => Ok(true),
-            _ => check_request_status(&response).map(|()| true),
+            StatusCode::NOT_FOUND => Ok(None),
+            StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
+                Ok(Some(response.headers))
+            }
+            _ => self
+                .check_response(&response)
+                .map(|()| Some(response.headers)),
         }
     }
 
     /// Finds the end of the numbered objects with a logarithmic number of requests.
     async fn free_index(&self, key: &str) -> Result<u64, DeliveryVerdict> {
         let (mut low, mut free) = (0, 0);
-        while self.exists(self.url(key, free)?).await? {
+        while self.find_object(self.url(key, free)?).await?.is_some() {
             (low, free) = (free + 1, 2 * free + 1);
             if free > INDEX_MAX {
                 return Err(unready(
@@ -214,7 +234,7 @@ impl S3LogStore {
         }
         while low < free {
             let middle = u64::midpoint(low, free);
-            if self.exists(self.url(key, middle)?).await? {
+            if self.find_object(self.url(key, middle)?).await?.is_some() {
                 low = middle + 1;
             } else {
                 free = middle;
@@ -223,8 +243,35 @@ impl S3LogStore {
         Ok(free)
     }
 
-    async fn upload(&self, path: &str, lines: Vec<u8>) -> Result<(), DeliveryVerdict> {
-        let (arguments, id) = (&self.arguments, Uuid::new_v4().to_string());
+    /// Whether one of the last objects before the index `end` has this write ID.
+    async fn is_stored(&self, key: &str, end: u64, id: &str) -> Result<bool, DeliveryVerdict> {
+        for index in (end.saturating_sub(RETRY_LOOKBACK)..end).rev() {
+            let headers = self
+                .find_object(self.url(key, index)?)
+                .await?
+                .unwrap_or_default();
+            if headers
+                .get(WRITE_ID_HEADER)
+                .is_some_and(|stored| stored == id)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn upload(
+        &self,
+        request: &ExportRequest,
+        path: &str,
+        write_id: Uuid,
+        lines: Vec<u8>,
+    ) -> Result<(), DeliveryVerdict> {
+        let arguments = &self.arguments;
+        let id = write_id.to_string();
+        // Four digits can collide, so they must change in a retry if nothing else makes the key unique.
+        let is_unique = path.contains(UUID) || path.contains(INDEX);
+        let random = if is_unique { write_id } else { Uuid::new_v4() };
         let codec = arguments.lines.codec();
         let (checksum, body) = offload(lines.len(), move || {
             let body = codec.compress(&lines);
@@ -235,13 +282,17 @@ impl S3LogStore {
         let time = clock::timestamp().strftime("%H%M%S").to_string();
         let key = path
             .replace(UUID, &id)
-            .replace("%{hex_random}", &id[..4])
+            .replace("%{hex_random}", &format!("{:04x}", random.as_u128() as u16))
             .replace("%{hms_slice}", &time);
         let (_turn, index) = if key.contains(INDEX) {
             (Some(self.turn.lock().await), self.free_index(&key).await?)
         } else {
             (None, 0)
         };
+        if request.again && self.is_stored(&key, index, &id).await? {
+            return Ok(());
+        }
+
         let url = self.url(&key, index)?;
         let mut covered = vec![
             // A bucket with Object Lock requires a checksum.
@@ -249,6 +300,7 @@ impl S3LogStore {
             ("content-type", arguments.content_type.as_str()),
             ("if-none-match", "*"),
             ("x-amz-acl", arguments.acl.as_str()),
+            (WRITE_ID_HEADER, id.as_str()),
             ("x-amz-storage-class", arguments.storage_class.as_str()),
         ];
         covered.retain(|header| !header.1.is_empty());
@@ -263,10 +315,11 @@ impl S3LogStore {
         }
         let response = self.send(Method::PUT, url, headers, body).await?;
         match response.status {
+            StatusCode::PRECONDITION_FAILED if path.contains(UUID) => Ok(()),
             StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => Err(busy(format!(
                 "the object {key:?} exists; if this persists, add %{{uuid_flush}} to the path"
             ))),
-            _ => check_request_status(&response),
+            _ => self.check_response(&response),
         }
     }
 }
@@ -305,10 +358,15 @@ impl RecordStore for S3LogStore {
     ) -> Result<usize, DeliveryVerdict> {
         let mut groups = keyed::groups(&chunk).into_iter();
         while let Some((path, group)) = groups.next() {
-            if let Err(verdict) = Box::pin(self.upload(&path, group.body)).await {
-                let unsent = groups.flat_map(|(_, group)| group.items);
-                outcomes.fail(group.items.into_iter().chain(unsent), verdict);
-                break;
+            let claim = self.write_ids.claim(chunk.request, &group.body);
+            match Box::pin(self.upload(chunk.request, &path, claim.id, group.body)).await {
+                Ok(()) => claim.confirm(),
+                Err(verdict) if is_deferred(&verdict) => outcomes.fail(group.items, verdict),
+                Err(verdict) => {
+                    let unsent = groups.flat_map(|(_, group)| group.items);
+                    outcomes.fail(group.items.into_iter().chain(unsent), verdict);
+                    break;
+                }
             }
         }
         Ok(chunk.records.len())

@@ -61,6 +61,9 @@ const EVENT_ERRORS: [u32; 4] = [6, 12, 13, 15];
 
 const INCORRECT_INDEX: u32 = 7;
 
+/// HEC's codes with the status 400 for errors about the channel, acknowledgements or the token.
+const CONFIGURATION_ERRORS: [u32; 6] = [10, 11, 14, 16, 21, 22];
+
 impl ExporterArguments for Arguments {
     type Backend = RecordBackend<SplunkStore>;
 
@@ -178,7 +181,7 @@ impl SplunkStore {
         let parts: Vec<&[u8]> = events.iter().map(|(_, event)| &event[..]).collect();
         let response = self
             .client
-            .post_with(request, &channel.headers, parts.concat().into())
+            .post_with(request, &channel.headers, "", parts.concat().into())
             .await?;
         let EventResponse {
             text,
@@ -197,7 +200,8 @@ impl SplunkStore {
             };
             let message = format!("{message} {index:?}");
             if index == self.arguments.splunk.index {
-                return Err(DeliveryVerdict::Unready { message });
+                outcomes.fail(items(events), DeliveryVerdict::Pause { message });
+                return Ok(events.len());
             }
             for (item, _) in events {
                 outcomes.reject(*item, "invalid", Some(&message));
@@ -205,11 +209,17 @@ impl SplunkStore {
             return Ok(events.len());
         }
         let accepted = match invalid_event.filter(|_| is_rejected) {
+            _ if is_rejected && CONFIGURATION_ERRORS.contains(&code) => {
+                return Err(DeliveryVerdict::Pause { message });
+            }
             Some(event) if event < events.len() && EVENT_ERRORS.contains(&code) => {
                 outcomes.reject(events[event].0, "invalid", Some(&message));
                 event
             }
             Some(_) => return Err(DeliveryVerdict::refused("invalid", message)),
+            None if is_rejected && EVENT_ERRORS.contains(&code) => {
+                return Err(DeliveryVerdict::refused("invalid", message));
+            }
             None => check_request_status(&response).map(|()| events.len())?,
         };
         if let Some(ack_id) = ack_id

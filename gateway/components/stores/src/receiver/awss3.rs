@@ -5,6 +5,8 @@
 //! Changing the range, the location or the signals starts a new replay. Each node of a cluster reads
 //! the whole range, so run it on one node.
 //!
+//! Objects are read in the order of the time in their ID, or of their upload if the ID is random.
+//!
 //! An object that is corrupt, in archival storage or larger than 128 MiB is logged and skipped, and
 //! makes the component unhealthy. Alloy's `sqs` block is not supported.
 //!
@@ -44,12 +46,16 @@ use otelcol::{OutputBlock, output::SignalRouter};
 use protos::Signal;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use self::download::DownloadError;
 use crate::s3::{ArchiveArguments, S3Archive};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The seed of the hash in a position records the order in which its partition is being read.
+const NAME_ORDER_SEED: u64 = 0;
+const TIME_ORDER_SEED: u64 = 1;
 
 /// Arguments of `otelcol.receiver.awss3`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -219,8 +225,8 @@ impl Component {
         let budget = self.ctx.services().memory();
         let keys = download::list(&self.archive, prefix, budget).await?;
         let [_, last, mut skipped] = position.get().unwrap_or_default();
-        let done = keys.iter().position(|key| xxh3_64(key.as_bytes()) == last);
-        for key in &keys[done.map_or(0, |index| index + 1)..] {
+        let (keys, seed) = skip_replayed(keys, last);
+        for key in &keys {
             let name = key.strip_prefix(prefix).unwrap_or_default();
             let is_wanted = |signal: &Signal| {
                 name.starts_with(&format!("{signal}_")) && !self.outputs.of(*signal).is_empty()
@@ -228,7 +234,7 @@ impl Component {
             let Some(signal) = Signal::ALL.into_iter().find(is_wanted) else {
                 continue;
             };
-            let object = xxh3_64(key.as_bytes());
+            let object = xxh3_64_with_seed(key.as_bytes(), seed);
             let error = match download::object(&self.archive, key, signal, budget).await {
                 Ok((payload, reservation)) => {
                     let attached = AttachedState {
@@ -251,5 +257,36 @@ impl Component {
             position.set([second, object, skipped]);
         }
         Ok(())
+    }
+}
+
+/// Returns the keys that follow the one with the hash `last`, and the seed for their hashes.
+fn skip_replayed(mut keys: Vec<String>, last: u64) -> (Vec<String>, u64) {
+    let find_last = |keys: &[String], seed| {
+        keys.iter()
+            .position(|key| xxh3_64_with_seed(key.as_bytes(), seed) == last)
+    };
+    let seed = if find_last(&keys, NAME_ORDER_SEED).is_some() {
+        keys.sort_unstable();
+        NAME_ORDER_SEED
+    } else {
+        TIME_ORDER_SEED
+    };
+
+    let replayed = find_last(&keys, seed).map_or(0, |index| index + 1);
+    (keys.split_off(replayed), seed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partition_continues_in_the_order_in_which_it_started() {
+        let remaining = |last| skip_replayed(["c", "b", "a"].map(String::from).into(), last).0;
+
+        assert_eq!(remaining(0), ["c", "b", "a"]);
+        assert_eq!(remaining(xxh3_64_with_seed(b"b", TIME_ORDER_SEED)), ["a"]);
+        assert_eq!(remaining(xxh3_64(b"b")), ["c"]);
     }
 }

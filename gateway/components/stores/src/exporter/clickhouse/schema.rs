@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// The number of recent inserts among which a table recognises a retry.
+const DEDUPLICATION_WINDOW: u32 = 1000;
+
 /// The database and its tables.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SchemaArguments {
@@ -251,12 +254,14 @@ impl SchemaArguments {
         let (create, engine) = (self.create("TABLE", name), &self.table_engine);
         let ttl = match self.ttl.as_secs() {
             0 => String::new(),
-            seconds => format!(
-                " TTL toDateTime({time}) + INTERVAL {seconds} SECOND SETTINGS ttl_only_drop_parts = 1"
-            ),
+            seconds => format!(" TTL toDateTime({time}) + INTERVAL {seconds} SECOND"),
         };
+        let settings = format!(
+            "ttl_only_drop_parts = {}, non_replicated_deduplication_window = {DEDUPLICATION_WINDOW}",
+            u8::from(!ttl.is_empty())
+        );
         format!(
-            "{create} ({columns}) ENGINE = {engine} PARTITION BY toDate({time}) ORDER BY ({key}, {time}){ttl}"
+            "{create} ({columns}) ENGINE = {engine} PARTITION BY toDate({time}) ORDER BY ({key}, {time}){ttl} SETTINGS {settings}"
         )
     }
 }

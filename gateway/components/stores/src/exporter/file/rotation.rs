@@ -29,6 +29,14 @@ pub(super) struct RotationBlock {
 }
 
 impl RotationBlock {
+    /// Rotation that deletes no file.
+    pub(super) const KEEP_ALL: Self = Self {
+        localtime: false,
+        max_backups: 0,
+        max_days: 0,
+        max_megabytes: 0,
+    };
+
     pub(super) fn bytes_max(&self) -> u64 {
         let megabytes = if self.max_megabytes == 0 {
             DEFAULT_MEGABYTES

@@ -51,6 +51,12 @@ impl FileWriter {
         }
         loop {
             let mut file = open_locked(path)?;
+            if has_other_format(&file, &frame)? {
+                tracing::warn!(path = %path.display(), "rotating an output file that has another format or compression");
+                let rotation = self.rotation.as_ref().unwrap_or(&RotationBlock::KEEP_ALL);
+                rotation.rotate(path, Timestamp::now())?;
+                continue;
+            }
             let length = self.repair(path, &mut file)?;
             if let Some(rotation) = &self.rotation
                 && length > 0
@@ -140,6 +146,31 @@ impl FileFraming {
         }
         Ok(start)
     }
+}
+
+#[derive(PartialEq)]
+enum StoredFormat {
+    Json,
+    Protobuf,
+    Zstd,
+}
+
+fn detect_format(start: &[u8]) -> Option<StoredFormat> {
+    match start {
+        [b'{', ..] => Some(StoredFormat::Json),
+        // A length, followed by zstd's magic number or by the key of a request's only field.
+        [_, _, _, _, 0x28, 0xb5, 0x2f, 0xfd, ..] => Some(StoredFormat::Zstd),
+        [0..=8, _, _, _, 0x0a, ..] => Some(StoredFormat::Protobuf),
+        _ => None,
+    }
+}
+
+fn has_other_format(file: &File, frame: &[u8]) -> io::Result<bool> {
+    let mut start = [0; 8];
+    let length = file.read_at(&mut start, 0)?;
+    let formats = detect_format(&start[..length]).zip(detect_format(frame));
+
+    Ok(formats.is_some_and(|(stored, new)| stored != new))
 }
 
 /// Whether the path is a device, a pipe or the process's output, which cannot be repaired or rotated.

@@ -112,7 +112,7 @@ fn quote(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-fn push_name(line: &mut String, name: &str, special: &str) {
+pub(super) fn push_name(line: &mut String, name: &str, special: &str) {
     let mut characters = name.chars().peekable();
     while let Some(character) = characters.next() {
         match character {

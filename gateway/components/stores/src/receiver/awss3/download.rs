@@ -13,7 +13,10 @@ use protos::{Budget, Signal};
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use crate::{http_client::http_request, s3::S3Archive};
+use crate::{
+    http_client::http_request,
+    s3::{S3Archive, object_id, response::ErrorResponse},
+};
 
 /// The maximum size of an object, compressed or not. An object is decoded as a whole.
 const OBJECT_BYTES_MAX: usize = 128 << 20;
@@ -63,22 +66,33 @@ struct ListingPage {
 #[serde(rename_all = "PascalCase")]
 struct ListedObject {
     key: String,
+    #[serde(default)]
+    last_modified: String,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ErrorResponse {
-    code: String,
-    message: String,
+impl ListedObject {
+    /// The time in the name takes precedence, because a backlog is uploaded concurrently.
+    fn replay_order(&self) -> (i64, i64, String) {
+        let uploaded = self
+            .last_modified
+            .parse()
+            .map_or(0, jiff::Timestamp::as_millisecond);
+
+        (
+            object_id::parse_time(&self.key).unwrap_or(uploaded),
+            uploaded,
+            self.key.clone(),
+        )
+    }
 }
 
-/// Returns the sorted keys that start with `prefix`.
+/// Returns the keys that start with `prefix`, oldest first.
 pub(super) async fn list(
     archive: &S3Archive,
     prefix: &str,
     budget: &MemoryBudget,
 ) -> Result<Vec<String>, DownloadError> {
-    let (mut keys, mut token) = (Vec::new(), None::<String>);
+    let (mut objects, mut token) = (Vec::new(), None::<String>);
     loop {
         let mut query = vec![("list-type", "2"), ("prefix", prefix)];
         query.extend(token.as_deref().map(|token| ("continuation-token", token)));
@@ -86,10 +100,10 @@ pub(super) async fn list(
         let body = get(archive, "", &query, &mut memory).await?;
         let page: ListingPage = quick_xml::de::from_reader(&body[..])
             .map_err(|error| retryable(format!("invalid object listing: {error}")))?;
-        keys.extend(page.contents.into_iter().map(|object| object.key));
+        objects.extend(page.contents);
         if !page.is_truncated {
-            keys.sort_unstable();
-            return Ok(keys);
+            objects.sort_by_cached_key(ListedObject::replay_order);
+            return Ok(objects.into_iter().map(|object| object.key).collect());
         }
         if page.next_continuation_token.is_none() || page.next_continuation_token == token {
             return Err(retryable(
