@@ -4,14 +4,15 @@
 FROM rust:1.95-bookworm AS build
 # RocksDB is compiled from source, and libclang generates its bindings. OpenSSL, for librdkafka, needs Perl.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends clang libclang-dev perl \
+    && apt-get install --yes --no-install-recommends clang libclang-dev perl python3 \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     .ci/cargo build --release --locked --package corten --package loadtest \
-    && install -D --strip --target-directory=/out target/release/corten target/release/loadtest
+    && install -D --strip --target-directory=/out target/release/corten target/release/loadtest \
+    && python3 -B gateway/package/notices.py --output=/out/THIRD-PARTY-NOTICES
 
 # `pyroscope.java` needs async-profiler, which is in Maven Central but not in Debian bookworm.
 FROM maven:3-eclipse-temurin-21 AS profiler
@@ -24,12 +25,14 @@ RUN mvn --quiet --batch-mode dependency:copy -Dartifact=me.bechberger:ap-loader-
     && install -D "libs/libasyncProfiler-$machine.so" /out/lib/libasyncProfiler.so
 
 FROM debian:bookworm-slim AS base
-# `loki.source.journal` runs systemd's journalctl.
+# `loki.source.journal` runs systemd's journalctl, and `import.git` runs ssh.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates libstdc++6 systemd \
+    && apt-get install --yes --no-install-recommends ca-certificates libstdc++6 openssh-client systemd \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 10001 --no-create-home --home-dir /var/lib/corten --shell /usr/sbin/nologin corten \
     && install --directory --owner=corten --group=corten --mode=0700 /var/lib/corten
+COPY LICENSE /usr/share/doc/corten/copyright
+COPY --from=build /out/THIRD-PARTY-NOTICES /usr/share/doc/corten/
 # Numeric, so that Kubernetes can verify runAsNonRoot.
 USER 10001
 
@@ -46,6 +49,8 @@ RUN for link in /bin/alloy /otelcol /otelcol-contrib /otelcol-k8s; do \
 USER 10001
 COPY --from=build /out/corten /usr/local/bin/corten
 COPY --from=profiler /out /usr/local
+# async-profiler has the same licence as Corten.
+COPY LICENSE /usr/share/doc/async-profiler/copyright
 COPY examples/default.alloy /etc/corten/config.alloy
 # The write-ahead log holds undelivered data, so it must outlive the container.
 VOLUME /var/lib/corten

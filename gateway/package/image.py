@@ -27,7 +27,7 @@ BUSYBOX = ["cat", "ls", "ps", "sh", "sleep", "vi", "wget"]
 WANTED = re.compile(
     r"(usr/)?lib/[^/]+-linux-gnu/(ld-linux-[^/]+|lib(c|dl|m|pthread|rt|util|gcc_s|stdc\+\+|nss_dns|nss_files|resolv)\.so\.[\d.]+)"
     r"|(usr/)?lib64/ld-linux-[^/]+"
-    r"|(usr/)?bin/busybox|usr/share/zoneinfo/.*|usr/share/doc/[^/]+/copyright|(etc|usr/lib)/os-release"
+    r"|(usr/)?bin/busybox|usr/share/zoneinfo/.*|usr/share/doc/[^/]+/copyright|usr/share/common-licenses/.*|(etc|usr/lib)/os-release"
 )
 # `loki.source.journal` reads with it. What it unpacks entries with is linked or opened when it runs.
 JOURNALCTL = ["journalctl", "liblz4.so.1", "liblzma.so.5", "libzstd.so.1"]
@@ -97,20 +97,22 @@ def describe(layer: Layer, package: Path) -> None:
     layer.file(f"var/lib/dpkg/status.d/{package.name.split('_')[0]}", about)
 
 
-def journal(layer: Layer, libraries: set[str]) -> None:
-    """`journalctl`, and the libraries that it needs beside those that are there."""
-    closure = ["apt-cache", "depends", "--recurse", "--important", "libsystemd-shared"]
+def add_programs(layer: Layer, libraries: set[str]) -> None:
+    """Adds `journalctl` and `ssh`, with their licences and the libraries that the layer still lacks."""
+    closure = ["apt-cache", "depends", "--recurse", "--important", "libsystemd-shared", "openssh-client"]
     names = subprocess.run(closure, capture_output=True, check=True, text=True).stdout.splitlines()
-    packages = ["systemd", *(name for name in names if name.startswith("lib") and name not in PACKAGES)]
+    packages = ["systemd", "openssh-client", "zlib1g"]
+    packages += [name for name in names if name.startswith("lib") and name not in PACKAGES]
     found: dict[str, tuple[Path, Path, str]] = {}
     with tempfile.TemporaryDirectory() as folder:
         for package in download(packages, folder):
             root = package.with_suffix("")
             subprocess.run(["dpkg-deb", "--extract", package, root], check=True)
-            for pattern in ("**/bin/journalctl", "**/lib/*-linux-gnu/lib*.so*", "**/lib/*-linux-gnu/systemd/lib*.so"):
+            for pattern in ("**/bin/journalctl", "**/bin/ssh", "**/lib/*-linux-gnu/lib*.so*", "**/lib/*-linux-gnu/systemd/lib*.so"):
                 for path in root.glob(pattern):
                     found[path.name] = (package, path, re.sub("^(usr/)?", "usr/", str(path.relative_to(root))))
-        wanted = list(JOURNALCTL)
+        # `import.git` runs `ssh` for SSH repositories.
+        wanted = [*JOURNALCTL, "ssh"]
         sources: set[Path] = set()
         for name in wanted:
             if name in libraries or name not in found:
@@ -123,6 +125,9 @@ def journal(layer: Layer, libraries: set[str]) -> None:
             wanted += [name for name in needed if name not in wanted]
         for package in sorted(sources):
             describe(layer, package)
+            root = package.with_suffix("")
+            for path in sorted(root.glob("usr/share/doc/*/copyright")):
+                layer.file(str(path.relative_to(root)), path.read_bytes())
 
 
 def profiler(layer: Layer, architecture: str) -> None:
@@ -171,7 +176,7 @@ def debian(program: bytes, architecture: str) -> Layer:
                         target = entry.linkname.removeprefix("./")
                         layer.add(path, entry.type, entry.mode, content.read() if content else b"", target)
                         libraries.add(os.path.basename(path))
-    journal(layer, libraries)
+    add_programs(layer, libraries)
     profiler(layer, architecture)
     layer.file("etc/ssl/certs/ca-certificates.crt", b"".join(authorities))
     for path, text in ACCOUNTS.items():
@@ -182,7 +187,7 @@ def debian(program: bytes, architecture: str) -> Layer:
     return layer
 
 
-def gateway(program: bytes) -> Layer:
+def gateway(program: bytes, notices: bytes) -> Layer:
     """The program, its configuration and its folder."""
     layer = Layer()
     layer.file("usr/bin/corten", program, 0o755)
@@ -190,6 +195,7 @@ def gateway(program: bytes) -> Layer:
     layer.add("usr/bin/alloy", tarfile.SYMTYPE, 0o777, target="corten")
     layer.file("etc/corten/config.alloy", (ROOT / "examples/default.alloy").read_bytes())
     layer.file("usr/share/doc/corten/copyright", (ROOT / "LICENSE").read_bytes())
+    layer.file("usr/share/doc/corten/THIRD-PARTY-NOTICES", notices)
     # A volume that is new takes its owner from here.
     layer.folder(DATA, 0o700, USER)
     return layer
@@ -283,10 +289,12 @@ def main() -> None:
     arguments.add_argument("--program", type=Path, required=True)
     arguments.add_argument("--version", required=True)
     arguments.add_argument("--architecture", required=True)
+    arguments.add_argument("--notices", type=Path, required=True)
     arguments.add_argument("--output", type=Path, required=True)
     options = arguments.parse_args()
     program = options.program.read_bytes()
-    size = write(options.output, options.architecture, options.version, [debian(program, options.architecture), gateway(program)])
+    layers = [debian(program, options.architecture), gateway(program, options.notices.read_bytes())]
+    size = write(options.output, options.architecture, options.version, layers)
     print(f"image corten:{options.version}: {size / 1e6:.0f} MB to pull")
 
 

@@ -7,10 +7,11 @@ section: admin
 maintainer: Corten maintainers
 license: Apache-2.0
 description: |-
-  Telemetry gateway that loses nothing it has acknowledged
-  It takes OTLP, Prometheus remote write, Loki pushes and profiles, scrapes
-  targets and tails files, keeps all of it in a log on disk, and forwards it.
-  Its configurations are written in the language of Grafana Alloy.
+  Telemetry gateway for metrics, logs, traces and profiles
+  Corten receives OTLP, Prometheus remote write, Loki pushes and profiles,
+  scrapes targets and tails files. It fsyncs data to a write-ahead log before
+  acknowledging it, and then forwards it to your backends. It uses the
+  configuration language of Grafana Alloy.
 
 contents:
   - {src: "${ROOT}/usr", dst: /usr, type: tree, expand: true}
@@ -43,4 +44,4 @@ deb:
   predepends: [passwd]
 rpm:
   group: System Environment/Daemons
-  summary: Telemetry gateway that loses nothing it has acknowledged
+  summary: Telemetry gateway for metrics, logs, traces and profiles

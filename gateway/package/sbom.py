@@ -101,4 +101,5 @@ def main() -> None:
     options.output.write_text(json.dumps({"serialNumber": f"urn:uuid:{number}"} | bill, indent=1) + "\n")
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -153,6 +153,7 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
     assert owners.splitlines() == ["root:corten 750", "root:corten 640", "root:root 640", "corten:corten 700"], owners
     assert not machine.ask("systemd-analyze", "verify", "corten.service")
     assert (root / "usr/share/man/man1/corten-run.1.gz").exists()
+    check_notices(root)
     assert "corten" in machine.run("bash", "-c", ". /usr/share/bash-completion/completions/corten; complete -p corten")
 
     # The service runs as its unit specifies, and queues data while the destination is down.
@@ -230,11 +231,20 @@ def purge(machine: Machine) -> None:
 def requirements(machine: Machine) -> None:
     """Checks that the package's library requirements match those that RPM detects."""
     found = machine.run("/usr/lib/rpm/elfdeps", "--requires", "/usr/bin/corten")
+    # Packed relocations need glibc 2.36.
+    found = found.replace("GLIBC_ABI_DT_RELR", "GLIBC_2.36")
     stated = machine.run("rpm", "--query", "--requires", "corten")
     for library in (r"libc\.so\.6\(GLIBC_", r"libstdc\+\+\.so\.6\(GLIBCXX_"):
         versions = [[int(part) for part in name.split(".")] for name in re.findall(library + r"([\d.]+)", found)]
         newest = [[int(part) for part in name.split(".")] for name in re.findall(library + r"([\d.]+)", stated)]
         assert newest == ([max(versions)] if versions else []), stated
+
+
+def check_notices(root: Path) -> None:
+    """Checks that the licences of bundled C libraries, crates and data are installed."""
+    notices = (root / "usr/share/doc/corten/THIRD-PARTY-NOTICES").read_text()
+    for text in ("librdkafka/LICENSE", "openssl/LICENSE", "rocksdb/LICENSE", "Tokio Contributors", "Zachary Rice"):
+        assert text in notices, text
 
 
 def image(archive: Path, folder: Path) -> None:
@@ -258,6 +268,11 @@ def image(archive: Path, folder: Path) -> None:
     for program in ("journalctl", "asprof"):
         command = ["/usr/sbin/chroot", folder, f"/usr/bin/{program}", "--version"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    # ssh exits unless it can open /dev/null.
+    (folder / "dev").mkdir(exist_ok=True)
+    (folder / "dev/null").touch()
+    subprocess.run(["/usr/sbin/chroot", folder, "/usr/bin/ssh", "-V"], check=True)
+    check_notices(folder)
     apart = ["unshare", "--mount", "--pid", "--fork", "env", "-i", *config["Env"]]
     user = f"{config['User']}:{config['User']}"
     command = [*apart, "sh", "-c", START, "_", str(folder), user, *config["Entrypoint"], *config["Cmd"]]
