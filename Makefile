@@ -1,46 +1,13 @@
-# make demo          three nodes and an edge node under load: two are killed, one joins; prints the ledger
-# make test          all Rust tests
-# make check         formatting, lints, rustdoc and the dependency policy
-# make build         the optimised binary, target/release/corten
-# make run           runs the gateway with its default configuration
-# make docs          regenerates docs/reference
-#
-# Tests against real software:
-# make sdk           the official OpenTelemetry and Pyroscope SDKs (from PyPI and npm), and profiles of a Go process
-# make prometheus    remote write and scraping with Debian's Prometheus, node exporter and Docker engine
-# make tier-prometheus  three nodes store every sample in Debian's Prometheus through an outage and rolling restarts
-# make elastic       the same while the cluster scales from five nodes to two and back, and loses the disks of departed nodes
-# make handoff-faults  the same while nodes are killed or hang in the middle of a handoff
-# make upgrade       upgrades a cluster from two old commits and rolls it back; OLD="PATH..." uses existing binaries
-# make discovery     compares discovered targets with those of Prometheus; needs micromamba. ARGS=test_linode selects a provider
-# make syslog        Debian's rsyslog and syslog-ng, and a journal
-# make stores        Elasticsearch, InfluxDB, Jaeger and the other destinations store every item through kills, also from a Beats client
-# make azure-gcp     the Azure and Google Cloud exporters against mocks, and Event Hubs and Pub/Sub through kills
-# make scrapers      the scraping receivers with nginx, Redis, PostgreSQL, Docker and kube-apiserver; needs root and micromamba
-# make clients       MongoDB servers, the AWS clients with moto, and tenancy with an OIDC provider; needs micromamba
-# make exporters     compares the embedded exporters with the originals; needs Go
-# make kafka         two Kafka brokers, a consumer group, a frozen broker and a leader change; needs Java and Maven
-# make kafka-scenarios  the same brokers with ACLs, retention, missing topics, slow partitions and oversized records
-# make lost-node     deletes the disks of gateways that use kafka_log, and kills brokers; also needs Prometheus
-# make kubernetes    a Kubernetes API server with RBAC; needs Go and Debian's etcd-server.
-#                    CHART=DIR runs the examples of Grafana's k8s-monitoring or alloy chart instead; needs root
-# make ui            every page of the web UI in Debian's Chromium; PICTURES=DIR saves screenshots
-# make chart         lints and renders the Helm chart; builds helm with Go if it is missing
-# make chart-install  installs the chart into a kube-apiserver and runs its pods as processes; needs micromamba
-# make compare PROGRAMS=DIR  runs Alloy and Corten on the same input against real backends that you have built
-#
-# make package       builds .deb, .rpm, tarball, image, SBOM and checksums in target/package; CORTEN=PATH packages that binary
-# make package-test  installs, upgrades and removes the packages on minimal systemd hosts
-# make bench         throughput, CPU and latency against a bare server; PEERS=DIR compares with the binaries there.
-#                    See docs/benchmarks.md
-# make bench-pipelines  CPU of common pipelines relative to forwarding; ARGS="--alloy PATH" compares with Alloy
-# make tenants       isolation between tenants, and the cost of 10,000 tenants; ARGS=--rows=flood selects rows
-# make tenant-faults one tenant misbehaves in every way at once, with kills
-# make rebalance     a new node behind HAProxy gets its share of gRPC and HTTP clients; needs haproxy
-# make edge          an edge node over a slow, lossy link: throughput, wire size, priorities; ARGS="--rows size" selects rows
-# make scaling       reports components whose CPU time grows faster than their input
-# make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
-#                    long fault scenarios that print their seed; see docs/contributing/failure-tests.md
+# make demo            runs a cluster under load, kills two nodes and verifies that nothing was lost
+# make test            runs all Rust tests
+# make check           checks formatting, lints, rustdoc and the dependency policy
+# make build           builds the optimised binary, target/release/corten
+# make run             runs the gateway with its default configuration
+# make docs            regenerates docs/reference
+# make e2e SUITE=name  runs a suite from docs/contributing/test-suites.md; without SUITE, lists them
+# make bench           measures throughput, CPU and latency; PEERS=DIR compares with the binaries there
+# make package         builds the packages and the image in target/package; CORTEN=PATH packages that binary
+# make help            prints this list
 #
 # demo, test and the tests against real software use the dev profile, which builds in half the time, unless
 # PROFILE=release is set. All targets build through .ci/cargo, which compiles RocksDB once for each profile.
@@ -61,6 +28,9 @@ DURATION ?= 60s
 ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
+SUITES := azure-gcp bench-pipelines chart chart-install clients compare discovery edge elastic exporters \
+  handoff-faults kafka kafka-scenarios kubernetes lost-node memory package-test prometheus rebalance scaling scrapers \
+  sdk stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
@@ -70,6 +40,20 @@ demo: tools
 
 test: tools
 	$(CARGO) test $(WORKSPACE) --no-fail-fast
+
+.PHONY: help e2e
+help:
+	@sed -n 's/^# make /make /p' Makefile
+
+# package-test reads a Debian release from an environment variable of the same name.
+ifneq ($(filter e2e,$(MAKECMDGOALS)),)
+unexport SUITE
+endif
+
+UNKNOWN_SUITES := $(filter-out $(SUITES),$(SUITE))
+e2e: $(if $(UNKNOWN_SUITES),,$(SUITE))
+	$(if $(UNKNOWN_SUITES),$(error unknown suite "$(UNKNOWN_SUITES)"; run `make e2e` to list the suites))
+	@$(if $(SUITE),:,printf '%s\n' $(sort $(SUITES)))
 
 sdk: tested
 	gateway/tests/sdk/run $(TESTED)
