@@ -102,16 +102,14 @@ impl Arguments {
         }
         const SECOND: Duration = Duration::from_secs(1);
         if self.scrape_interval < 2 * SECOND {
-            let why = "must be at least 2 seconds when using delta profiling";
+            let why = "is too short to record a delta profile; use at least 2s";
             return Err(ArgumentError::new("scrape_interval", why));
         }
         let longest = self.scrape_interval - SECOND;
         let why = match self.delta_profiling_duration {
-            Some(time) if time <= SECOND => {
-                "must be larger than 1 second when using delta profiling"
-            }
+            Some(time) if time <= SECOND => "is too short; use more than 1s",
             Some(time) if time > longest => {
-                "must be at least 1 second smaller than scrape_interval when using delta profiling"
+                "leaves no time to fetch the profile; use at most scrape_interval minus 1s"
             }
             _ => return Ok(()),
         };
@@ -183,17 +181,14 @@ mod tests {
     #[test]
     fn rejects_invalid_durations_like_alloy() {
         for (text, words) in [
-            (
-                "scrape_interval = \"0.5s\"",
-                "at least 2 seconds when using delta",
-            ),
+            ("scrape_interval = \"0.5s\"", "use at least 2s"),
             (
                 "scrape_interval = \"10s\"\ndelta_profiling_duration = \"1s\"",
-                "larger than 1 second",
+                "use more than 1s",
             ),
             (
                 "scrape_interval = \"10s\"\ndelta_profiling_duration = \"12s\"",
-                "at least 1 second smaller than scrape_interval",
+                "at most scrape_interval minus 1s",
             ),
             ("scrape_timeout = \"0s\"", "greater than 0"),
             (

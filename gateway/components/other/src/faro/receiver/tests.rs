@@ -22,37 +22,37 @@ fn read<'a, T: Deserialize<'a>>(text: &'a str) -> T {
     serde_json::from_str(text).unwrap()
 }
 
-const LOG: &str = r#"{"message": "React Router Future Flag Warning", "level": "info",
-    "timestamp": "2021-09-30T10:46:17.680Z",
-    "trace": {"trace_id": "a363d4f4417aa83158c437febd2d8838", "span_id": "42876ecc4c1feafa"}}"#;
+const LOG: &str = r#"{"message": "Basket restored from storage", "level": "info",
+    "timestamp": "2026-03-14T08:05:42.250Z",
+    "trace": {"trace_id": "7c01e5b2d94f4a6680b3c1f0a25d9e47", "span_id": "19d7f03b6ac2e854"}}"#;
 
 #[test]
 fn log_lines_match_alloy() {
-    let exception = r#"{"type": "Error", "value": "Cannot read property 'find' of undefined",
-        "timestamp": "2021-09-30T10:46:17.680Z", "stacktrace": {"frames": [
-            {"function": "?", "filename": "http://fe:3002/static/js/vendors~main.chunk.js", "lineno": 8639, "colno": 42},
-            {"function": "dispatchAction", "filename": "http://fe:3002/a.js", "lineno": 268095, "colno": 9}]}}"#;
-    let measurement = r#"{"type": "sum", "values": {"ttfp": 20.12, "ttfb": 14},
-        "timestamp": "2021-09-30T10:46:17.680Z", "context": {"host": "localhost"}}"#;
-    let event = r#"{"name": "click_login_button", "domain": "frontend",
-        "attributes": {"button_name": "login"}, "timestamp": "2021-09-30T10:46:17.680Z"}"#;
-    let time = r#"timestamp="2021-09-30 10:46:17.68 +0000 UTC""#;
+    let exception = r#"{"type": "Error", "value": "Coupon 'spring' has expired",
+        "timestamp": "2026-03-14T08:05:42.250Z", "stacktrace": {"frames": [
+            {"function": "?", "filename": "http://shop:8080/assets/basket.js", "lineno": 310, "colno": 42},
+            {"function": "applyCoupon", "filename": "http://shop:8080/a.js", "lineno": 77, "colno": 9}]}}"#;
+    let measurement = r#"{"type": "sum", "values": {"render": 31.75, "fetch": 14},
+        "timestamp": "2026-03-14T08:05:42.250Z", "context": {"host": "localhost"}}"#;
+    let event = r#"{"name": "open_basket", "domain": "shop",
+        "attributes": {"origin": "header"}, "timestamp": "2026-03-14T08:05:42.250Z"}"#;
+    let time = r#"timestamp="2026-03-14 08:05:42.25 +0000 UTC""#;
     for (pairs, expected) in [
         (
             read::<FaroLog>(LOG).pairs(),
-            r#"kind=log message="React Router Future Flag Warning" level=info traceID=a363d4f4417aa83158c437febd2d8838 spanID=42876ecc4c1feafa"#,
+            r#"kind=log message="Basket restored from storage" level=info traceID=7c01e5b2d94f4a6680b3c1f0a25d9e47 spanID=19d7f03b6ac2e854"#,
         ),
         (
             read::<FaroException>(exception).pairs(),
-            r#"kind=exception type=Error value="Cannot read property 'find' of undefined" stacktrace="Error: Cannot read property 'find' of undefined\n  at ? (http://fe:3002/static/js/vendors~main.chunk.js:8639:42)\n  at dispatchAction (http://fe:3002/a.js:268095:9)" hash=2735541995122471342"#,
+            r#"kind=exception type=Error value="Coupon 'spring' has expired" stacktrace="Error: Coupon 'spring' has expired\n  at ? (http://shop:8080/assets/basket.js:310:42)\n  at applyCoupon (http://shop:8080/a.js:77:9)" hash=15827700990278048239"#,
         ),
         (
             read::<FaroMeasurement>(measurement).pairs(),
-            "kind=measurement type=sum ttfb=14.000000 ttfp=20.120000 context_host=localhost value_ttfb=14 value_ttfp=20.12",
+            "kind=measurement type=sum fetch=14.000000 render=31.750000 context_host=localhost value_fetch=14 value_render=31.75",
         ),
         (
             read::<FaroEvent>(event).pairs(),
-            "kind=event event_name=click_login_button event_domain=frontend event_data_button_name=login",
+            "kind=event event_name=open_basket event_domain=shop event_data_origin=header",
         ),
     ] {
         let written = lines(&arguments(""), pairs);
@@ -100,7 +100,7 @@ fn labels_use_static_or_entry_values() {
     assert_eq!(written[0].0.to_string(), r#"{app="shop", kind="log"}"#);
     assert_eq!(
         written[0].1.line,
-        r#"{"browser_mobile":"false","kind":"log","level":"info","message":"React Router Future Flag Warning","spanID":"42876ecc4c1feafa","timestamp":"2021-09-30 10:46:17.68 +0000 UTC","traceID":"a363d4f4417aa83158c437febd2d8838"}"#
+        r#"{"browser_mobile":"false","kind":"log","level":"info","message":"Basket restored from storage","spanID":"19d7f03b6ac2e854","timestamp":"2026-03-14 08:05:42.25 +0000 UTC","traceID":"7c01e5b2d94f4a6680b3c1f0a25d9e47"}"#
     );
 }
 
@@ -118,7 +118,7 @@ fn limits_total_log_size_per_request() {
 #[test]
 fn parses_spans_and_refuses_malformed_ones() {
     let traces = r#"{"traces": {"resourceSpans": [{"scopeSpans": [{"spans": [
-        {"traceId": "a363d4f4417aa83158c437febd2d8838", "spanId": "42876ecc4c1feafa", "name": "click"}]}]}]}}"#;
+        {"traceId": "7c01e5b2d94f4a6680b3c1f0a25d9e47", "spanId": "19d7f03b6ac2e854", "name": "click"}]}]}]}}"#;
     let payload: FaroPayload<'_> = read(traces);
     let spans = spans_of(payload.traces.unwrap(), &mut share()).unwrap();
     assert_eq!(spans.0.unwrap().items(), 1);
