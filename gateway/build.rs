@@ -1,6 +1,6 @@
-//! Embeds each component's `//!` comment in the binary for its reference page, because macros
-//! cannot read module comments. Also sets linker options that reduce memory use, and warns about
-//! optimizations that a build without `make` lacks.
+//! Embeds each component's `//!` comment and its file in `reference` in the binary for its
+//! reference page, because macros cannot read module comments. Also sets linker options that reduce
+//! memory use, and warns about optimizations that a build without `make` lacks.
 
 use std::{
     collections::BTreeMap,
@@ -29,6 +29,9 @@ const FOLDERS: [(&str, &str, &str); 9] = [
 /// the same directory.
 const ORDER: &str = "package/order.txt";
 
+/// Holds `NAME.md` for each component whose reference page has sections after the arguments.
+const DETAILS: &str = "reference";
+
 fn main() -> io::Result<()> {
     let mut comments = BTreeMap::new();
     for (folder, prefix, table) in FOLDERS {
@@ -54,7 +57,10 @@ fn main() -> io::Result<()> {
         out.join("comments.rs"),
         format!("pub(super) const COMMENTS: &[(&str, &str)] = &[\n{rows}];\n"),
     )?;
+    fs::write(out.join("details.rs"), embed_details()?)?;
+
     let mut cargo = io::stdout();
+    writeln!(cargo, "cargo::rerun-if-changed={DETAILS}")?;
     for sentence in advice() {
         writeln!(cargo, "cargo::warning={sentence}")?;
     }
@@ -82,6 +88,20 @@ fn main() -> io::Result<()> {
         writeln!(cargo, "cargo::rerun-if-changed={folder}")?;
     }
     writeln!(cargo, "cargo::rerun-if-changed=build.rs")
+}
+
+/// Returns the source of a table with the name and contents of each file in `DETAILS`.
+fn embed_details() -> io::Result<String> {
+    let mut rows = Vec::new();
+    for entry in fs::read_dir(DETAILS)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "md") {
+            rows.push((name(Path::new(DETAILS), &path), fs::read_to_string(&path)?));
+        }
+    }
+    rows.sort();
+
+    Ok(format!("const DETAILS: &[(&str, &str)] = &{rows:?};\n"))
 }
 
 /// Builds a linker script that places these functions and the startup code together to reduce

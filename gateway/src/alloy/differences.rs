@@ -10,13 +10,13 @@ const GOOGLE_SOURCES: &str =
 
 const SCOPE_NAME: &str = "the scope name has no Go module path";
 
-const EDGE_CASES: &str = "some edge cases have other results; see docs/process/transform.md";
+const EDGE_CASES: &str = "some edge cases have other results; see docs/reference/topics/ottl.md";
 
 const INVALID_ITEMS: &str =
     "an invalid item is skipped, and the rest is accepted; see docs/collect/receiving.md";
 
-const TEMPORALITY: &str = "retries and some edge cases have other results; see docs/collect/metrics.md and \
-    docs/process/transform.md";
+const TEMPORALITY: &str = "retries and some edge cases have other results; see \
+    docs/reference/topics/metric-conversion.md and docs/reference/topics/ottl.md";
 
 const PERSISTENT_CONNECTION: &str =
     "the connection is persistent, so scrapes do not increase the server's connection counters";
@@ -148,12 +148,12 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "otelcol.processor.deltatocumulative",
         "out-of-order deltas are added unless `accept_out_of_order` is false, and retries have \
-         other results; see docs/collect/metrics.md",
+         other results; see docs/reference/topics/metric-conversion.md",
     ),
     ("otelcol.processor.filter", EDGE_CASES),
     (
         "otelcol.processor.k8sattributes",
-        "data waits for up to ten seconds for pod metadata; see docs/collect/traces.md",
+        "data waits for up to ten seconds for pod metadata; see its reference page",
     ),
     ("otelcol.processor.metric_start_time", EDGE_CASES),
     ("otelcol.processor.redaction", "span links are redacted too"),
@@ -183,7 +183,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "otelcol.receiver.filelog",
         "the `container` operator joins `stdout` and `stderr` separately, and forwards lines \
-         that it cannot parse; see docs/collect/logs.md",
+         that it cannot parse; see its reference page",
     ),
     ("otelcol.receiver.fluentforward", INVALID_ITEMS),
     (
@@ -302,7 +302,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "prometheus.exporter.unix",
         "some collectors, such as `drm`, `ethtool` and `perf`, export other series; see \
-         docs/collect/exporters.md",
+         its reference page",
     ),
     ("prometheus.operator.podmonitors", OPERATOR_RESOURCES),
     ("prometheus.operator.probes", OPERATOR_RESOURCES),
@@ -354,25 +354,20 @@ pub(crate) fn known_difference(component: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alloy::BLOCKS;
+    use crate::{alloy::BLOCKS, reference, registry::TABLE};
 
     #[test]
     fn exporters_with_documented_differences_are_listed() {
-        let page = include_str!("../../../docs/collect/exporters.md");
-        let (_, section) = page.split_once("## Differences from upstream").unwrap();
-        let lines = section.lines().take_while(|line| !line.starts_with("## "));
-        let names = lines.filter_map(|line| {
-            line.strip_prefix("| `")
-                .or(line.strip_prefix("### `"))?
-                .split('`')
-                .next()
-        });
-        let names: Vec<_> = names
-            .map(|name| format!("prometheus.exporter.{name}"))
+        let names: Vec<_> = TABLE
+            .iter()
+            .filter(|definition| {
+                reference::component(definition).contains("## Differences from upstream")
+            })
+            .map(|definition| definition.name)
             .collect();
         assert!(names.len() > 10, "{names:?}");
         for name in names {
-            assert!(known_difference(&name).is_some(), "{name}");
+            assert!(known_difference(name).is_some(), "{name}");
         }
     }
 

@@ -10,7 +10,8 @@ pub(super) fn page() -> String {
     let mut out = String::from(
         "# Reference\n\nThe reference has a page for each component and configuration block, \
          and one for the [command line](cli.md). `corten docs NAME` prints the same pages \
-         offline.\n\n| Name | Description | Stability |\n|---|---|---|\n",
+         offline. The [topic pages](../README.md#reference) cover behaviour that components \
+         share.\n\n| Name | Description | Stability |\n|---|---|---|\n",
     );
     for definition in TABLE.iter() {
         let (name, file) = (definition.name, file_name(definition));

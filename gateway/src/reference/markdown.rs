@@ -3,12 +3,19 @@
 use crate::graph::Definition;
 
 include!(concat!(env!("OUT_DIR"), "/comments.rs"));
+include!(concat!(env!("OUT_DIR"), "/details.rs"));
 
 /// Returns the module comment of a component's file or, if it has no file of its own, the comment
 /// on its arguments.
 pub(super) fn comment(definition: &Definition) -> &'static str {
     let found = COMMENTS.iter().find(|(name, _)| *name == definition.name);
     found.map_or((definition.arguments)().doc, |(_, comment)| comment)
+}
+
+/// Returns the sections of a component's page that are written in `gateway/reference`.
+pub(super) fn find_details(definition: &Definition) -> Option<&'static str> {
+    let row = DETAILS.iter().find(|(name, _)| *name == definition.name);
+    row.map(|(_, details)| *details)
 }
 
 /// Returns a one-sentence description of a component.

@@ -30,6 +30,9 @@ pub fn component(definition: &Definition) -> String {
     blocks.sections(&mut out);
     exports(&mut out, (definition.exports)());
     missing(&mut out, definition);
+    if let Some(details) = markdown::find_details(definition) {
+        let _ = write!(out, "\n{details}");
+    }
     let _ = write!(out, "\n{MARK}");
     out
 }

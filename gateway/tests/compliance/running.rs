@@ -25,7 +25,7 @@ const LEAK_ROUNDS: usize = 3;
 
 /// The pages that list current and deprecated metric names.
 const PAGES: [&str; 2] = [
-    include_str!("../../../docs/operate/monitoring.md"),
+    include_str!("../../../docs/reference/topics/metrics.md"),
     include_str!("../../../docs/operate/renamed.md"),
 ];
 
@@ -89,7 +89,7 @@ fn check_metrics(
                 .iter()
                 .any(|page| page.contains(&format!("| `{name}")));
             require(is_listed, || {
-                format!("docs/operate/monitoring.md lacks {name}: {text}")
+                format!("docs/reference/topics/metrics.md lacks {name}: {text}")
             })?;
         }
         let Some((row, _)) = line.rsplit_once(' ').filter(|_| !line.starts_with('#')) else {

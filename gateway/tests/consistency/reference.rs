@@ -1,4 +1,4 @@
-//! Checks that `docs/reference` is up to date, and that the monitoring page lists all metrics.
+//! Checks that `docs/reference` is up to date, and that the metrics page lists all metrics.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,8 +14,10 @@ fn reference_is_up_to_date() {
     let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference"));
     let files = fs::read_dir(folder).expect("docs/reference is missing: run `make docs`");
     let found: BTreeMap<String, String> = files
-        .map(|file| {
-            let path = file.unwrap().path();
+        .map(|file| file.unwrap().path())
+        // Topic pages are written by hand.
+        .filter(|path| !path.ends_with("topics"))
+        .map(|path| {
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
             (name, fs::read_to_string(&path).unwrap())
         })
@@ -74,10 +76,27 @@ fn every_page_has_summary_usage_and_arguments() {
                 field.name
             );
         }
-        for row in page.lines().filter(|line| line.starts_with("| `")) {
-            let cells = row.replace("\\|", "").matches('|').count();
-            assert!([4, 6, 5].contains(&cells), "{name}: {row}");
+        let count_cells = |row: &str| row.replace("\\|", "").matches('|').count();
+        for (previous, row) in page.lines().zip(page.lines().skip(1)) {
+            if previous.starts_with('|') && row.starts_with('|') {
+                assert_eq!(count_cells(row), count_cells(previous), "{name}: {row}");
+            }
         }
+    }
+}
+
+#[test]
+fn every_details_file_is_part_of_its_page() {
+    let pages: BTreeMap<_, _> = reference::pages().into_iter().collect();
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/reference")).unwrap() {
+        let entry = entry.unwrap();
+        let name = entry.file_name().into_string().unwrap();
+        let details = fs::read_to_string(entry.path()).unwrap();
+
+        assert!(
+            pages.get(&name).is_some_and(|page| page.contains(&details)),
+            "gateway/reference/{name} is not named after a component"
+        );
     }
 }
 
@@ -157,7 +176,7 @@ fn monitoring_page_and_mixin_match_the_metrics() {
     for folder in ["src", "engine/src", "kafka_log/src", "components"] {
         literals(&root.join(folder), &mut named);
     }
-    let page = read("docs/operate/monitoring.md");
+    let page = read("docs/reference/topics/metrics.md");
     let (_, tables) = page.split_once("## Node metrics").unwrap();
     let rows = tables
         .lines()
@@ -172,13 +191,13 @@ fn monitoring_page_and_mixin_match_the_metrics() {
     let gone: Vec<_> = listed.difference(&named).collect();
     assert!(
         gone.is_empty(),
-        "docs/operate/monitoring.md lists unknown metrics: {gone:?}"
+        "docs/reference/topics/metrics.md lists unknown metrics: {gone:?}"
     );
     let own = named.iter().filter(|name| name.starts_with("corten_"));
     let missing: Vec<_> = own.filter(|name| !listed.contains(*name)).collect();
     assert!(
         missing.is_empty(),
-        "docs/operate/monitoring.md lacks {missing:?}"
+        "docs/reference/topics/metrics.md lacks {missing:?}"
     );
     for file in [
         "alerts.yaml",
