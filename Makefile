@@ -29,7 +29,7 @@ ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
 SUITES := azure-gcp bench-pipelines chart chart-install clients compare discovery edge elastic exporters \
-  handoff-faults kafka kafka-scenarios kubernetes lost-node memory package-test prometheus rebalance scaling scrapers \
+  handoff-faults kafka kafka-scenarios kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
   sdk stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
