@@ -1,15 +1,32 @@
-//! Checks the manual: links and anchors resolve, example configurations are valid, and each alert has a runbook.
+//! Checks the manual: its length, its links, its examples, and that each alert has a runbook.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
+    env, fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
-use test_support::{capture, corten};
+use test_support::{capture, corten, free_address, program};
 
-/// Exporters that an example may refer to without defining them: the component ID and its body.
+/// The most words in all user guides together, counted as `wc -w` does.
+const GUIDE_WORDS: usize = 40_000;
+
+/// The most words on one page. A task page aims for 800.
+const PAGE_WORDS: usize = 1_000;
+
+/// Pages in which readers look up one entry, so that their length matters less.
+const LOOKUP_PAGES: [&str; 3] = [
+    "docs/benchmarks.md",
+    "docs/troubleshoot/README.md",
+    "docs/troubleshoot/runbooks.md",
+];
+
+/// The examples on this page are test files, which `configuration/testing.rs` runs.
+const TEST_FILES_PAGE: &str = "docs/process/test-a-configuration.md";
+
+/// Exporters that a page's later examples may use without defining them: the ID and the body.
 const IMPLIED_EXPORTERS: [(&str, &str); 8] = [
     ("loki.write.default", ENDPOINT),
     ("otelcol.exporter.otlp.default", GRPC_CLIENT),
@@ -27,17 +44,23 @@ const HTTP_CLIENT: &str = "client {\nendpoint = \"http://backend\"\n}";
 /// The parts of a Markdown page that the tests check.
 #[derive(Debug, Default)]
 struct MarkdownPage {
+    source: String,
     anchors: BTreeSet<String>,
     links: Vec<String>,
     /// Each `alloy` code block, with its line number.
     configs: Vec<(usize, String)>,
+    /// The `sh` code blocks, concatenated.
+    commands: String,
 }
 
 impl MarkdownPage {
     fn parse(source: &str) -> Self {
-        let mut page = Self::default();
+        let mut page = Self {
+            source: source.to_owned(),
+            ..Self::default()
+        };
         let mut text = String::new();
-        let mut config_line = None;
+        let mut code_language = String::new();
         for (event, range) in Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter() {
             match event {
                 Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
@@ -45,15 +68,17 @@ impl MarkdownPage {
                 }
                 Event::Start(Tag::Heading { .. }) => text.clear(),
                 Event::End(TagEnd::Heading(_)) => page.add_anchor(&text),
-                Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language)))
-                    if &*language == "alloy" =>
-                {
+                Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) => {
                     text.clear();
-                    config_line = Some(source[..range.start].matches('\n').count() + 1);
+                    code_language = language.into_string();
                 }
                 Event::End(TagEnd::CodeBlock) => {
-                    page.configs
-                        .extend(config_line.take().map(|line| (line, text.clone())));
+                    let line = source[..range.start].matches('\n').count() + 1;
+                    match std::mem::take(&mut code_language).as_str() {
+                        "alloy" => page.configs.push((line, text.clone())),
+                        "sh" => page.commands.push_str(&text),
+                        _ => {}
+                    }
                 }
                 Event::Text(part) | Event::Code(part) => text.push_str(&part),
                 _ => {}
@@ -104,6 +129,31 @@ fn manual() -> BTreeMap<PathBuf, MarkdownPage> {
         (path, page)
     });
     pages.collect()
+}
+
+/// The README and the pages for users, without the reference.
+fn load_user_guides() -> BTreeMap<PathBuf, MarkdownPage> {
+    let excluded = ["docs/reference", "docs/contributing"].map(|path| root().join(path));
+    let mut pages = manual();
+    pages.retain(|path, _| !excluded.iter().any(|prefix| path.starts_with(prefix)));
+    pages
+}
+
+fn is_generated(page: &MarkdownPage) -> bool {
+    page.source.ends_with(corten::reference::MARK)
+}
+
+/// Finds abbreviated and full commit hashes. Span IDs and trace IDs have other lengths, and the
+/// groups of a UUID are joined by hyphens.
+fn find_commit_hashes(text: &str) -> Vec<&str> {
+    text.split(|ch: char| !ch.is_ascii_alphanumeric() && ch != '-')
+        .filter(|word| matches!(word.len(), 7..=12 | 40))
+        .filter(|word| {
+            word.bytes()
+                .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+        })
+        .filter(|word| word.contains(char::is_numeric) && word.contains(char::is_alphabetic))
+        .collect()
 }
 
 /// Resolves a relative link on the page `from` to a file, and checks its anchor.
@@ -180,8 +230,9 @@ fn index_lists_every_guide() {
         .filter_map(|link| resolve(&manual, &index, link).ok())
         .collect();
     let unlisted: Vec<_> = manual
-        .keys()
-        .filter(|path| path.starts_with(&docs) && !path.starts_with(docs.join("reference")))
+        .iter()
+        .filter(|(path, page)| path.starts_with(&docs) && !is_generated(page))
+        .map(|(path, _)| path)
         .filter(|path| **path != index && !listed.contains(*path))
         .collect();
     assert!(unlisted.is_empty(), "docs/README.md lacks {unlisted:?}");
@@ -194,15 +245,17 @@ fn configurations_in_guides_are_valid() {
     let library = root().join("examples/modules/lib");
     std::os::unix::fs::symlink(library, directory.path().join("lib")).unwrap();
     let file = directory.path().join("config.alloy");
-    // The compliance tests run the reference's examples, and `testing.rs` runs the test files on this page.
-    let excluded = ["docs/reference", "docs/process/test-a-configuration.md"];
-    let excluded = excluded.map(|path| root().join(path));
+
+    // The compliance tests run the examples in doc comments.
+    let mut pages = manual();
+    pages.retain(|path, page| !is_generated(page) && !path.ends_with(TEST_FILES_PAGE));
+    for path in files(&root().join("gateway/reference"), "md") {
+        let page = MarkdownPage::parse(&fs::read_to_string(&path).unwrap());
+        pages.insert(path, page);
+    }
 
     let (mut checked, mut errors) = (0, Vec::new());
-    for (path, page) in manual() {
-        if excluded.iter().any(|prefix| path.starts_with(prefix)) {
-            continue;
-        }
+    for (path, page) in pages {
         for (line, config) in page.configs {
             fs::write(&file, with_implied_exporters(&config)).unwrap();
             checked += 1;
@@ -213,6 +266,121 @@ fn configurations_in_guides_are_valid() {
     }
     assert!(checked >= 50, "found only {checked} configurations");
     assert!(errors.is_empty(), "{}", errors.join("\n"));
+}
+
+#[test]
+fn first_example_of_each_guide_is_valid_as_it_stands() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("config.alloy");
+    let mut pages = load_user_guides();
+    pages.retain(|path, page| !page.configs.is_empty() && !path.ends_with(TEST_FILES_PAGE));
+    assert!(
+        pages.len() >= 25,
+        "only {} pages have examples",
+        pages.len()
+    );
+
+    let mut errors = Vec::new();
+    for (path, page) in pages {
+        let (line, config) = &page.configs[0];
+        fs::write(&file, config).unwrap();
+
+        // A reader passes a stability level only if the page names it.
+        let flag = [
+            "--stability.level=experimental",
+            "--stability.level=public-preview",
+        ]
+        .into_iter()
+        .find(|flag| page.source.contains(flag));
+        let (status, output) = capture(corten().arg("validate").args(flag).arg(&file));
+        if !status.success() {
+            errors.push(format!("{}:{line}: {output}", path.display()));
+        }
+    }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+}
+
+#[test]
+fn quickstart_delivers_its_record_after_a_crash() {
+    // Only the addresses differ from the page, because the default ports may be in use.
+    let mut source = fs::read_to_string(root().join("docs/get-started/quickstart.md"))
+        .unwrap()
+        .replace("127.0.0.1:", "HOST:")
+        .replace(
+            "corten run gateway.alloy",
+            "corten run gateway.alloy --server.http.listen-addr=HOST:12345",
+        )
+        .replace(
+            "corten queue list",
+            "corten queue list --server=http://HOST:12345",
+        );
+    for port in [4318, 5318, 12345, 12346] {
+        source = source.replace(&format!("HOST:{port}"), &free_address().to_string());
+    }
+
+    let page = MarkdownPage::parse(&source);
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("gateway.alloy"), &page.configs[0].1).unwrap();
+    fs::write(directory.path().join("backend.alloy"), &page.configs[1].1).unwrap();
+
+    let binaries = Path::new(program()).parent().unwrap();
+    let search_path = format!("{}:{}", binaries.display(), env::var("PATH").unwrap());
+    let script = format!("trap 'jobs -rp | xargs -r kill -9' EXIT\n{}", page.commands);
+    let (status, output) = capture(
+        Command::new("timeout")
+            .args(["180", "bash", "-ec", &script])
+            .env("PATH", search_path)
+            .env("no_proxy", "*")
+            .current_dir(directory.path()),
+    );
+
+    assert!(status.success(), "{output}");
+    assert_eq!(
+        output.matches("otelcol.exporter.otlphttp.backend").count(),
+        2,
+        "{output}"
+    );
+    assert!(output.contains("order 17 paid"), "{output}");
+}
+
+#[test]
+fn user_guides_fit_their_word_budgets() {
+    let mut total = 0;
+    for (path, page) in load_user_guides() {
+        let words = page.source.split_whitespace().count();
+        total += words;
+
+        assert!(
+            words <= PAGE_WORDS || LOOKUP_PAGES.iter().any(|name| path.ends_with(name)),
+            "{} has {words} words; move details to the reference",
+            path.display()
+        );
+    }
+    assert!(total <= GUIDE_WORDS, "the user guides have {total} words");
+}
+
+#[test]
+fn commit_hashes_appear_only_in_benchmarks_and_the_table_of_formats() {
+    assert_eq!(
+        find_commit_hashes("since `12ab34c`, 1767312000 defaced"),
+        ["12ab34c"]
+    );
+
+    for (path, page) in manual() {
+        if is_generated(&page) || path.ends_with("docs/benchmarks.md") {
+            continue;
+        }
+
+        for section in page.source.split("\n## ") {
+            let has_formats = path.ends_with("upgrade.md") && section.starts_with("Formats\n");
+            let hashes: Vec<_> = section
+                .lines()
+                .filter(|line| !(has_formats && line.starts_with('|')))
+                .flat_map(find_commit_hashes)
+                .collect();
+            assert!(hashes.is_empty(), "{} has {hashes:?}", path.display());
+        }
+    }
 }
 
 #[test]
