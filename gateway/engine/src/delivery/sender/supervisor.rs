@@ -1,6 +1,6 @@
 //! Runs one consumer for each queue of a destination, and removes the queues of idle tenants.
 //!
-//! A destination with many queues parks the empty ones: their consumers end, and new ones start when
+//! A destination with many queues suspends the empty ones: their consumers end, and new ones start when
 //! data arrives.
 
 use std::{
@@ -56,7 +56,7 @@ const RESIDENT_CONSUMERS: usize = 64;
 /// The first and the longest interval at which any other consumer checks whether it is idle.
 const IDLE_CHECKS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(30)];
 
-/// A queue that was parked for this long is parked again as soon as it is empty. More data is unlikely
+/// A queue that was suspended for this long is suspended again as soon as it is empty. More data is unlikely
 /// to follow, and the next consumer can reuse memory that is still in the CPU's cache.
 const SPARSE_GAP: Duration = Duration::from_secs(1);
 
@@ -88,22 +88,22 @@ pub(super) struct ConsumerSupervisor<'a> {
     /// All queues of a signal and a tenant go to the same backend, so they share one limit.
     limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>>,
     running: HashMap<Owned, RunningConsumers>,
-    /// A task returns its queue if that is to be parked.
-    tasks: JoinSet<Option<ParkedQueue>>,
+    /// A task returns its queue if that is to be suspended.
+    tasks: JoinSet<Option<SuspendedQueue>>,
     /// Each completes when its queue needs a consumer again.
-    parked: FuturesUnordered<BoxFuture<'static, ParkedQueue>>,
+    suspended: FuturesUnordered<BoxFuture<'static, SuspendedQueue>>,
 }
 
 /// An empty queue without a consumer.
-struct ParkedQueue {
+struct SuspendedQueue {
     owned: Owned,
     slot: QueueSlot,
     queue: wal::Queue,
-    /// Whether it was last parked for at least [`SPARSE_GAP`].
+    /// Whether it was last suspended for at least [`SPARSE_GAP`].
     is_sparse: bool,
 }
 
-impl ParkedQueue {
+impl SuspendedQueue {
     fn until_pending(mut self) -> BoxFuture<'static, Self> {
         Box::pin(async move {
             let since = Instant::now();
@@ -118,7 +118,7 @@ impl ParkedQueue {
 struct RunningConsumers {
     pair: Arc<QueuePair>,
     places: Vec<QueueLocation>,
-    /// The consumers own the token, so that it is freed while the pair is parked.
+    /// The consumers own the token, so that it is freed while the pair is suspended.
     stop: Weak<CancellationToken>,
     /// Items that the pair had accepted when it was last seen in use, and when that was.
     last_use: (u64, Instant),
@@ -151,7 +151,7 @@ impl<'a> ConsumerSupervisor<'a> {
             limits: HashMap::new(),
             running: HashMap::new(),
             tasks: JoinSet::new(),
-            parked: FuturesUnordered::new(),
+            suspended: FuturesUnordered::new(),
         }
     }
 
@@ -174,10 +174,10 @@ impl<'a> ConsumerSupervisor<'a> {
                         if let Some(running) = self.running.get(&idle.owned) {
                             running.update_charge();
                         }
-                        self.parked.push(idle.until_pending());
+                        self.suspended.push(idle.until_pending());
                     }
                 }
-                Some(parked) = self.parked.next() => self.start_consumer(parked),
+                Some(suspended) = self.suspended.next() => self.start_consumer(suspended),
                 () = rescan.notified() => sender.open_leftovers().await?,
                 () = stop.cancelled() => break,
                 () = sleep_until(next_round) => {
@@ -229,14 +229,14 @@ impl<'a> ConsumerSupervisor<'a> {
                     .attach_queue(&owned.1.tenant, &queue);
                 let (owned, pair) = (owned.clone(), pair.clone());
                 let slot = QueueSlot { pair, place };
-                let opened = ParkedQueue {
+                let opened = SuspendedQueue {
                     owned,
                     slot,
                     queue,
                     is_sparse: false,
                 };
-                if self.may_park(&opened.owned) {
-                    self.parked.push(opened.until_pending());
+                if self.may_suspend(&opened.owned) {
+                    self.suspended.push(opened.until_pending());
                 } else {
                     self.start_consumer(opened);
                 }
@@ -244,25 +244,25 @@ impl<'a> ConsumerSupervisor<'a> {
         }
     }
 
-    /// An inherited queue is never parked, because it counts as stranded without a consumer.
-    fn may_park(&self, (owner, _): &Owned) -> bool {
+    /// An inherited queue is never suspended, because it counts as stranded without a consumer.
+    fn may_suspend(&self, (owner, _): &Owned) -> bool {
         self.tasks.len() >= RESIDENT_CONSUMERS && *owner == self.sender.name()
     }
 
-    fn start_consumer(&mut self, parked: ParkedQueue) {
-        let (sender, may_park) = (self.sender, self.may_park(&parked.owned));
-        let (pair, place) = (parked.slot.pair.clone(), parked.slot.place);
-        // The pair may have been closed, and even opened again, while the queue was parked.
-        let running = self.running.get_mut(&parked.owned);
+    fn start_consumer(&mut self, suspended: SuspendedQueue) {
+        let (sender, may_suspend) = (self.sender, self.may_suspend(&suspended.owned));
+        let (pair, place) = (suspended.slot.pair.clone(), suspended.slot.place);
+        // The pair may have been closed, and even opened again, while the queue was suspended.
+        let running = self.running.get_mut(&suspended.owned);
         let running = running.filter(|running| Arc::ptr_eq(&running.pair, &pair));
-        let Some(running) = running.filter(|_| !parked.queue.is_removed()) else {
+        let Some(running) = running.filter(|_| !suspended.queue.is_removed()) else {
             return;
         };
         let stop = running.stop.upgrade();
         let stop = stop.unwrap_or_else(|| Arc::new(self.stop.child_token()));
         running.stop = Arc::downgrade(&stop);
         running.update_charge();
-        let key = &parked.owned.1;
+        let key = &suspended.owned.1;
         let limit = self.limits.entry(key.clone()).or_insert_with(|| {
             let (services, ceiling) = (sender.ctx.services(), self.settings.consumers);
             Arc::new(
@@ -279,7 +279,7 @@ impl<'a> ConsumerSupervisor<'a> {
         } else {
             &*limit
         };
-        let (queue, slot) = (parked.queue.clone(), QueueSlot { pair, place });
+        let (queue, slot) = (suspended.queue.clone(), QueueSlot { pair, place });
         let context = sender.context(
             key,
             &queue,
@@ -287,10 +287,10 @@ impl<'a> ConsumerSupervisor<'a> {
             self.permits.for_queue(),
             &self.bisection,
         );
-        let consumer = sender.consumer(context, queue, slot, &self.settings, parked.is_sparse);
-        let supervised = supervise(Arc::new(consumer), stop, may_park);
+        let consumer = sender.consumer(context, queue, slot, &self.settings, suspended.is_sparse);
+        let supervised = supervise(Arc::new(consumer), stop, may_suspend);
         self.tasks
-            .spawn(supervised.map(|is_idle| is_idle.then_some(parked)));
+            .spawn(supervised.map(|is_idle| is_idle.then_some(suspended)));
     }
 
     /// Drops the concurrency limit of a signal and tenant, unless a consumer uses it.
@@ -400,12 +400,12 @@ fn is_temporary(location: QueueLocation) -> bool {
 }
 
 /// Runs a consumer until `stop` is cancelled. It gives up the queue while an operator's command
-/// works on it, and restarts after a panic, which affects only its own tenant. If it `may_park`, it
+/// works on it, and restarts after a panic, which affects only its own tenant. If it `may_suspend`, it
 /// also ends when it is idle, and returns true.
 async fn supervise(
     consumer: Arc<QueueConsumer>,
     stop: Arc<CancellationToken>,
-    may_park: bool,
+    may_suspend: bool,
 ) -> bool {
     let (ctx, queue) = (&consumer.ctx, consumer.queue.name());
     let queue_lock = ctx.services().queues().lock_of(queue);
@@ -418,7 +418,7 @@ async fn supervise(
         let ended = tokio::select! {
             biased;
             ended = &mut run => ended,
-            () = until_idle(&consumer), if may_park => {
+            () = until_idle(&consumer), if may_suspend => {
                 // The consumer runs in this task, so it cannot start a request before it stops.
                 pause.cancel();
                 match run.await {

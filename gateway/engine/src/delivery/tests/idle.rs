@@ -38,7 +38,7 @@ fn idle_tenant_queue_is_removed_and_its_counts_are_kept() {
 }
 
 #[test]
-fn parked_queues_deliver_new_data_and_are_removed_when_idle() {
+fn suspended_queues_deliver_new_data_and_are_removed_when_idle() {
     clock::run(async {
         let backend = ScriptedBackend::answering([]);
         let mut rig = DeliveryFixture::new(&backend, settings());
