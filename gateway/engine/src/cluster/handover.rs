@@ -43,6 +43,11 @@ use super::{
     OwnershipSnapshot,
     order::{DeliverySchedule, unix_milliseconds},
 };
+use crate::batch::QueueLocation;
+
+/// Other nodes wait for parked samples only up to this age. Older ones may never be delivered, and
+/// would hide the node's real backlog.
+const PARKED_AGE_MAX: Duration = Duration::from_secs(2 * 60);
 
 /// How long a node waits for the others to apply the same ring. Clients wait too, and SDKs time out
 /// after ten seconds.
@@ -246,6 +251,11 @@ impl Handovers {
     fn backlogs(&self, changing_since: Option<u64>) -> BTreeMap<u32, u64> {
         let until = changing_since.or_else(|| self.schedule.borrow().handovers.last());
         let queues = self.wal.queues().into_iter().filter_map(|queue| {
+            let age = queue.oldest?.elapsed().unwrap_or_default();
+            if QueueLocation::of(&queue.name).is_parked() && age > PARKED_AGE_MAX {
+                return None;
+            }
+
             let oldest = unix_milliseconds(queue.oldest?);
             (oldest <= until?).then_some((queue_group(&queue.name)?, oldest))
         });

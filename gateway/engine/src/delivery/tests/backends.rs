@@ -637,6 +637,33 @@ fn valid_items_survive_lost_responses_and_crashes() {
     });
 }
 
+#[test]
+fn stored_lines_are_not_resent_when_loki_names_the_rejected_one() {
+    let line = |number| TestItem {
+        number,
+        series: 0,
+        time: i64::from(number),
+        fault: if number == 5 {
+            ItemFault::Own
+        } else {
+            ItemFault::None
+        },
+    };
+    let requests = [Vec::from_iter((0..10).map(line))];
+
+    clock::run(async {
+        let backend = RuleBackend::new(BackendKind::Loki, &requests, 0, Duration::ZERO);
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = GatewayRun::begin(directory.path(), &backend, settings());
+        gateway.ingest(&requests[0]).await;
+        until("the queue is empty", || gateway.stats().items == 0).await;
+
+        assert_eq!(gateway.stats().delivered, 9);
+        assert_eq!(backend.0.state.lock().unwrap().requests, 1);
+        gateway.end().await;
+    });
+}
+
 /// Leaves the first sample out of every request that has it, as `sample_age_limit` does.
 struct OmittingBackend(Arc<RuleBackend>);
 
