@@ -1,4 +1,4 @@
-//! Dead letters and paused destinations, through metrics, the admin API and the command line.
+//! Dead letters, parked data and paused destinations, through metrics, the admin API and the command line.
 
 use std::{
     path::Path,
@@ -12,7 +12,7 @@ use axum::{Router, body::Bytes, extract::State, http::StatusCode, routing::post}
 use serde_json::{Value, json};
 use test_support::{capture, corten, free_address};
 
-/// A backend that rejects poison lines unless it is lenient.
+/// A backend that rejects poison lines unless it is lenient, and whose firewall blocks some lines.
 #[derive(Clone, Default)]
 struct RejectingBackend {
     lenient: Arc<AtomicBool>,
@@ -32,6 +32,10 @@ impl RejectingBackend {
     }
 
     async fn receive(State(backend): State<Self>, body: Bytes) -> (StatusCode, &'static str) {
+        if count(&body, "suspicious") > 0 {
+            return (StatusCode::FORBIDDEN, "blocked by a rule");
+        }
+
         let poison = count(&body, "poison") > 0;
         if poison && !backend.lenient.load(Ordering::Relaxed) {
             *backend.refused.lock().unwrap() += 1;
@@ -302,4 +306,48 @@ async fn paused_destination_receives_nothing_until_resumed() {
     gateway.until("/metrics", &delivered(2)).await;
     gateway.end().await;
     assert_eq!(backend.arrived("good"), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parked_items_are_exposed_and_can_be_dropped() {
+    let directory = tempfile::tempdir().unwrap();
+    let backend = RejectingBackend::default();
+    let gateway = Gateway::start(directory.path(), &backend.start().await).await;
+    let json = [("content-type", "application/json")];
+    let body = logs(&["good 1", "suspicious", "good 2"]);
+    assert_eq!(
+        send_request(&gateway.http, "POST", "/v1/logs", &json, body)
+            .await
+            .0,
+        200
+    );
+
+    let labels = r#"component="otelcol.exporter.otlphttp.out",signal="logs",tenant="""#;
+    for metric in ["corten_queue_parked_items", "corten_queue_items"] {
+        gateway
+            .until("/metrics", &format!("{metric}{{{labels}}} 1"))
+            .await;
+    }
+    assert_eq!(backend.arrived("good"), 2);
+    gateway
+        .until("/-/healthy", "All Corten components are healthy")
+        .await;
+
+    let drop = [
+        "queue",
+        "drop",
+        "otelcol.exporter.otlphttp.out",
+        "--parked",
+        "--yes",
+    ];
+    let (status, output) = capture(
+        corten()
+            .args(drop)
+            .arg(format!("--server={}", gateway.program.admin)),
+    );
+    assert!(
+        status.success() && output.contains("items deleted: 1"),
+        "{output}"
+    );
+    gateway.end().await;
 }
