@@ -118,7 +118,7 @@ impl DeltaState {
         if point.flags() & NO_VALUE != 0 {
             return PointOutcome::Dropped("no_value");
         }
-        let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
+        let Some(mut total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
             return PointOutcome::Kept;
         };
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
@@ -156,7 +156,10 @@ impl DeltaState {
                 (start, first_delta(point, start), total.clone())
             }
             Some(sent) => match total.since(&sent.total) {
-                Ok(amount) => (sent.time, amount.write(point, sent.time), amount),
+                Ok(amount) => {
+                    total.inherit_sum(&sent.total);
+                    (sent.time, amount.write(point, sent.time), amount)
+                }
                 Err(why) => {
                     self.series
                         .insert(series, Box::new(SentTotal { bytes, time, total }));

@@ -205,6 +205,16 @@ impl PointValue {
         })
     }
 
+    /// Keeps the sum of `previous` if this histogram has none, as the base of the next delta.
+    pub(super) fn inherit_sum(&mut self, previous: &Self) {
+        let (stats, previous) = match (self, previous) {
+            (Self::Histogram(new), Self::Histogram(old)) => (&mut new.values, old.values),
+            (Self::Exponential(new), Self::Exponential(old)) => (&mut new.values, old.values),
+            _ => return,
+        };
+        stats.sum = stats.sum.or(previous.sum);
+    }
+
     /// Whether the value is NaN.
     pub(super) fn is_nan(&self) -> bool {
         matches!(self, Self::Double(value) if value.is_nan())

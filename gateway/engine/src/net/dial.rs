@@ -24,6 +24,7 @@ use hyper_util::{
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, InvalidMessage, pki_types::ServerName,
 };
+use tls_eof::EofStream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader, BufWriter, ReadBuf},
     net::lookup_host,
@@ -406,10 +407,11 @@ async fn encrypt(
     let name = bare(host);
     let name = ServerName::try_from(name.to_owned())
         .map_err(|_| ConnectError::InvalidServerName(name.to_owned()))?;
+    let io = EofStream::below_tls(io);
     let stream = TlsConnector::from(config).connect(name, io).await;
     let stream = stream.map_err(ConnectError::Handshake)?;
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    Ok((Box::new(stream), is_http2))
+    Ok((Box::new(EofStream::above_tls(stream)), is_http2))
 }
 
 /// Formats a handshake error, with advice if the cause is known.

@@ -39,6 +39,7 @@ use common::{
 use engine::graph::{self, ComponentContext, ComponentError};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use lease::Lease;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 use syntax::Secret;
 use tokio::sync::Notify;
@@ -340,7 +341,7 @@ impl Component {
         body: Option<&Json>,
     ) -> Result<Response<Bytes>, ComponentError> {
         let server = self.arguments.server.trim_end_matches('/');
-        let place: Uri = format!("{server}/v1/{path}")
+        let place: Uri = format!("{server}/v1/{}", encode_path(path))
             .parse()
             .map_err(|_| format!("{path:?} is not a valid path"))?;
         let mut request =
@@ -372,5 +373,37 @@ fn status_error(path: &str, response: &Response<Bytes>) -> RequestError {
         path: path.to_owned(),
         status: response.status(),
         errors: errors.join("; "),
+    }
+}
+
+/// Cleans and escapes a path like Vault's own client. The server rejects empty segments.
+fn encode_path(path: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~');
+
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => {
+                segments.pop();
+            }
+            name => segments.push(utf8_percent_encode(name, ESCAPED).to_string()),
+        }
+    }
+    segments.join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn paths_are_cleaned_and_escaped() {
+        assert_eq!(
+            super::encode_path("kv//./x/../my app?#%é/"),
+            "kv/my%20app%3F%23%25%C3%A9"
+        );
     }
 }

@@ -174,9 +174,8 @@ impl MetricsSource for MongoDbSource {
         let address = ConnectionString::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
         let tls = address.tls.as_ref().map(|tls| TlsConfig {
             ca_file: tls.ca_file.clone(),
-            // One file contains both the certificate and the key.
             cert_file: tls.certificate_file.clone(),
-            key_file: tls.certificate_file.clone(),
+            key_file: tls.key_file.clone(),
             insecure_skip_verify: tls.is_insecure,
             ..TlsConfig::default()
         });

@@ -27,6 +27,7 @@ use rustls::{
 };
 use serde::Deserialize;
 use syntax::Secret;
+use tls_eof::EofStream;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use webpki::EndEntityCert;
@@ -203,7 +204,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     host: &str,
     protocols: &[&str],
     report: &mut ProbeReport,
-) -> Result<(TlsStream<S>, HandshakeResult), TlsError> {
+) -> Result<(EofStream<TlsStream<EofStream<S>>>, HandshakeResult), TlsError> {
     let name = match &*settings.server_name {
         "" => host,
         name => name,
@@ -220,7 +221,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     let config = settings.config(watcher.clone(), protocols)?;
     let connector = TlsConnector::from(Arc::new(config));
     report.begin(ProbeStep::Tls);
-    let stream = connector.connect(name, stream).await;
+    let stream = connector.connect(name, EofStream::below_tls(stream)).await;
     let shown = watcher.shown.lock();
     let shown = std::mem::take(&mut *shown.unwrap_or_else(PoisonError::into_inner));
     let mut handshake = HandshakeResult {
@@ -234,7 +235,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
             let connection = stream.get_ref().1;
             handshake.version = connection.protocol_version();
             handshake.is_http2 = connection.alpn_protocol() == Some(b"h2");
-            Ok((stream, handshake))
+            Ok((EofStream::above_tls(stream), handshake))
         }
         Err(error) => {
             handshake.report_rejected(report);

@@ -77,8 +77,10 @@ impl UserCredentials {
 pub struct TlsOptions {
     /// Path of the CA certificate file.
     pub ca_file: String,
-    /// Path of the file with the client certificate and key.
+    /// Path of the file with the client certificate.
     pub certificate_file: String,
+    /// Path of the file with the client key, which may be the same file.
+    pub key_file: String,
     /// Whether to skip verification of the server certificate.
     pub is_insecure: bool,
 }
@@ -153,7 +155,7 @@ impl ConnectionString {
     /// Applies options such as `authSource=admin&tls=true`. Write concern and pool options are
     /// irrelevant and ignored.
     fn parse_options(&mut self, options: &str) {
-        for option in options.split('&') {
+        for option in options.split(['&', ';']) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             let (value, is_set) = (decoded(value), value == "true");
             let account = self.account.as_mut();
@@ -182,8 +184,12 @@ impl ConnectionString {
                     self.tls.get_or_insert_default().ca_file = value
                 }
                 "tlscertificatekeyfile" | "sslclientcertificatekeyfile" => {
-                    self.tls.get_or_insert_default().certificate_file = value;
+                    let tls = self.tls.get_or_insert_default();
+                    tls.key_file.clone_from(&value);
+                    tls.certificate_file = value;
                 }
+                "tlscertificatefile" => self.tls.get_or_insert_default().certificate_file = value,
+                "tlsprivatekeyfile" => self.tls.get_or_insert_default().key_file = value,
                 "tlsinsecure"
                 | "sslinsecure"
                 | "tlsallowinvalidcertificates"
@@ -273,5 +279,12 @@ mod tests {
         for wrong in ["localhost", "mongodb://", "http://a", "mongodb+srv://a,b"] {
             assert!(ConnectionString::parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn certificate_and_key_may_be_separate_files() {
+        let uri = "mongodb://a/?tlsCertificateFile=/cert;tlsPrivateKeyFile=/key";
+        let tls = ConnectionString::parse(uri).unwrap().tls.unwrap();
+        assert_eq!([tls.certificate_file, tls.key_file], ["/cert", "/key"]);
     }
 }

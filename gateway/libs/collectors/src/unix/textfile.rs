@@ -87,6 +87,30 @@ fn files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// `node_exporter` is more lenient than a scrape: lines may be indented, and types have any case.
+fn normalize_lines(text: &[u8]) -> Vec<u8> {
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let mut normalized = Vec::with_capacity(text.len());
+    for line in text.split_inclusive(|byte| *byte == b'\n') {
+        let content = line.trim_ascii();
+        let comment = content.strip_prefix(b"#").map(<[u8]>::trim_ascii_start);
+        if comment.is_some() {
+            normalized.extend(b"# ");
+        }
+        normalized.extend(comment.unwrap_or(content));
+
+        if comment.is_some_and(|comment| comment.starts_with(b"TYPE"))
+            && let Some(kind) = normalized.rsplit_mut(u8::is_ascii_whitespace).next()
+        {
+            kind.make_ascii_lowercase();
+        }
+        if line.ends_with(b"\n") {
+            normalized.push(b'\n');
+        }
+    }
+    normalized
+}
+
 /// Exposes all of a file's samples, or none on error. Returns its modification time.
 fn write_file(
     page: &mut ExpositionWriter,
@@ -97,7 +121,7 @@ fn write_file(
     let changed = fs::metadata(file).and_then(|about| about.modified());
     let changed = changed.map_err(|error| error.to_string())?;
     let mut parser = Parser::new(Format::Text, Options::default());
-    parser.feed(&text);
+    parser.feed(&normalize_lines(&text));
     parser.finish();
     let mut families: HashMap<String, (MetricKind, String)> = HashMap::new();
     let mut samples = Vec::new();
@@ -180,5 +204,21 @@ mod tests {
             ],
         );
         assert_eq!(text.matches("\nboth{").count(), 1, "{text}");
+    }
+
+    #[test]
+    fn reads_files_as_scripts_write_them() {
+        let root = tree(&[(
+            "a.prom",
+            "\u{feff}#TYPE Backup GAUGE \r\n\r\n  Backup 1\r\n",
+        )]);
+        let options = UnixOptions {
+            textfile_directories: vec![root.path().display().to_string()],
+            ..UnixOptions::default()
+        };
+        assert_lines(
+            &collect_with(textfile, options),
+            &["Backup 1", "node_textfile_scrape_error 0"],
+        );
     }
 }

@@ -24,10 +24,10 @@ impl SeverityParser {
         let all = (1..=24).map(Severity);
         if preset != "none" {
             names.extend(all.clone().map(|severity| (severity.name(), severity)));
+            names.extend(all.map(|severity| (severity.0.to_string(), severity)));
         }
         match preset {
-            "none" | "aliases" => {}
-            "otel" => names.extend(all.map(|severity| (severity.0.to_string(), severity))),
+            "none" | "aliases" | "otel" => {}
             // The Collector treats any other preset as the default.
             _ => {
                 for (usual, name) in DEFAULT_MAPPING {
