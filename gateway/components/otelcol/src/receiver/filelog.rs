@@ -29,6 +29,7 @@ mod records;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
@@ -46,7 +47,7 @@ use engine::{
     relabel::search,
 };
 use filebeat::{FileInputs, FileSelector, FilebeatBlock};
-use legacy::{LegacyPositions, LegacyPositionsBlock, rotated};
+use legacy::{LegacyPositions, LegacyPositionsBlock};
 use order::OrderingCriteria;
 use owner::FileAttributes;
 use protos::Signal;
@@ -139,6 +140,10 @@ pub struct Arguments {
     /// expression.
     #[attr(default)]
     resource: BTreeMap<String, String>,
+    /// Whether to store offsets under the ID of the `loki.source.file` with the same label, so that
+    /// either component can replace the other. Do not run both. Specific to Corten.
+    #[attr(default = false)]
+    use_loki_positions: bool,
     /// Where to start in files that already exist when the component first runs: `"end"` or
     /// `"beginning"`. New files are always read from the beginning.
     #[attr(default = StartAt::End)]
@@ -373,15 +378,6 @@ impl Component {
             ..self
         }
     }
-
-    fn report_rotated(&self, followed: Vec<rotated::FollowedFile>, included: Vec<String>) {
-        let id = self.ctx.id().clone();
-        tokio::task::spawn_blocking(move || {
-            for warning in rotated::warnings(&followed, &included) {
-                tracing::warn!(component = &*id, "{warning}");
-            }
-        });
-    }
 }
 
 impl graph::Component for Component {
@@ -394,10 +390,16 @@ impl graph::Component for Component {
             storage.context("storage cannot be used")?;
         }
         FilelogSource::found(&arguments)?;
+        let positions = if arguments.use_loki_positions {
+            ctx.id()
+                .replace("otelcol.receiver.filelog.", "loki.source.file.")
+        } else {
+            ctx.id().to_string()
+        };
         Ok(Self {
             arguments,
-            positions: ctx.id().to_string(),
             drain: CancellationToken::new(),
+            positions,
             ctx,
         })
     }
@@ -410,8 +412,8 @@ impl graph::Component for Component {
         let (mut search, exclude) = FilelogSource::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
-        let mut files = FilelogSource::new(&self.arguments, &self.positions, &self.ctx).await?;
-        let mut followed = std::mem::take(&mut files.legacy.followed);
+        let files = FilelogSource::new(&self.arguments, &self.positions, &self.ctx).await?;
+        let rotated_away = files.find_rotated_away(&compile_globs(&self.arguments.include)?);
         let mut selector = None;
         if let Some(block) = &self.arguments.filebeat {
             let (operators, inputs) = (&self.arguments.operators, files.inputs.clone());
@@ -436,11 +438,9 @@ impl graph::Component for Component {
                     let is_excluded = |path: &String| exclude.iter().any(|glob| glob.is_match(path));
                     let found = found?.into_iter();
                     let found = found.filter_map(|target| Some(target.get("__path__")?.to_owned()));
+                    let found = found.chain(rotated_away.iter().cloned());
                     let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect();
                     let found: Vec<String> = found.into_iter().collect();
-                    if !followed.is_empty() {
-                        self.report_rotated(std::mem::take(&mut followed), found.clone());
-                    }
                     let found = match &order {
                         Some(order) => order.choose(found),
                         None => found,
@@ -464,6 +464,23 @@ impl graph::Component for Component {
         logs.end().await;
         Ok(())
     }
+}
+
+/// Compiles patterns that match absolute paths.
+fn compile_globs(patterns: &[String]) -> Result<Vec<Glob>, ComponentError> {
+    let mut globs = Vec::new();
+    for pattern in patterns {
+        let absolute = std::path::absolute(pattern)
+            .ok()
+            .filter(|_| !pattern.starts_with("**"));
+        globs.push(Glob::new(
+            absolute
+                .as_deref()
+                .and_then(Path::to_str)
+                .unwrap_or(pattern),
+        )?);
+    }
+    Ok(globs)
 }
 
 /// The files of a component.
@@ -500,6 +517,17 @@ impl FilelogSource {
         Ok((search?, exclude.collect::<Result<_, _>>()?))
     }
 
+    /// Returns the included logs that were rotated during the switch and have no new file yet.
+    fn find_rotated_away(&self, globs: &[Glob]) -> Vec<String> {
+        self.legacy
+            .rotated
+            .keys()
+            .filter(|path| !path.exists())
+            .map(|path| path.to_string_lossy().into_owned())
+            .filter(|path| globs.iter().any(|glob| glob.is_match(path)))
+            .collect()
+    }
+
     async fn new(
         arguments: &Arguments,
         positions: &str,
@@ -511,14 +539,26 @@ impl FilelogSource {
         let (block, id) = (arguments.legacy_positions.clone(), ctx.id().clone());
         let mut legacy = match block {
             Some(block) => {
-                let loaded = tokio::task::spawn_blocking(move || block.load(&id)).await;
+                let include = compile_globs(&arguments.include)?;
+                let exclude = compile_globs(&arguments.exclude)?;
+                let is_included = move |path: &Path| {
+                    let path = path.to_string_lossy().into_owned();
+                    let matches = |glob: &Glob| glob.is_match(&path);
+                    include.iter().any(matches) && !exclude.iter().any(matches)
+                };
+                let loaded =
+                    tokio::task::spawn_blocking(move || block.load(&id, is_included)).await;
                 loaded.context("failed to import legacy_positions")??
             }
             None => LegacyPositions::default(),
         };
         // After the first run, a rotated file may be one that this component has read.
-        if first_run != now {
-            legacy.followed = Vec::new();
+        for (path, offset) in legacy.missing.drain(..).filter(|_| first_run == now) {
+            tracing::warn!(
+                component = &**ctx.id(),
+                "{} was moved, truncated or deleted after its legacy position was saved; any lines that followed byte {offset} are not read",
+                path.display()
+            );
         }
         let outputs = arguments.output.outputs(ctx);
         let pauses = [
@@ -576,6 +616,9 @@ impl TailSource for FilelogSource {
         {
             let before = u64::MAX;
             return StartPosition::At(tail::TailStart::Offset { offset, before });
+        }
+        if let Some(position) = self.legacy.rotated.get(Path::new(path)) {
+            return StartPosition::At(tail::TailStart::At(*position));
         }
         if let Some(offset) = self.legacy.offset(path) {
             let before = self.first_run;

@@ -217,7 +217,6 @@ pub(super) fn convert(
     if !labels.is_empty() {
         report.warn(root.line, "set the environment variable `FILEBEAT_VERSION` to Filebeat's version, which is part of events and of default index names");
         report.warn(root.line, "unlike in Filebeat, a single line above 10 MiB is split instead of truncated, and `error.message` is worded differently");
-        report.warn(root.line, "start Corten before the next rotation after Filebeat stops, because the rest of a renamed file is read only if `paths` matches it");
     } else if at(root, "filebeat.config").is_some() {
         // Filebeat starts like this too, and its default configuration does.
         report.warn(root.line, no_input);

@@ -2,7 +2,7 @@
 
 mod filebeat;
 mod fluentd;
-pub(super) mod rotated;
+mod rotated;
 
 use std::{
     collections::HashMap,
@@ -81,14 +81,22 @@ pub(super) struct LegacyPositions {
     offsets: HashMap<FileIdentity, u64>,
     /// When the agent last saved offsets. A file that was created later only reuses an inode or path.
     saved: Option<SystemTime>,
-    /// The files that Fluentd was following.
-    pub(super) followed: Vec<rotated::FollowedFile>,
+    /// The files that the agent was following.
+    followed: Vec<rotated::FollowedFile>,
+    /// The positions in rotated files, by the path of their log.
+    pub(super) rotated: HashMap<PathBuf, tail::ReadPosition>,
+    /// The paths and offsets of the followed files that cannot be found.
+    pub(super) missing: Vec<(PathBuf, u64)>,
 }
 
 impl LegacyPositionsBlock {
     /// Reads the offsets, and blocks. Unreadable ones are an error, because ignoring them would send
     /// all files again.
-    pub(super) fn load(&self, component: &str) -> Result<LegacyPositions, ComponentError> {
+    pub(super) fn load(
+        &self,
+        component: &str,
+        is_included: impl Fn(&Path) -> bool,
+    ) -> Result<LegacyPositions, ComponentError> {
         let may_exist = |path: &&String| Path::new(path).try_exists().unwrap_or(true);
         let Some(path) = self.paths.iter().find(may_exist) else {
             let paths = self.paths.join(", ");
@@ -105,6 +113,7 @@ impl LegacyPositionsBlock {
                 fluentd::read(path.as_ref(), &mut positions).context(context)?
             }
         }
+        positions.find_rotated(is_included);
         Ok(positions)
     }
 }
@@ -114,6 +123,14 @@ impl LegacyPositions {
     fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>> {
         self.saved = self.saved.max(path.metadata()?.modified().ok());
         std::fs::read(path)
+    }
+
+    fn add_followed(&mut self, path: &str, key: rotated::FileKey, offset: u64) {
+        self.followed.push(rotated::FollowedFile {
+            path: path.into(),
+            key,
+            offset,
+        });
     }
 
     /// Adds an offset. The lowest one of a file wins, so that no line is skipped.
@@ -144,11 +161,18 @@ impl LegacyPositions {
         let offset = *identities
             .iter()
             .find_map(|identity| self.offsets.get(identity))?;
-        // An offset that does not follow a line belongs to content that has been truncated. In
-        // UTF-16LE, a line ends in a zero byte.
-        let mut last = [0];
-        let read = file.read_exact_at(&mut last, offset.saturating_sub(1));
-        let follows_line = read.is_ok() && matches!(last, [b'\n' | 0]);
-        Some(if follows_line { offset } else { 0 })
+        Some(if follows_line(&file, offset) {
+            offset
+        } else {
+            0
+        })
     }
+}
+
+/// An offset that does not follow a line belongs to content that has been truncated. In UTF-16LE, a
+/// line ends in a zero byte.
+fn follows_line(file: &File, offset: u64) -> bool {
+    let mut last = [0];
+    let read = file.read_exact_at(&mut last, offset.saturating_sub(1));
+    read.is_ok() && matches!(last, [b'\n' | 0])
 }

@@ -8,7 +8,7 @@ use std::{collections::HashMap, io, path::Path};
 
 use serde_json::{Deserializer, Value};
 
-use super::{FileIdentity, LegacyPositions};
+use super::{FileIdentity, LegacyPositions, rotated::FileKey};
 
 pub(super) fn read(path: &Path, input_id: &str, positions: &mut LegacyPositions) -> io::Result<()> {
     let nested = path.join("filebeat");
@@ -115,6 +115,7 @@ fn add_log_state(state: &Value, positions: &mut LegacyPositions) -> Option<()> {
     let file = &state["FileStateOS"];
     let (inode, device) = (file["inode"].as_u64()?, file["device"].as_u64()?);
     positions.insert(FileIdentity::InodeOnDevice(inode, device), offset);
+    positions.add_followed(&path, FileKey::Inode(inode), offset);
     positions.insert(FileIdentity::InodeAtPath(inode, path), offset);
     Some(())
 }
@@ -136,10 +137,15 @@ fn add_filestream_state(
     // A container's stream may follow the identity.
     let mut parts = identity.split('-');
     let identity = match method {
-        "fingerprint" => FileIdentity::Fingerprint(parts.next()?.to_owned()),
+        "fingerprint" => {
+            let hash = parts.next()?.to_owned();
+            positions.add_followed(&path, FileKey::Fingerprint(hash.clone()), offset);
+            FileIdentity::Fingerprint(hash)
+        }
         "path" => FileIdentity::Path(path),
         _ => {
             let inode = parts.next()?.parse().ok()?;
+            positions.add_followed(&path, FileKey::Inode(inode), offset);
             positions.insert(FileIdentity::InodeAtPath(inode, path), offset);
             FileIdentity::InodeOnDevice(inode, parts.next()?.parse().ok()?)
         }

@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, io, path::Path};
 
-use super::{FileIdentity, LegacyPositions, rotated::FollowedFile};
+use super::{FileIdentity, LegacyPositions, rotated::FileKey};
 
 /// The offset of a file that Fluentd no longer follows.
 const UNWATCHED: u64 = u64::MAX;
@@ -31,11 +31,7 @@ pub(super) fn read(path: &Path, positions: &mut LegacyPositions) -> io::Result<(
         .map(|(file, offset, inode)| ((file, inode), offset))
         .collect();
     for ((file, inode), offset) in latest {
-        positions.followed.push(FollowedFile {
-            path: file.into(),
-            inode,
-            offset,
-        });
+        positions.add_followed(file, FileKey::Inode(inode), offset);
         positions.insert(FileIdentity::in_directory_of(inode, file), offset);
         positions.insert(FileIdentity::InodeAtPath(inode, file.to_owned()), offset);
         positions.insert(FileIdentity::Successor(file.into()), 0);
