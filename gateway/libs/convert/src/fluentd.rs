@@ -223,6 +223,14 @@ impl ComponentList {
                 &next,
             );
         }
+        if let Some(body) = statements::report_unparsed(groups) {
+            next = self.add_before(
+                "otelcol.processor.filter",
+                &format!("{label}_unparsed"),
+                body,
+                &next,
+            );
+        }
         match statements::transform(groups) {
             Some(body) => self.add_before("otelcol.processor.transform", label, body, &next),
             None => next,

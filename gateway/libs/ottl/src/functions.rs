@@ -5,6 +5,7 @@ mod collections;
 mod digest;
 mod editors;
 mod flatten;
+mod fluent;
 mod format;
 mod grok;
 mod inputs;
@@ -34,6 +35,7 @@ use crate::eval::{EvalScope, Expr, Lambda};
 use crate::path::{PathKey, ResolvedPath, pick};
 use crate::{EvalError, RegexError, Value};
 
+pub use fluent::fluent_time_formats;
 pub(crate) use inputs::FunctionInputs;
 pub use metrics::{aggregate_points, attributes_mut as point_attributes};
 pub use parse::{csv_fields, split_pairs};
@@ -270,6 +272,7 @@ const COMMON: &[&[OttlFunction]] = &[
     parse::TABLE,
     grok::TABLE,
     xml::TABLE,
+    fluent::TABLE,
     ruby::TABLE,
 ];
 

@@ -26,7 +26,7 @@
 //! }
 //! ```
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use common::ArgumentError;
 use engine::{
@@ -61,6 +61,11 @@ pub struct Arguments {
     /// continues without logging, and `propagate` refuses the whole request.
     #[attr(default = ErrorMode::Ignore)]
     error_mode: ErrorMode,
+    /// Declares that the conditions match records that failed to parse. `"drop"` logs a warning and
+    /// counts them with the reason `unparsed`. `"refuse"` refuses their request as invalid. Specific
+    /// to Corten.
+    #[attr]
+    unparsed: Option<UnparsedAction>,
     /// Conditions for traces.
     #[block(name = "trace_conditions")]
     trace_conditions: Vec<ConditionBlock<TRACES>>,
@@ -241,6 +246,13 @@ impl LogConditions {
     }
 }
 
+/// What happens to records that failed to parse.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum UnparsedAction {
+    Drop,
+    Refuse,
+}
+
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let is_new = !self.trace_conditions.is_empty()
@@ -303,6 +315,7 @@ pub type Component = ProcessorComponent<FilterProcessor>;
 #[derive(Debug)]
 pub struct FilterProcessor {
     rules: Arc<FilterRules>,
+    unparsed: Option<UnparsedAction>,
 }
 
 impl Processor for FilterProcessor {
@@ -319,6 +332,7 @@ impl Processor for FilterProcessor {
         let rules = FilterRules::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
             rules: Arc::new(rules),
+            unparsed: arguments.unparsed,
         })
     }
 
@@ -332,7 +346,7 @@ impl Processor for FilterProcessor {
         &self,
         batch: &mut Batch,
         ctx: &ComponentContext,
-        _: &mut CommitEffects,
+        effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let signal = batch.signal();
         if !self.rules.has(signal) {
@@ -351,7 +365,27 @@ impl Processor for FilterProcessor {
             worked.map_err(|failure| Refusal::invalid("condition_failed", failure.to_string()))?;
         if let Some(body) = left {
             let items = count_items(layout, &body);
+            if self.unparsed == Some(UnparsedAction::Refuse) {
+                return Err(Refusal::invalid(
+                    "unparsed",
+                    "a record does not match the configured parser or its time format".to_owned(),
+                ));
+            }
+
+            let received = batch.items();
             replace(batch, memory, EditedRequest { body, items })?;
+            if self.unparsed.is_some() {
+                let records = received.saturating_sub(batch.items());
+                effects.dropped(ctx.id(), signal, &batch.context.tenant, "unparsed", records);
+                if let Some(times) = self.rules.failures.count("unparsed", Instant::now()) {
+                    tracing::warn!(
+                        component = self.rules.component.as_str(),
+                        records,
+                        times,
+                        "dropping records that do not match the parser or its time format (reason=unparsed)"
+                    );
+                }
+            }
         }
         Ok(())
     }

@@ -85,7 +85,7 @@ fn grep_test(
 fn parser(filter: &Directive, group: &mut StatementGroup) {
     filter.ignore(
         "emit_invalid_record_to_error",
-        "dropped events are counted, but not logged",
+        "events that do not parse are counted and logged",
     );
     filter.ignore(
         "replace_invalid_sequence",
@@ -117,7 +117,7 @@ fn parser(filter: &Directive, group: &mut StatementGroup) {
         group.set_if(PARSED, "{}", &format!("not {IS_PARSED}"));
         group.push(format!(r#"merge_maps(body, {values}, "upsert")"#));
     } else {
-        group.drop_if(&format!("not {IS_PARSED}"));
+        group.fail_if(&format!("not {IS_PARSED}"));
         group.set("body", &values);
     }
 }

@@ -16,7 +16,8 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
         "keepalive_timeout backlog blocking_timeout dump_error_log",
         "it only tunes Fluentd's server",
     );
-    source.report(DiagnosticLevel::Warning, "multipart requests are refused, and a record that `<parse>` cannot read is dropped without an error response");
+    source.report(DiagnosticLevel::Warning, "multipart requests are refused");
+    group.refuses_unparsed = true;
     let mut body = BlockBody::default();
     body.set("endpoint", address(source, "9880"));
     body.set("max_request_body_size", quote(&size_limit(source)));
@@ -42,7 +43,7 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
         _ => {
             body.set("format", quote("text"));
             parser.convert(r#"body["message"]"#, true, group);
-            group.drop_if(&format!("not {IS_PARSED}"));
+            group.fail_if(&format!("not {IS_PARSED}"));
         }
     }
     group.set("body", PARSED);

@@ -105,7 +105,7 @@ fn parse_line(
         group.set_if("time_unix_nano", "observed_time_unix_nano", &unmatched);
         group.set_if(PARSED, r#"{"unmatched_line": body}"#, &unmatched);
     } else if parser.kind != "none" {
-        group.drop_if(&unmatched);
+        group.fail_if(&unmatched);
     }
     group.set("body", PARSED);
 }
@@ -180,7 +180,7 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     group.push("keep_keys(attributes, [])");
     group.set("severity_number", "0");
     let priority = group.variable(&[r#"Int(ExtractPatterns(body, "^<(?P<n>[0-9]+)>")["n"])"#]);
-    group.drop_if(&format!("{priority} == nil"));
+    group.fail_if(&format!("{priority} == nil"));
     group.push(r#"replace_pattern(body, "^<[0-9]+>|\r?\n$", "")"#);
     group.set(SYSLOG_MESSAGE, "body");
     let parser = ParserSettings::of(source, "syslog");

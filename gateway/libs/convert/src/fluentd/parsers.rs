@@ -50,7 +50,7 @@ impl<'a> ParserSettings<'a> {
             group.set_if("time_unix_nano", "observed_time_unix_nano", IS_PARSED);
         }
         if let Some(time) = time {
-            group.drop_if(&format!("{time} == false"));
+            group.fail_if(&format!("{time} == false"));
             if sets_time {
                 group.set_if("time_unix_nano", &time, &format!("IsInt({time})"));
             }

@@ -11,6 +11,9 @@ pub(super) const TAG: &str = r#"attributes["fluent.tag"]"#;
 /// Marks an event for the filter processor, because a transform cannot drop it.
 const DROP: &str = r#"attributes["fluent.drop"]"#;
 
+/// Marks an event that failed to parse.
+const UNPARSED: &str = r#"attributes["fluent.unparsed"]"#;
+
 /// Statements that share a `cache`. One that fails has no effect, so a default can be set first.
 #[derive(Default)]
 pub(super) struct StatementGroup {
@@ -19,6 +22,9 @@ pub(super) struct StatementGroup {
     statements: Vec<String>,
     variables: usize,
     drops: bool,
+    may_fail: bool,
+    /// Whether the client gets an error for an event that fails to parse.
+    pub(super) refuses_unparsed: bool,
 }
 
 impl StatementGroup {
@@ -54,6 +60,12 @@ impl StatementGroup {
         self.set_if(DROP, "true", condition);
     }
 
+    /// Marks an event as unparsed, unless a rule has dropped it.
+    pub(super) fn fail_if(&mut self, condition: &str) {
+        self.may_fail = true;
+        self.set_if(UNPARSED, "true", &format!("{condition} and {DROP} == nil"));
+    }
+
     pub(super) fn drops(&self) -> bool {
         self.drops
     }
@@ -87,8 +99,25 @@ pub(super) fn transform(groups: &[StatementGroup]) -> Option<BlockBody> {
 
 /// The arguments of `otelcol.processor.filter`.
 pub(super) fn drop_marked() -> BlockBody {
-    let (mut body, mut logs) = (BlockBody::default(), BlockBody::default());
-    logs.set("conditions", format!("[`log.{DROP} == true`]"));
+    add_condition(BlockBody::default(), DROP)
+}
+
+/// The arguments of the `otelcol.processor.filter` for unparsed events, if there can be any.
+pub(super) fn report_unparsed(groups: &[StatementGroup]) -> Option<BlockBody> {
+    let group = groups.iter().find(|group| group.may_fail)?;
+    let action = if group.refuses_unparsed {
+        "refuse"
+    } else {
+        "drop"
+    };
+    let mut body = BlockBody::default();
+    body.set("unparsed", quote(action));
+    Some(add_condition(body, UNPARSED))
+}
+
+fn add_condition(mut body: BlockBody, mark: &str) -> BlockBody {
+    let mut logs = BlockBody::default();
+    logs.set("conditions", format!("[`log.{mark} == true`]"));
     body.block("log_conditions", logs);
     body
 }

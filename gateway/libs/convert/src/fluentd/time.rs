@@ -1,13 +1,10 @@
 //! Converts the time settings of parsers and outputs.
 
 use super::{directive::Directive, statements::StatementGroup, strings::literal};
-use crate::{body::quote, events::escape, report::DiagnosticLevel};
+use crate::{body::quote, report::DiagnosticLevel};
 
 /// In OTTL, `%S` also reads a fraction, and `%z` reads `Z` and offsets with a colon.
 pub(super) const ISO_8601: [&str; 2] = ["%FT%T", "%FT%T%z"];
-
-/// The directives that Ruby and OTTL read alike.
-const SAME_DIRECTIVES: &str = "YymdebBhaAHIpMSFTRz";
 
 /// How a parser reads its time field without `time_format` or `time_type`.
 #[derive(Clone, Copy)]
@@ -27,7 +24,7 @@ pub(super) fn parse(
     field: &str,
     group: &mut StatementGroup,
 ) -> String {
-    let formats = match (
+    match (
         parser.constant("time_type"),
         parser.constant("time_format"),
         default,
@@ -39,53 +36,51 @@ pub(super) fn parse(
             return number(field, true, group);
         }
         (Some(other), ..) if other != "string" => {
-            parser.reject("time_type", "expected `string`, `unixtime` or `float`");
-            None
+            parser.reject("time_type", "expected `string`, `unixtime` or `float`")
         }
         (_, Some("%iso8601"), _) | (_, None, DefaultTime::Iso8601) => {
-            Some(ISO_8601.map(str::to_owned).to_vec())
+            return parse_iso_8601(parser, field, group);
         }
         (_, Some(format), _) | (_, None, DefaultTime::Format(format)) => {
-            match format.strip_suffix("%Z") {
-                Some(start) => {
-                    parser.report(DiagnosticLevel::Inexact, "`%Z` reads an offset, `Z`, `UTC` or `GMT`; an event with another zone name is dropped, so use `%z`, or the literal name and `timezone`");
-                    layout(start).map(|it| {
-                        ["UTC", "GMT", "%z"]
-                            .map(|zone| format!("{it}{zone}"))
-                            .to_vec()
-                    })
-                }
-                None => layout(format).map(|it| vec![it]),
-            }
+            return group.variable(&[&parse_with_format(parser, field, format, zone(parser))]);
         }
-        _ => None,
-    };
-    let Some(formats) = formats else {
-        parser.reject("time_format", &format!("set it to `%iso8601`, or to a date and time with a fraction only after `%S` and the directives `{SAME_DIRECTIVES}`"));
+        _ => parser.reject(
+            "time_format",
+            "set it to `%iso8601` or to the format of the time field",
+        ),
+    }
+    "observed_time_unix_nano".to_owned()
+}
+
+/// The expression that reads `field` with a `strptime` format, as Unix nanoseconds.
+pub(crate) fn parse_with_format(
+    parser: &Directive,
+    field: &str,
+    format: &str,
+    zone: &str,
+) -> String {
+    if ottl::fluent_time_formats(format).is_none() {
+        parser.reject(
+            "time_format",
+            "a time directive is not supported; use plain ones such as `%Y-%m-%d`",
+        );
         return "observed_time_unix_nano".to_owned();
-    };
-    let has_zone_name = parser
-        .constant("time_format")
-        .is_some_and(|it| it.ends_with("%Z"));
+    }
+    if format.contains("%Z") {
+        parser.report(DiagnosticLevel::Inexact, "`%Z` reads an offset, `Z`, `UTC` or `GMT`; a time with another zone name does not parse, so use `%z`, or the literal name and a configured zone");
+    }
+    format!("FluentTime({field}, {}, {})", quote(format), quote(zone))
+}
+
+fn parse_iso_8601(parser: &Directive, field: &str, group: &mut StatementGroup) -> String {
     let zone = match zone(parser) {
-        _ if has_zone_name => "UTC",
         "" => "Local",
         name => name,
     };
-    let field = match parser
-        .constant("time_format")
-        .filter(|it| *it != "%iso8601")
-    {
-        Some(format) => group.variable(&[&format!(
-            r#"ExtractPatterns({field}, {})["time"]"#,
-            quote(&prefix_regex(format))
-        )]),
-        None => field.to_owned(),
-    };
     let variable = group.variable(&[]);
-    for format in formats {
+    for format in ISO_8601 {
         let arguments = if format.contains("%z") {
-            format!("{field}, {}", quote(&format))
+            format!("{field}, {}", quote(format))
         } else if zone.starts_with(['+', '-']) {
             format!(
                 "Concat([{field}, {}], \" \"), {}",
@@ -93,7 +88,7 @@ pub(super) fn parse(
                 quote(&format!("{format} %z"))
             )
         } else {
-            format!("{field}, {}, {}", quote(&format), quote(zone))
+            format!("{field}, {}, {}", quote(format), quote(zone))
         };
         group.set(&variable, &format!("UnixNano(Time({arguments}))"));
     }
@@ -157,41 +152,4 @@ fn number(field: &str, has_fraction: bool, group: &mut StatementGroup) -> String
         group.set_if(&variable, value, &format!("{parts} != nil"));
     }
     variable
-}
-
-/// Matches the part of a value that a format reads. Fluentd ignores the rest, such as a final `Z`.
-fn prefix_regex(format: &str) -> String {
-    let text = |text: &str| escape(text).replace(' ', " *");
-    let format = format
-        .replace("%F", "%Y-%m-%d")
-        .replace("%T", "%R:%S")
-        .replace("%R", "%H:%M");
-    let mut parts = format.split('%');
-    let mut regex = format!("^(?P<time>{}", text(parts.next().unwrap_or_default()));
-    for part in parts {
-        let mut rest = part.trim_start_matches([':', '3', '6', '9']).chars();
-        regex += match rest.next() {
-            Some('Y' | 'L' | 'N') => "[0-9]+",
-            Some('a' | 'A' | 'b' | 'B' | 'h' | 'p') => "[A-Za-z]+",
-            Some('z' | 'Z') => "(?:[A-Z]+|[-+][0-9:]+)",
-            _ => " ?[0-9][0-9]?",
-        };
-        regex += &text(rest.as_str());
-    }
-    regex + ")"
-}
-
-fn layout(format: &str) -> Option<String> {
-    let mut layout = format.replace("%T", "%H:%M:%S").replace("%:z", "%z");
-    for fraction in ["%L", "%N", "%3N", "%6N", "%9N"] {
-        for separator in ['.', ','] {
-            layout = layout.replace(&format!("%S{separator}{fraction}"), "%S");
-        }
-    }
-    let is_known = layout
-        .split('%')
-        .skip(1)
-        .all(|it| it.starts_with(|first| SAME_DIRECTIVES.contains(first)));
-    let has_day = ["%d", "%e", "%F"].into_iter().any(|it| layout.contains(it));
-    (is_known && has_day).then_some(layout)
 }
