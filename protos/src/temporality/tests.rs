@@ -734,3 +734,30 @@ fn summaries_get_start_times() {
         (5, 3, 4.5)
     );
 }
+
+#[test]
+fn histogram_sum_continues_after_nan() {
+    let mut deltas = DeltaState::default();
+    for (count, sum, expected) in [
+        (1, 1000.0, Some(1000.0)),
+        (2, f64::NAN, None),
+        (3, 1030.0, Some(30.0)),
+    ] {
+        let point = HistogramDataPoint {
+            time_unix_nano: count,
+            count,
+            sum: Some(sum),
+            bucket_counts: vec![count],
+            ..HistogramDataPoint::default()
+        };
+        let body = request(Data::Histogram(Histogram {
+            data_points: vec![point],
+            aggregation_temporality: CUMULATIVE,
+        }));
+        let (converted, _) = deltas.convert(&body, FirstPointPolicy::Kept, |_| true);
+        let Some(Data::Histogram(delta)) = left(&converted) else {
+            panic!("point {count} was dropped");
+        };
+        assert_eq!(delta.data_points[0].sum, expected);
+    }
+}

@@ -238,6 +238,8 @@ fn severities_are_mapped() {
         (json!({}), json!("INFO"), (9, "INFO")),
         (json!({}), json!("warning"), (13, "warning")),
         (json!({}), json!("err3"), (19, "err3")),
+        (json!({}), json!(9), (9, "9")),
+        (json!({}), json!("24"), (24, "24")),
         (json!({}), json!("nonsense"), (0, "nonsense")),
         (json!({"preset": "none"}), json!("info"), (0, "info")),
         (json!({"preset": "otel"}), json!(17), (17, "17")),
