@@ -11,6 +11,7 @@ pub(crate) mod event;
 mod fields;
 mod metadata;
 pub(crate) mod multiline;
+mod network;
 pub(crate) mod processors;
 pub(crate) mod select;
 mod time;

@@ -70,6 +70,9 @@ pub struct Arguments {
     /// `"drop_quiet"`.
     #[attr(default = OnError::Send)]
     on_error: OnError,
+    /// Whether to parse messages as syslog before `operators` run. Specific to Corten.
+    #[attr(default = true)]
+    parse: bool,
     /// The syslog format. Messages in another format are parsed too, unless `strict_protocol` is
     /// set.
     #[attr(default = SyslogProtocol::Rfc5424)]
@@ -238,7 +241,7 @@ impl Arguments {
             ArgumentError::new("protocol", format!("is invalid: {}", error.source))
         })?;
         self.entries
-            .build_operators(Some(self.describe_parser()))
+            .build_operators(self.parse.then(|| self.describe_parser()))
             .map(drop)
     }
 
@@ -299,7 +302,9 @@ impl Arguments {
             text: TextEncoding::new(&lines.encoding)?,
             is_whole: lines.one_log_per_packet,
             framing: (!is_text).then_some(framing),
-            operators: self.entries.build_operators(Some(self.describe_parser()))?,
+            operators: self
+                .entries
+                .build_operators(self.parse.then(|| self.describe_parser()))?,
             attributes: self.entries.build_attributes()?,
             adds_attributes: lines.add_attributes,
         })

@@ -208,7 +208,10 @@ pub(super) fn convert(
         if !labels.insert(name.clone()) {
             name = format!("{name}_{number}");
         }
-        if let Some(body) = receiver(converter, root, input, kind, blocks, output) {
+        if matches!(kind, "tcp" | "udp" | "syslog") {
+            let body = super::network::convert(converter, root, input, kind, output);
+            components.push(GeneratedBlock::new("otelcol.receiver.syslog", &name, body));
+        } else if let Some(body) = receiver(converter, root, input, kind, blocks, output) {
             components.push(GeneratedBlock::new("otelcol.receiver.filelog", &name, body));
         }
     }
@@ -230,8 +233,6 @@ fn alternative(kind: &str) -> &'static str {
     match kind {
         "journald" => "add a `loki.source.journal`",
         "kafka" => "add an `otelcol.receiver.kafka`",
-        "syslog" | "udp" => "add an `otelcol.receiver.syslog`",
-        "tcp" => "add an `otelcol.receiver.tcplog`",
         _ => "keep it in Filebeat and send to `otelcol.receiver.beats`",
     }
 }

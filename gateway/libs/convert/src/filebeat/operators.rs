@@ -55,7 +55,7 @@ pub(super) fn check(converter: &mut Converter, line: usize, what: &str, operator
     false
 }
 
-pub(super) fn expression(value: &Value) -> String {
+pub(crate) fn expression(value: &Value) -> String {
     match value {
         Value::String(text) if text == HOSTNAME => "constants.hostname".to_owned(),
         Value::String(text) => VariableSyntax::Braces.expression(text),

@@ -57,6 +57,7 @@ pub(crate) fn build(
         .map(JsonLines::new)
         .transpose()?;
     let is_filestream = settings.flag("filestream", false)?;
+    let is_network = settings.flag("network", false)?;
     let bytes_max = settings.count("max_bytes", usize::MAX)?;
     let removes_nulls = !settings.flag("keep_null", false)? && json.is_some();
     Ok(OperatorKind::Retain(Box::new(move |entry| {
@@ -65,13 +66,17 @@ pub(crate) fn build(
         };
         let mut line = std::mem::take(line);
         let mut event = source_fields(entry);
-        if line.is_empty() && !event.contains_key("stream") {
+        if is_network {
+            super::network::add_fields(&entry.attributes, &mut line, &mut event);
+            entry.attributes = json!({});
+        }
+        if line.is_empty() && !is_network && !event.contains_key("stream") {
             return false;
         }
         if let Some(source) = entry.metadata.as_ref().filter(|_| is_filestream) {
             metadata::add(&mut event, &source.file, true);
         }
-        if line.contains('\n') && fields::get(&event, FLAGS).is_none() {
+        if !is_network && line.contains('\n') && fields::get(&event, FLAGS).is_none() {
             fields::put(&mut event, FLAGS, json!(["multiline"]));
         }
         let text = match &json {
