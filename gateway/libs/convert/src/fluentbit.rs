@@ -1,12 +1,14 @@
 //! Converts Fluent Bit configurations. Tag-based routing becomes explicit connections.
 //!
 //! The filters that match an input become one `loki.process` after it, and each output keeps only
-//! the labels that it configures.
+//! the labels that it configures. This forwards lines and metrics. [`record_model`] converts the
+//! pipelines that need whole records.
 
 mod classic;
 mod filters;
 mod inputs;
 mod outputs;
+pub(crate) mod record_model;
 mod records;
 
 use std::collections::BTreeSet;

@@ -4,26 +4,26 @@
 //! is the tag. Parsers and filters become OTTL statements, and `<match>` directives become routes.
 //! Reading a parameter marks it as used, and every parameter that is left is reported as an error.
 
-mod archives;
-mod directive;
+pub(crate) mod archives;
+pub(crate) mod directive;
 mod elasticsearch;
 mod filters;
 mod formatters;
 mod forward;
 mod http;
-mod includes;
+pub(crate) mod includes;
 mod inputs;
 mod kafka;
-mod kubernetes;
-mod loki;
-mod parsers;
-mod patterns;
+pub(crate) mod kubernetes;
+pub(crate) mod loki;
+pub(crate) mod parsers;
+pub(crate) mod patterns;
 mod placeholders;
 mod reader;
 mod retag;
-mod statements;
-mod strings;
-mod time;
+pub(crate) mod statements;
+pub(crate) mod strings;
+pub(crate) mod time;
 mod transformer;
 
 use std::collections::HashMap;
@@ -46,11 +46,11 @@ const LABEL_DEPTH_MAX: usize = 32;
 const REWRITES_MAX: usize = 8;
 
 /// The expressions for the inputs of the components that receive an event next.
-type NextInputs = Vec<String>;
+pub(crate) type NextInputs = Vec<String>;
 
 /// The generated components. They are added from the outputs back to the sources.
 #[derive(Default)]
-struct ComponentList {
+pub(crate) struct ComponentList {
     blocks: Vec<GeneratedBlock>,
     label_counts: HashMap<String, usize>,
 }
@@ -101,12 +101,9 @@ pub(crate) fn convert(
             );
         }
     }
-    let (mut report, mut body) = (ConversionReport::default(), BlockBody::default());
+    let mut report = ConversionReport::default();
     root.collect_diagnostics(&mut report);
-    for block in router.components.blocks.into_iter().rev() {
-        body.push(block);
-    }
-    Ok((files.locate_all(report), body))
+    Ok((files.locate_all(report), router.components.into_body()))
 }
 
 /// Reports the output that stores Fluentd's own log.
@@ -122,14 +119,28 @@ fn report_own_logs(root: &Directive) {
 }
 
 impl ComponentList {
-    /// Returns an unused label. Queues and positions are tied to it, so it prefers the stable `@id`.
-    fn label(&mut self, directive: &Directive) -> String {
-        self.unique(label(
-            directive.constant("@id").unwrap_or(directive.plugin()),
-        ))
+    pub(crate) fn into_body(self) -> BlockBody {
+        let mut body = BlockBody::default();
+        for block in self.blocks.into_iter().rev() {
+            body.push(block);
+        }
+        body
     }
 
-    fn unique(&mut self, name: String) -> String {
+    /// Returns an unused label. Queues and positions are tied to it, so it prefers the stable `@id`.
+    fn label(&mut self, directive: &Directive) -> String {
+        let name = label(directive.constant("@id").unwrap_or(directive.plugin()));
+        let unique = self.unique(name.clone());
+        let has_state = directive.plugin() == "tail"
+            || matches!(directive.name.as_str(), "match" | "store")
+                && !matches!(directive.plugin(), "stdout" | "rewrite_tag_filter");
+        if has_state && unique != name {
+            directive.report(DiagnosticLevel::Warning, "`corten convert` numbers this component by its order; if you will convert the file again, set `@id`, so that it keeps its queue or offsets");
+        }
+        unique
+    }
+
+    pub(crate) fn unique(&mut self, name: String) -> String {
         let count = self.label_counts.entry(name.clone()).or_default();
         *count += 1;
         match *count {
@@ -138,7 +149,7 @@ impl ComponentList {
         }
     }
 
-    fn add(&mut self, component: &str, label: &str, body: BlockBody) -> NextInputs {
+    pub(crate) fn add(&mut self, component: &str, label: &str, body: BlockBody) -> NextInputs {
         self.blocks
             .push(GeneratedBlock::new(component, label, body));
         let export = if component.starts_with("loki.") {
@@ -149,7 +160,7 @@ impl ComponentList {
         vec![format!("{component}.{label}.{export}")]
     }
 
-    fn add_before(
+    pub(crate) fn add_before(
         &mut self,
         component: &str,
         label: &str,
@@ -209,7 +220,7 @@ impl ComponentList {
     }
 
     /// Adds the processors that run statements and drop the events that they mark.
-    fn add_statements(
+    pub(crate) fn add_statements(
         &mut self,
         label: &str,
         groups: &[StatementGroup],

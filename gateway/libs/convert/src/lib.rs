@@ -167,7 +167,8 @@ pub fn convert_with_files(
         |root: &YamlNode, exists: Exists| filebeat::convert(root, exists, read_files);
     let convert_tree: &dyn Fn(&YamlNode, Exists) -> (table::Converter, BlockBody) = match format {
         Format::Filebeat => &convert_filebeat,
-        Format::Fluentbit => &fluentbit::convert,
+        Format::Fluentbit if is_alloy_syntax(&text) => &fluentbit::convert,
+        Format::Fluentbit => return convert_fluent_bit(&text, exists, read_files),
         Format::Fluentd => {
             return match fluentd::convert(&text, read_files) {
                 Ok((report, body)) => finish(report, &body),
@@ -198,6 +199,37 @@ pub fn convert_with_files(
     };
     let (converter, body) = convert_tree(&root, exists);
     finish(converter.report, &body)
+}
+
+/// Converts a Fluent Bit file to `loki.*` and `prometheus.*` components, which forward each line as
+/// it was read. They need a lower stability level than the components for whole records.
+pub fn convert_fluent_bit_lines(text: &str, exists: Exists) -> ConversionResult {
+    match fluentbit::read(text) {
+        Ok(root) => {
+            let (converter, body) = fluentbit::convert(&root, exists);
+            finish(converter.report, &body)
+        }
+        Err(error) => fail(Some(error.line), error.message),
+    }
+}
+
+/// Uses whole records, unless forwarding lines is exact or is the only way to run the file.
+fn convert_fluent_bit(text: &str, exists: Exists, read_files: ReadFiles<'_>) -> ConversionResult {
+    let lines = convert_fluent_bit_lines(text, exists);
+    if lines.accepted(false).is_some() {
+        return lines;
+    }
+
+    let records = match fluentbit::record_model::convert(text, read_files) {
+        Ok(Some((report, body))) => finish(report, &body),
+        Ok(None) => return lines,
+        Err(error) => fail(Some(error.line), error.message),
+    };
+    if records.runnable(false).is_none() && lines.runnable(false).is_some() {
+        lines
+    } else {
+        records
+    }
 }
 
 /// Whether the text is already in Alloy syntax.

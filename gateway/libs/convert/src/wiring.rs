@@ -143,7 +143,9 @@ impl PipelineWiring {
             let message = format!(
                 "`{id}` encodes each OTLP log record as a JSON line with its own layout and labels, which differ from the original's; check the stages after it"
             );
-            converter.report.add(DiagnosticLevel::Error, None, message);
+            converter
+                .report
+                .add(DiagnosticLevel::Inexact, None, message);
         }
         let parts = [self.sources, self.transforms, self.between, self.sinks];
         parts

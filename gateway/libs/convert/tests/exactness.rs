@@ -1,6 +1,15 @@
 //! Settings that have no exact equivalent must fail the conversion and name the cause.
 
-use convert::{DiagnosticLevel, Format, convert};
+use convert::{ConversionResult, DiagnosticLevel, Exists, Format};
+
+/// For Fluent Bit, these tests cover the converter that forwards lines. The gateway's tests run
+/// the one for records.
+fn convert(format: Format, source: &str, flags: &[&str], exists: Exists) -> ConversionResult {
+    match format {
+        Format::Fluentbit => convert::convert_fluent_bit_lines(source, exists),
+        _ => convert::convert(format, source, flags, exists),
+    }
+}
 
 /// Asserts that the conversion fails with `cause`, or succeeds if `cause` is empty.
 #[track_caller]
@@ -826,4 +835,11 @@ fn collector_pipeline_mistakes_are_reported() {
             .report(false)
             .contains("`service.pipelines` is empty")
     );
+}
+
+#[test]
+fn fluent_bit_rules_that_hide_no_secret_still_run() {
+    let rules = "Name modify;Add team core;Remove password";
+    let source = fluent_bit("Name kubernetes_events", rules, RAW);
+    check_inexact(Format::Fluentbit, &source, "without this change");
 }

@@ -69,7 +69,7 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     Ok(root)
 }
 
-fn pair(line: &str) -> (&str, &str) {
+pub(super) fn pair(line: &str) -> (&str, &str) {
     let (name, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     (name, value.trim())
 }

@@ -86,7 +86,11 @@ pub(super) fn stages(
             "grep" => grep(pipeline, converter, settings, line_key, stages),
             "kubernetes" => kubernetes(pipeline, converter, settings, stages),
             "modify" | "record_modifier" => {
-                modify(pipeline, converter, settings, is_parsed, stages)
+                let is_event = input
+                    .text_of("name")
+                    .eq_ignore_ascii_case("kubernetes_events")
+                    && !has(pipeline, "parser", tag);
+                modify(pipeline, converter, settings, is_parsed, is_event, stages)
             }
             "parser" => parser(pipeline, converter, settings, stages),
             "throttle" => throttle(converter, settings, stages),
@@ -201,7 +205,7 @@ fn grep(
         !["and", "or"].contains(&settings.text_of("logical_op").to_lowercase().as_str());
     if is_legacy && !keeps.is_empty() && keeps.len() + drops.len() > 1 {
         let message = "this filter is not converted exactly: without `logical_op`, the outcome depends on the order of its rules; use one `grep` filter per rule";
-        converter.report.error(settings.line, message);
+        converter.report.inexact(settings.line, message);
     }
     for rule in keeps.iter().chain(drops) {
         let (field, pattern) = pair(rule);
@@ -334,8 +338,10 @@ fn modify(
     converter: &mut Converter,
     settings: &YamlNode,
     is_parsed: bool,
+    is_event: bool,
     stages: &mut BlockBody,
 ) {
+    const EVENT_KEYS: &str = "action count involvedObject metadata reason reportingComponent reportingInstance source type";
     const FIELDS: &[FieldMapping] = &[
         elsewhere("record"),
         elsewhere("add"),
@@ -394,6 +400,13 @@ fn modify(
                 let text = converter.variables.expression(value);
                 events::set(&name(&field), text, is_used, stages);
             }
+            // Only a rule that removes or overwrites data of the line can hide a secret.
+            let is_in_line = |key: &str| {
+                is_line(key)
+                    || is_parsed && (!is_event || EVENT_KEYS.split(' ').any(|it| it == key))
+            };
+            let may_redact =
+                !matches!(operation, "add" | "copy" | "record" | "rename") && is_in_line(&target);
             let fields = BTreeSet::from([field, target]);
             if !touched.is_disjoint(&fields) {
                 problem = Some(
@@ -403,7 +416,11 @@ fn modify(
             touched.extend(fields);
             if let Some(problem) = problem {
                 let message = format!("`{operation}` is not converted exactly: {problem}");
-                converter.report.error(rule.line, message);
+                if may_redact {
+                    converter.report.error(rule.line, message);
+                } else {
+                    converter.report.inexact(rule.line, message);
+                }
             }
         }
     }
@@ -533,7 +550,7 @@ fn time(converter: &mut Converter, parser: &YamlNode, form: &str, stages: &mut B
     if !is_read {
         let message = "`time_format` is not converted, so lines keep the time at which they were read; \
              add a `stage.timestamp`";
-        return converter.report.error(format.line, message);
+        return converter.report.inexact(format.line, message);
     }
     let path = sorted_object(vec![(source, quote(key))]);
     match form {
@@ -575,7 +592,7 @@ fn throttle(converter: &mut Converter, settings: &YamlNode, stages: &mut BlockBo
             stage.set("drop", "true");
             stages.block("stage.limit", stage);
             let message = "`throttle` is not converted exactly: `stage.limit` uses a token bucket rather than a sliding window; check its `rate` and `burst`";
-            converter.report.error(settings.line, message);
+            converter.report.inexact(settings.line, message);
         }
         _ => {
             let message = "`rate` must be a number and `interval` a duration";

@@ -234,7 +234,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
     if in_cluster && stages.is_empty() {
         let message = "this input has no parser, but the generated configuration decodes the CRI \
             format; set `multiline.parser` to `cri` or `docker`";
-        converter.report.error(source.settings.line, message);
+        converter.report.inexact(source.settings.line, message);
         stages.block("stage.cri", BlockBody::default());
     }
     let path_key = super::path(source.settings.text_of("path_key"));
@@ -435,7 +435,7 @@ fn journal(
     {
         let message = "`systemd_filter` is not converted: the generated configuration combines \
             values of one field with OR, and different fields with AND";
-        converter.report.error(source.settings.line, message);
+        converter.report.inexact(source.settings.line, message);
     }
     if !filters.is_empty() {
         body.set(
@@ -797,7 +797,7 @@ fn node_exporter(
 fn own(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
     let message = "the metrics have different names in Corten; update the dashboards and alerts that use \
          them";
-    converter.report.error(source.settings.line, message);
+    converter.report.inexact(source.settings.line, message);
     exporter(pipeline, converter, source, "prometheus.exporter.self");
 }
 

@@ -434,7 +434,7 @@ fn write(
                         "the label `{label}` is not converted: its field is not available in the \
                          generated configuration"
                     );
-                    converter.report.error(output.settings.line, message);
+                    converter.report.inexact(output.settings.line, message);
                 }
                 found.push((label, quote(&name(&path))));
                 removed.push(path);
@@ -546,7 +546,7 @@ fn otlp(
     }) {
         let message = "this output is not converted exactly: its records have other keys than \
             `log`, which the generated configuration maps to OTLP differently";
-        converter.report.error(settings.line, message);
+        converter.report.inexact(settings.line, message);
     } else if pipeline
         .inputs
         .iter()

@@ -190,7 +190,7 @@ fn lines(
 }
 
 /// Fluentd has one flush thread by default, which keeps events in order.
-pub(super) fn ordered_queue() -> BlockBody {
+pub(crate) fn ordered_queue() -> BlockBody {
     let mut queue = BlockBody::default();
     queue.set("num_consumers", "1");
     queue.set("catch_up", quote("in_order"));

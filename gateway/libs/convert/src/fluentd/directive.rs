@@ -10,12 +10,12 @@ use crate::{
 };
 
 #[derive(Default)]
-pub(super) struct Directive {
-    pub(super) name: String,
+pub(crate) struct Directive {
+    pub(crate) name: String,
     /// The text after the name, such as a tag pattern.
-    pub(super) argument: String,
-    pub(super) line: usize,
-    pub(super) children: Vec<Self>,
+    pub(crate) argument: String,
+    pub(crate) line: usize,
+    pub(crate) children: Vec<Self>,
     parameters: Vec<Parameter>,
     is_used: Cell<bool>,
     /// Whether one diagnostic covers all of its content.
@@ -31,7 +31,7 @@ struct Parameter {
 }
 
 impl Directive {
-    pub(super) fn new(name: &str, argument: String, line: usize) -> Self {
+    pub(crate) fn new(name: &str, argument: String, line: usize) -> Self {
         Self {
             name: name.to_owned(),
             argument,
@@ -40,7 +40,7 @@ impl Directive {
         }
     }
 
-    pub(super) fn push_parameter(&mut self, key: String, value: String, line: usize) {
+    pub(crate) fn push_parameter(&mut self, key: String, value: String, line: usize) {
         self.parameters.push(Parameter {
             key,
             value,
@@ -49,7 +49,7 @@ impl Directive {
         });
     }
 
-    pub(super) fn sections(&self, names: &[&str]) -> Vec<&Self> {
+    pub(crate) fn sections(&self, names: &[&str]) -> Vec<&Self> {
         let named = self
             .children
             .iter()
@@ -58,14 +58,14 @@ impl Directive {
     }
 
     /// The first section with this name.
-    pub(super) fn section(&self, name: &str) -> Option<&Self> {
+    pub(crate) fn section(&self, name: &str) -> Option<&Self> {
         self.children
             .iter()
             .find(|it| it.name == name)
             .inspect(|it| it.is_used.set(true))
     }
 
-    pub(super) fn plugin(&self) -> &str {
+    pub(crate) fn plugin(&self) -> &str {
         self.ignore("@id @log_level log_level", "");
         self.constant("@type")
             .or_else(|| self.constant("type"))
@@ -73,7 +73,7 @@ impl Directive {
     }
 
     /// A value that may contain environment variables. The last of several values applies.
-    pub(super) fn text(&self, key: &str) -> Option<&str> {
+    pub(crate) fn text(&self, key: &str) -> Option<&str> {
         let mut value = None;
         for parameter in self.parameters.iter().filter(|it| it.key == key) {
             value = Some(self.read(parameter));
@@ -81,8 +81,17 @@ impl Directive {
         value
     }
 
+    /// The parameters with any of these keys, in their order.
+    pub(crate) fn rules(&self, keys: &[&str]) -> Vec<(&str, &str)> {
+        self.parameters
+            .iter()
+            .filter(|it| keys.contains(&it.key.as_str()))
+            .map(|it| (it.key.as_str(), self.read(it)))
+            .collect()
+    }
+
     /// All keys and values.
-    pub(super) fn pairs(&self) -> Vec<(&str, &str)> {
+    pub(crate) fn pairs(&self) -> Vec<(&str, &str)> {
         self.parameters
             .iter()
             .map(|it| (it.key.as_str(), self.read(it)))
@@ -119,7 +128,7 @@ impl Directive {
     }
 
     /// A value that the conversion depends on.
-    pub(super) fn constant(&self, key: &str) -> Option<&str> {
+    pub(crate) fn constant(&self, key: &str) -> Option<&str> {
         let text = self.text(key)?;
         if is_dynamic(text) {
             self.reject(
@@ -131,12 +140,12 @@ impl Directive {
         Some(text)
     }
 
-    pub(super) fn required(&self, key: &str) -> &str {
+    pub(crate) fn required(&self, key: &str) -> &str {
         self.required_text(key);
         self.constant(key).unwrap_or_default()
     }
 
-    pub(super) fn required_text(&self, key: &str) -> &str {
+    pub(crate) fn required_text(&self, key: &str) -> &str {
         let text = self.text(key).unwrap_or_default();
         if text.is_empty() {
             self.report(DiagnosticLevel::Error, &format!("`{key}` is required"));
@@ -144,7 +153,7 @@ impl Directive {
         text
     }
 
-    pub(super) fn flag(&self, key: &str, default: bool) -> bool {
+    pub(crate) fn flag(&self, key: &str, default: bool) -> bool {
         match self.constant(key) {
             None => default,
             Some("" | "true" | "yes") => true,
@@ -157,7 +166,7 @@ impl Directive {
     }
 
     /// Reports a value other than the only one that is supported.
-    pub(super) fn require(&self, key: &str, supported: &str) {
+    pub(crate) fn require(&self, key: &str, supported: &str) {
         if self
             .text(key)
             .is_some_and(|value| !value.eq_ignore_ascii_case(supported))
@@ -167,7 +176,7 @@ impl Directive {
     }
 
     /// A JSON array, or values separated by commas.
-    pub(super) fn array(&self, key: &str) -> Vec<String> {
+    pub(crate) fn array(&self, key: &str) -> Vec<String> {
         let text = self.constant(key).unwrap_or_default();
         if !text.starts_with('[') {
             return text
@@ -189,7 +198,7 @@ impl Directive {
     }
 
     /// A JSON object, or `key:value` pairs separated by commas.
-    pub(super) fn hash(&self, key: &str) -> Vec<(String, String)> {
+    pub(crate) fn hash(&self, key: &str) -> Vec<(String, String)> {
         let pair = |(key, value): (&str, &str)| (key.trim().to_owned(), value.trim().to_owned());
         let pairs: Option<Vec<_>> = match self.constant(key).filter(|text| text.starts_with('{')) {
             Some(text) => yaml::read(text).ok().and_then(|map| {
@@ -211,11 +220,11 @@ impl Directive {
     }
 
     /// The expression for a time such as `5`, `0.5s` or `1d`.
-    pub(super) fn duration(&self, key: &str) -> Option<String> {
+    pub(crate) fn duration(&self, key: &str) -> Option<String> {
         Some(quote(&format!("{}s", self.seconds(key)?)))
     }
 
-    pub(super) fn seconds(&self, key: &str) -> Option<f64> {
+    pub(crate) fn seconds(&self, key: &str) -> Option<f64> {
         let text = self.constant(key)?;
         let units = [
             ("s", 1.0),
@@ -234,7 +243,7 @@ impl Directive {
     }
 
     /// Converts string parameters, given as pairs of a key and an argument name.
-    pub(super) fn arguments(&self, names: &[(&str, &str)]) -> BlockBody {
+    pub(crate) fn arguments(&self, names: &[(&str, &str)]) -> BlockBody {
         let mut body = BlockBody::default();
         for (key, argument) in names {
             if let Some(value) = self.text(key) {
@@ -246,7 +255,7 @@ impl Directive {
 
     /// Accepts parameters that do not affect the data, silently if `reason` is empty. `keys` are
     /// separated by spaces, and a final `*` matches any suffix.
-    pub(super) fn ignore(&self, keys: &str, reason: &str) {
+    pub(crate) fn ignore(&self, keys: &str, reason: &str) {
         for parameter in &self.parameters {
             let key = &parameter.key;
             if keys.split(' ').any(|it| {
@@ -265,7 +274,7 @@ impl Directive {
         }
     }
 
-    pub(super) fn reject(&self, key: &str, reason: &str) {
+    pub(crate) fn reject(&self, key: &str, reason: &str) {
         self.report_at(
             DiagnosticLevel::Error,
             key,
@@ -273,7 +282,7 @@ impl Directive {
         );
     }
 
-    pub(super) fn unsupported(&self, alternative: &str) {
+    pub(crate) fn unsupported(&self, alternative: &str) {
         let message = match self.plugin() {
             "" => "`@type` is required".to_owned(),
             plugin => format!("the plugin `{plugin}` is not converted: {alternative}"),
@@ -281,12 +290,27 @@ impl Directive {
         self.skip(DiagnosticLevel::Error, &message);
     }
 
-    pub(super) fn skip(&self, level: DiagnosticLevel, message: &str) {
+    /// Accepts a definition that nothing refers to.
+    pub(crate) fn allow_unused(&self) {
+        if !self.is_used.replace(true) {
+            self.is_skipped.set(true);
+        }
+    }
+
+    /// The first section of this kind with this parameter `name`.
+    pub(crate) fn definition(&self, kind: &str, name: &str) -> Option<&Self> {
+        self.children
+            .iter()
+            .find(|it| it.name == kind && it.text("name") == Some(name))
+            .inspect(|it| it.is_used.set(true))
+    }
+
+    pub(crate) fn skip(&self, level: DiagnosticLevel, message: &str) {
         self.is_skipped.set(true);
         self.report(level, message);
     }
 
-    pub(super) fn report(&self, level: DiagnosticLevel, message: &str) {
+    pub(crate) fn report(&self, level: DiagnosticLevel, message: &str) {
         self.diagnostics
             .borrow_mut()
             .push((level, self.line, message.to_owned()));
@@ -301,12 +325,12 @@ impl Directive {
         self.report_line(level, line, message);
     }
 
-    pub(super) fn report_line(&self, level: DiagnosticLevel, line: usize, message: String) {
+    pub(crate) fn report_line(&self, level: DiagnosticLevel, line: usize, message: String) {
         self.diagnostics.borrow_mut().push((level, line, message));
     }
 
     /// Adds the diagnostics, and an error for everything that was not read.
-    pub(super) fn collect_diagnostics(&self, report: &mut ConversionReport) {
+    pub(crate) fn collect_diagnostics(&self, report: &mut ConversionReport) {
         for (level, line, message) in self.diagnostics.take() {
             report.add(level, line, message);
         }

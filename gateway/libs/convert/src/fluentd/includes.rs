@@ -11,7 +11,7 @@ use crate::{ReadFiles, report::ConversionReport, yaml::SyntaxError};
 /// Limits the work for files that include others several times.
 const FILES_MAX: usize = 1024;
 
-pub(super) struct IncludedFiles<'a> {
+pub(crate) struct IncludedFiles<'a> {
     read: ReadFiles<'a>,
     files: Vec<IncludedFile>,
     next_line: usize,
@@ -25,7 +25,7 @@ struct IncludedFile {
 }
 
 impl<'a> IncludedFiles<'a> {
-    pub(super) fn new(main: &str, read: ReadFiles<'a>) -> Self {
+    pub(crate) fn new(main: &str, read: ReadFiles<'a>) -> Self {
         Self {
             read,
             files: Vec::new(),
@@ -34,7 +34,7 @@ impl<'a> IncludedFiles<'a> {
     }
 
     /// Returns the first line number and the content of each file.
-    pub(super) fn open(&mut self, line: usize, glob: &str) -> io::Result<Vec<(usize, String)>> {
+    pub(crate) fn open(&mut self, line: usize, glob: &str) -> io::Result<Vec<(usize, String)>> {
         let parent = self.file_of(line);
         let main_line = parent.map_or(line, |file| file.main_line);
         let pattern = parent.map_or_else(
@@ -70,7 +70,7 @@ impl<'a> IncludedFiles<'a> {
     }
 
     /// Moves a message to the `@include` in the main file, and prefixes it with its own place.
-    pub(super) fn locate(&self, line: usize, message: String) -> SyntaxError {
+    pub(crate) fn locate(&self, line: usize, message: String) -> SyntaxError {
         match self.file_of(line) {
             Some(file) => SyntaxError::new(
                 file.main_line,
@@ -84,7 +84,7 @@ impl<'a> IncludedFiles<'a> {
         }
     }
 
-    pub(super) fn locate_all(&self, report: ConversionReport) -> ConversionReport {
+    pub(crate) fn locate_all(&self, report: ConversionReport) -> ConversionReport {
         let mut located = ConversionReport::default();
         for diagnostic in report.finish() {
             let place = self.locate(diagnostic.line.unwrap_or(1), diagnostic.message);

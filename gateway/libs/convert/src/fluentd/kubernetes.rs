@@ -50,8 +50,18 @@ pub(super) fn convert(
     );
     filter.require("de_dot", "false");
     report_missing_fields(filter);
+    add_metadata(filter, tag_condition(filter), next, components)
+}
+
+/// Adds the processors that look up the pods of the events that meet `condition`.
+pub(crate) fn add_metadata(
+    filter: &Directive,
+    condition: Option<String>,
+    next: NextInputs,
+    components: &mut ComponentList,
+) -> NextInputs {
     let (mut before, mut after) = (StatementGroup::default(), StatementGroup::default());
-    before.condition = tag_condition(filter);
+    before.condition = condition;
     for regex in LOG_TAGS {
         let arguments = format!("{TAG}, {}", quote(regex));
         before.set_if(

@@ -30,17 +30,27 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     line(output, &mut group);
 
     let label = components.label(output);
-    let mut next = components.add("loki.write", &label, writer(output));
+    let exporter = add_writer(&label, writer(output), &names, components);
+    components.add_statements(&label, &[group], exporter)
+}
+
+/// Adds a `loki.write` for streams with the labels `names`, and the conversion from OTLP.
+pub(crate) fn add_writer(
+    label: &str,
+    writer: BlockBody,
+    names: &[String],
+    components: &mut ComponentList,
+) -> NextInputs {
+    let mut next = components.add("loki.write", label, writer);
     // `otelcol.exporter.loki` adds this label.
     if !names.iter().any(|name| name == "exporter") {
         let (mut relabel, mut rule) = (forward_to(&next), BlockBody::default());
         rule.set("action", quote("labeldrop"));
         rule.set("regex", quote("exporter"));
         relabel.block("rule", rule);
-        next = components.add("loki.relabel", &label, relabel);
+        next = components.add("loki.relabel", label, relabel);
     }
-    let exporter = components.add("otelcol.exporter.loki", &label, forward_to(&next));
-    components.add_statements(&label, &[group], exporter)
+    components.add("otelcol.exporter.loki", label, forward_to(&next))
 }
 
 fn forward_to(next: &[String]) -> BlockBody {

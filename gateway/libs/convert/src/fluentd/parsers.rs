@@ -10,8 +10,8 @@ use super::{
 use crate::{body::quote, events::escape, report::DiagnosticLevel};
 
 /// The parsed record, which is a map if the text matched.
-pub(super) const PARSED: &str = r#"cache["record"]"#;
-pub(super) const IS_PARSED: &str = r#"IsMap(cache["record"])"#;
+pub(crate) const PARSED: &str = r#"cache["record"]"#;
+pub(crate) const IS_PARSED: &str = r#"IsMap(cache["record"])"#;
 
 /// A message of the `syslog` input, without its priority.
 pub(super) const SYSLOG_MESSAGE: &str = r#"cache["syslog"]"#;
@@ -365,7 +365,7 @@ fn apache_values(group: &mut StatementGroup) {
 }
 
 /// Like Ruby, reads a number from the start of a string, and uses zero if there is none.
-fn cast(key: &str, kind: &str, group: &mut StatementGroup) -> Option<()> {
+pub(crate) fn cast(key: &str, kind: &str, group: &mut StatementGroup) -> Option<()> {
     let field = member(PARSED, key);
     let leading = |function: &str, digits: &str| {
         format!(r#"{function}(ExtractPatterns(String({field}), "^ *(?P<n>[-+]?{digits})")["n"])"#)

@@ -6,7 +6,7 @@ use super::{directive::Directive, statements::TAG, strings::is_dynamic};
 use crate::{body::quote, events::escape, report::DiagnosticLevel};
 
 /// The condition of a `<match>` or `<filter>`, or `None` if it applies to all events.
-pub(super) fn tag_condition(directive: &Directive) -> Option<String> {
+pub(crate) fn tag_condition(directive: &Directive) -> Option<String> {
     let patterns: Vec<&str> = directive.argument.split_whitespace().collect();
     if patterns.is_empty() || patterns.iter().any(|it| matches!(*it, "**" | "*.**")) {
         return None;
@@ -63,12 +63,12 @@ fn glob(mut rest: &str) -> Option<String> {
     Some(regex)
 }
 
-pub(super) fn compile(regex: &str) -> Option<Regex> {
+pub(crate) fn compile(regex: &str) -> Option<Regex> {
     Regex::new(&syntax::pattern::translate(regex).ok()?).ok()
 }
 
 /// Converts `/source/flags`, or a source without slashes, from the parameter `key`.
-pub(super) fn ruby_regex(directive: &Directive, key: &str, text: &str) -> Option<String> {
+pub(crate) fn ruby_regex(directive: &Directive, key: &str, text: &str) -> Option<String> {
     let (source, flags) = text
         .strip_prefix('/')
         .and_then(|it| it.rsplit_once('/'))

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::body::{BlockBody, list, quote};
 
-pub(super) const TAG: &str = r#"attributes["fluent.tag"]"#;
+pub(crate) const TAG: &str = r#"attributes["fluent.tag"]"#;
 
 /// Marks an event for the filter processor, because a transform cannot drop it.
 const DROP: &str = r#"attributes["fluent.drop"]"#;
@@ -16,32 +16,32 @@ const UNPARSED: &str = r#"attributes["fluent.unparsed"]"#;
 
 /// Statements that share a `cache`. One that fails has no effect, so a default can be set first.
 #[derive(Default)]
-pub(super) struct StatementGroup {
+pub(crate) struct StatementGroup {
     /// Selects the events that the statements apply to.
-    pub(super) condition: Option<String>,
+    pub(crate) condition: Option<String>,
     statements: Vec<String>,
     variables: usize,
     drops: bool,
     may_fail: bool,
     /// Whether the client gets an error for an event that fails to parse.
-    pub(super) refuses_unparsed: bool,
+    pub(crate) refuses_unparsed: bool,
 }
 
 impl StatementGroup {
-    pub(super) fn push(&mut self, statement: impl Into<String>) {
+    pub(crate) fn push(&mut self, statement: impl Into<String>) {
         self.statements.push(statement.into());
     }
 
-    pub(super) fn set(&mut self, path: &str, value: &str) {
+    pub(crate) fn set(&mut self, path: &str, value: &str) {
         self.push(format!("set({path}, {value})"));
     }
 
-    pub(super) fn set_if(&mut self, path: &str, value: &str, condition: &str) {
+    pub(crate) fn set_if(&mut self, path: &str, value: &str, condition: &str) {
         self.push(format!("set({path}, {value}) where {condition}"));
     }
 
     /// Returns a new variable with the last of these values that is neither nil nor an error.
-    pub(super) fn variable(&mut self, values: &[&str]) -> String {
+    pub(crate) fn variable(&mut self, values: &[&str]) -> String {
         self.variables += 1;
         let path = format!("cache[\"v{}\"]", self.variables);
         for value in values {
@@ -51,28 +51,28 @@ impl StatementGroup {
     }
 
     /// Returns a variable with a value as a string, which is empty for nil, as in Ruby.
-    pub(super) fn stringify(&mut self, value: &str) -> String {
+    pub(crate) fn stringify(&mut self, value: &str) -> String {
         self.variable(&["\"\"", &format!("RubyString({value})")])
     }
 
-    pub(super) fn drop_if(&mut self, condition: &str) {
+    pub(crate) fn drop_if(&mut self, condition: &str) {
         self.drops = true;
         self.set_if(DROP, "true", condition);
     }
 
     /// Marks an event as unparsed, unless a rule has dropped it.
-    pub(super) fn fail_if(&mut self, condition: &str) {
+    pub(crate) fn fail_if(&mut self, condition: &str) {
         self.may_fail = true;
         self.set_if(UNPARSED, "true", &format!("{condition} and {DROP} == nil"));
     }
 
-    pub(super) fn drops(&self) -> bool {
+    pub(crate) fn drops(&self) -> bool {
         self.drops
     }
 }
 
 /// The arguments of `otelcol.processor.transform`, unless there are no statements.
-pub(super) fn transform(groups: &[StatementGroup]) -> Option<BlockBody> {
+pub(crate) fn transform(groups: &[StatementGroup]) -> Option<BlockBody> {
     let mut groups = groups
         .iter()
         .filter(|it| !it.statements.is_empty())
@@ -98,12 +98,12 @@ pub(super) fn transform(groups: &[StatementGroup]) -> Option<BlockBody> {
 }
 
 /// The arguments of `otelcol.processor.filter`.
-pub(super) fn drop_marked() -> BlockBody {
+pub(crate) fn drop_marked() -> BlockBody {
     add_condition(BlockBody::default(), DROP)
 }
 
 /// The arguments of the `otelcol.processor.filter` for unparsed events, if there can be any.
-pub(super) fn report_unparsed(groups: &[StatementGroup]) -> Option<BlockBody> {
+pub(crate) fn report_unparsed(groups: &[StatementGroup]) -> Option<BlockBody> {
     let group = groups.iter().find(|group| group.may_fail)?;
     let action = if group.refuses_unparsed {
         "refuse"
@@ -123,12 +123,12 @@ fn add_condition(mut body: BlockBody, mark: &str) -> BlockBody {
 }
 
 /// The path of a map's member.
-pub(super) fn member(map: &str, key: &str) -> String {
+pub(crate) fn member(map: &str, key: &str) -> String {
     format!("{map}[{}]", literal(key))
 }
 
 /// Joins expressions for strings.
-pub(super) fn concat(mut parts: Vec<String>) -> String {
+pub(crate) fn concat(mut parts: Vec<String>) -> String {
     parts.retain(|part| part != "\"\"");
     match parts.as_slice() {
         [] => quote(""),
@@ -138,7 +138,7 @@ pub(super) fn concat(mut parts: Vec<String>) -> String {
 }
 
 /// A part of a tag. A negative index counts from the end.
-pub(super) fn tag_part(tag: &str, index: &str) -> Option<String> {
+pub(crate) fn tag_part(tag: &str, index: &str) -> Option<String> {
     Some(match index.parse::<i8>().ok()? {
         index @ 0.. => format!("Split({tag}, \".\")[{index}]"),
         index => format!(
@@ -149,14 +149,14 @@ pub(super) fn tag_part(tag: &str, index: &str) -> Option<String> {
 }
 
 /// A field of the record.
-pub(super) struct RecordField {
+pub(crate) struct RecordField {
     parent: String,
     key: String,
 }
 
 impl RecordField {
     /// Parses a record accessor from the parameter `key`: a name, `$.a.b` or `$['a']['b']`.
-    pub(super) fn new(directive: &Directive, key: &str, accessor: &str) -> Self {
+    pub(crate) fn new(directive: &Directive, key: &str, accessor: &str) -> Self {
         let keys: Option<Vec<&str>> = if is_dynamic(accessor) {
             None
         } else if let Some(dotted) = accessor.strip_prefix("$.") {
@@ -183,12 +183,29 @@ impl RecordField {
         }
     }
 
-    pub(super) fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         member(&self.parent, &self.key)
     }
 
+    /// The condition that the field exists, even as null. It does not fail if a parent is missing.
+    pub(crate) fn exists(&self) -> String {
+        let ends = self
+            .parent
+            .match_indices("\"]")
+            .map(|(index, end)| index + end.len());
+        let mut tests: Vec<_> = ends
+            .map(|end| format!("IsMap({})", &self.parent[..end]))
+            .collect();
+        tests.push(format!(
+            "ContainsValue(Keys({}), {})",
+            self.parent,
+            literal(&self.key)
+        ));
+        format!("({})", tests.join(" and "))
+    }
+
     /// The statement that removes the field.
-    pub(super) fn deletion(&self) -> String {
+    pub(crate) fn deletion(&self) -> String {
         format!("delete_key({}, {})", self.parent, literal(&self.key))
     }
 }

@@ -5,13 +5,13 @@
 
 use crate::body::quote;
 
-pub(super) const HOSTNAME: &str = "\0constants.hostname\0";
+pub(crate) const HOSTNAME: &str = "\0constants.hostname\0";
 
 /// Stands for Ruby code that has no equivalent.
 const RUBY: &str = "\0\"\"\0";
 
 /// Converts the code in `#{...}`.
-pub(super) fn embedded_ruby(code: &str) -> String {
+pub(crate) fn embedded_ruby(code: &str) -> String {
     match code.trim() {
         "Socket.gethostname" | "hostname" => HOSTNAME.to_owned(),
         code => {
@@ -43,23 +43,23 @@ fn environment_variable(code: &str) -> Option<String> {
 }
 
 /// The content of a quoted string without escapes or interpolation.
-pub(super) fn ruby_string(code: &str) -> Option<&str> {
+pub(crate) fn ruby_string(code: &str) -> Option<&str> {
     let inner = ['"', '\'']
         .into_iter()
         .find_map(|it| code.trim().strip_prefix(it)?.strip_suffix(it))?;
     (!inner.contains(['"', '\'', '\\']) && !inner.contains("#{")).then_some(inner)
 }
 
-pub(super) fn is_dynamic(text: &str) -> bool {
+pub(crate) fn is_dynamic(text: &str) -> bool {
     text.contains('\0')
 }
 
-pub(super) fn is_ruby(text: &str) -> bool {
+pub(crate) fn is_ruby(text: &str) -> bool {
     text.contains(RUBY)
 }
 
 /// The Alloy expression for a string.
-pub(super) fn expression(text: &str) -> String {
+pub(crate) fn expression(text: &str) -> String {
     let parts = text
         .split('\0')
         .enumerate()
@@ -79,7 +79,7 @@ pub(super) fn expression(text: &str) -> String {
 }
 
 /// The OTTL literal for a string.
-pub(super) fn literal(text: &str) -> String {
+pub(crate) fn literal(text: &str) -> String {
     if is_dynamic(text) {
         format!("\0string.format(\"%q\", {})\0", expression(text))
     } else {
@@ -88,7 +88,7 @@ pub(super) fn literal(text: &str) -> String {
 }
 
 /// The Alloy expression for `host:port`.
-pub(super) fn host_and_port(host: &str, port: &str) -> String {
+pub(crate) fn host_and_port(host: &str, port: &str) -> String {
     expression(&if host.contains(':') {
         format!("[{host}]:{port}")
     } else {

@@ -125,7 +125,7 @@ pub(super) fn format(section: &Directive, layout: Option<&str>, default_type: &s
 }
 
 /// The format argument of `RubyTime`, from the parameter `key`.
-pub(super) fn output_format(section: &Directive, key: &str, layout: &str) -> String {
+pub(crate) fn output_format(section: &Directive, key: &str, layout: &str) -> String {
     if ottl::ruby_time_format(layout).is_none() {
         section.reject(
             key,

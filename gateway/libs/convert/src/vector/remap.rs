@@ -97,7 +97,9 @@ pub(super) fn stages(
             let message = format!(
                 "this statement is not converted: {reason}; rewrite it in `loki.process.{label}`"
             );
-            if reason != UNSUPPORTED && only_parses(&statement) {
+            if reason == ROLLED_BACK && !remap.encodes_fields
+                || reason != UNSUPPORTED && only_parses(&statement)
+            {
                 converter.report.inexact(line, message);
             } else {
                 converter.report.error(line, message);

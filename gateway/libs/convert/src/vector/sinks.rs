@@ -545,7 +545,7 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
     if vector.source_kinds(sink).iter().any(is_lines) {
         let message = "this sink is not converted exactly: the generated configuration builds \
             OTLP records from log lines and their labels, not from the event's fields";
-        converter.report.error(sink.line, message);
+        converter.report.inexact(sink.line, message);
     }
     if vector.source_kinds(sink).contains("fluent") {
         let message = "this sink is not converted exactly: `otelcol.receiver.fluentforward` maps records to OTLP in its own way";
@@ -568,7 +568,7 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
             let message = "`uri` must end in `/v1/logs`, `/v1/metrics` or `/v1/traces`, because \
                 the generated configuration appends that path; set the signal's endpoint in the \
                 generated configuration";
-            converter.report.error(sink.line, message);
+            converter.report.inexact(sink.line, message);
             client.set("endpoint", converter.variables.expression(uri));
         }
     }

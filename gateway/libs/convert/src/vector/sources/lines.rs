@@ -176,7 +176,7 @@ fn tail(
             let message = "`multiline` is converted exactly only with `mode: halt_before` and \
                 equal `start_pattern` and `condition_pattern`; check `firstline` in the generated \
                 configuration";
-            converter.report.error(multiline.line, message);
+            converter.report.inexact(multiline.line, message);
         }
         let mut stage = BlockBody::default();
         let first = multiline.get(key).cloned().unwrap_or_default();
@@ -385,7 +385,7 @@ pub(super) fn journal(
         let message = "matches on several fields are not converted: Vector accepts an entry that \
             has any of them, and the generated configuration requires all; use one source per \
             field";
-        converter.report.error(source.line, message);
+        converter.report.inexact(source.line, message);
     }
     let message = "on the first start, the last 7 hours of the journal are read rather than the current boot; see `max_age`";
     converter.report.inexact(source.line, message);

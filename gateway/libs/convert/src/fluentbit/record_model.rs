@@ -1,0 +1,126 @@
+//! Converts Fluent Bit pipelines with the event model of the Fluentd converter: the record is the
+//! body of a log record, and the tag is an attribute.
+
+mod elasticsearch;
+mod filters;
+mod inputs;
+mod kubernetes;
+mod loki;
+mod modify;
+mod outputs;
+mod parsers;
+mod reader;
+mod settings;
+mod tail;
+
+use self::settings::plugin_name;
+use crate::{
+    body::BlockBody,
+    fluentd::{ComponentList, directive::Directive, includes::IncludedFiles},
+    report::{ConversionReport, DiagnosticLevel},
+    yaml::SyntaxError,
+};
+
+/// Plugins for metrics, traces and cluster events, which only the line converter has.
+const LINE_PLUGINS: [&str; 7] = [
+    "fluentbit_metrics",
+    "kubernetes_events",
+    "node_exporter_metrics",
+    "opentelemetry",
+    "prometheus_exporter",
+    "prometheus_remote_write",
+    "prometheus_scrape",
+];
+
+/// Limits the copies of the filters that `rewrite_tag` needs.
+const REWRITES_MAX: usize = 4;
+
+/// Converts a configuration, unless it has one of [`LINE_PLUGINS`].
+pub(crate) fn convert(
+    text: &str,
+    read_files: crate::ReadFiles<'_>,
+) -> Result<Option<(ConversionReport, BlockBody)>, SyntaxError> {
+    let mut files = IncludedFiles::new(text, read_files);
+    let root =
+        reader::read(text, &mut files).map_err(|error| files.locate(error.line, error.message))?;
+    for plugin in root.sections(&["input", "filter", "output"]) {
+        if LINE_PLUGINS.contains(&plugin_name(plugin).as_str()) {
+            return Ok(None);
+        }
+        plugin.ignore("alias", "");
+        plugin.ignore("log_level log_suppress_interval retry_limit buffer_* emitter_* mem_buf_limit net.* storage.* thread* workers tls.debug", super::QUEUED_IN_WAL);
+    }
+    check_service(&root);
+
+    let mut components = ComponentList::default();
+    let mut exporters = Vec::new();
+    for (label, output) in label_plugins(&root, "output") {
+        exporters.extend(outputs::convert(output, &label, &mut components));
+    }
+
+    // The graph cannot have a cycle, so each rewrite of a tag leads to another copy of the filters.
+    let mut next = filters::add_all(&root, &exporters, None, &mut components);
+    let mut rewriters = root.sections(&["filter"]);
+    rewriters.retain(|filter| plugin_name(filter) == "rewrite_tag");
+    rewriters.truncate(REWRITES_MAX);
+    for rewriter in &rewriters {
+        rewriter.report(
+            DiagnosticLevel::Warning,
+            &format!(
+                "the number of rewrites of a record's tag is limited to {}",
+                rewriters.len()
+            ),
+        );
+        next = filters::add_all(&root, &exporters, Some(&next), &mut components);
+    }
+
+    for (index, (label, input)) in label_plugins(&root, "input").into_iter().enumerate() {
+        inputs::convert(&root, input, index, &label, next.clone(), &mut components);
+    }
+    for parser in root
+        .children
+        .iter()
+        .filter(|section| section.name.ends_with("parser"))
+    {
+        parser.allow_unused();
+    }
+
+    let mut report = ConversionReport::default();
+    root.collect_diagnostics(&mut report);
+    Ok(Some((files.locate_all(report), components.into_body())))
+}
+
+/// Assigns the labels of the line converter, so that queues and offsets carry over between the two.
+fn label_plugins<'a>(root: &'a Directive, kind: &str) -> Vec<(String, &'a Directive)> {
+    let mut labelled: Vec<(String, &Directive)> = Vec::new();
+    for plugin in root.sections(&[kind]) {
+        let name = plugin_name(plugin);
+        let mut label = crate::body::label(plugin.constant("alias").unwrap_or(&name));
+        if labelled.iter().any(|(taken, _)| *taken == label) {
+            let earlier = labelled
+                .iter()
+                .filter(|(_, other)| plugin_name(other) == name)
+                .count();
+            label = format!("{label}_{}", earlier + 1);
+            plugin.report(DiagnosticLevel::Warning, "`corten convert` numbers this component by its order; if you will convert the file again, set `alias`, so that it keeps its queue or offsets");
+        }
+        labelled.push((label, plugin));
+    }
+
+    if labelled.is_empty() {
+        root.report(DiagnosticLevel::Error, &format!("the file has no {kind}"));
+    }
+    labelled
+}
+
+fn check_service(root: &Directive) {
+    for service in root.sections(&["service"]) {
+        service.ignore("flush grace daemon dns.* log_* http_* health_check hc_* hot_reload* scheduler.* storage.* coro_stack_size plugins_file", "it configures the Fluent Bit process");
+        if service
+            .text("http_server")
+            .is_some_and(|value| crate::scalar::boolean(value) != Some(false))
+        {
+            service.report(DiagnosticLevel::Warning, "the port of `http_server` is not opened; point probes and scrapes at `--server.http.listen-addr`");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Converts `[FILTER]` sections.
+
+use super::settings::{
+    expand_template, field_matches, is_on, match_condition, plugin_name, record_field,
+    reject_plugin, split_words,
+};
+use super::{kubernetes, modify, outputs, parsers};
+use crate::fluentd::{
+    ComponentList, NextInputs,
+    directive::Directive,
+    statements::{StatementGroup, TAG, member},
+};
+
+/// Adds all filters before `exporters`. Records with a rewritten tag go to `restart`; without it,
+/// tags are not rewritten.
+pub(super) fn add_all(
+    root: &Directive,
+    exporters: &[String],
+    restart: Option<&[String]>,
+    components: &mut ComponentList,
+) -> NextInputs {
+    let mut next = exporters.to_vec();
+    for filter in root.sections(&["filter"]).into_iter().rev() {
+        let name = plugin_name(filter);
+        let label = components.unique(crate::body::label(&format!("{name}_filter")));
+        let mut group = StatementGroup::default();
+        group.condition = match_condition(filter);
+
+        let mut branches = Vec::new();
+        match name.as_str() {
+            "grep" => convert_grep(filter, &mut group),
+            "kubernetes" => {
+                next = kubernetes::convert(root, filter, &label, next, components);
+            }
+            "modify" => modify::convert_modify(filter, &mut group),
+            "nest" => modify::convert_nest(filter, &mut group),
+            "parser" => convert_parser(root, filter, &mut group),
+            "record_modifier" => modify::convert_record_modifier(filter, &mut group),
+            "rewrite_tag" => {
+                if let Some(restart) = restart {
+                    let emitted = convert_rewrite_tag(filter, &mut group);
+                    branches = components.add_statements(
+                        &format!("{label}_emitted"),
+                        &[emitted],
+                        restart.to_vec(),
+                    );
+                }
+            }
+            "stdout" => branches = outputs::convert(filter, &label, components),
+            "multiline" => reject_plugin(filter, "join the lines in the `tail` input"),
+            _ => reject_plugin(filter, "rewrite it as an `otelcol.processor.transform`"),
+        }
+        next = components.add_statements(&label, &[group], next);
+        next.extend(branches);
+    }
+    next
+}
+
+fn convert_grep(filter: &Directive, group: &mut StatementGroup) {
+    let operator = filter
+        .constant("logical_op")
+        .unwrap_or("legacy")
+        .to_lowercase();
+    let rules = filter.rules(&["regex", "exclude"]);
+    let test = |(kind, rule): &(&str, &str)| {
+        let [key, pattern] = split_words(rule);
+        field_matches(filter, kind, key, pattern)
+    };
+
+    if matches!(operator.as_str(), "and" | "or")
+        && let Some((kind, _)) = rules.first()
+    {
+        if rules.iter().any(|(other, _)| other != kind) {
+            filter.reject("logical_op", "it cannot combine `regex` with `exclude`");
+        }
+        let tests: Vec<_> = rules.iter().map(test).collect();
+        let negation = if *kind == "regex" { "not " } else { "" };
+        return group.drop_if(&format!(
+            "{negation}({})",
+            tests.join(&format!(" {operator} "))
+        ));
+    }
+
+    for rule in &rules {
+        // The first `regex` decides either way, so Fluent Bit never reaches later rules.
+        if rule.0 == "regex" {
+            return group.drop_if(&format!("not {}", test(rule)));
+        }
+        group.drop_if(&test(rule));
+    }
+}
+
+fn convert_parser(root: &Directive, filter: &Directive, group: &mut StatementGroup) {
+    filter.required("parser");
+    filter.ignore("unescape_key", "Fluent Bit ignores it too");
+    let key = filter.required("key_name");
+    let field = record_field(filter, "key_name", key);
+    let record = parsers::parse(root, filter, &field.path(), group);
+    let is_parsed = format!("{record} != nil");
+
+    // With a record accessor, the key is treated like all other fields.
+    let preserves_key = is_on(filter, "preserve_key", false);
+    let is_accessor = key.starts_with('$');
+    if is_on(filter, "reserve_data", false) {
+        if !preserves_key && !is_accessor {
+            group.push(format!("{} where {is_parsed}", field.deletion()));
+        }
+        group.push(format!(
+            r#"merge_maps({record}, body, "upsert") where {is_parsed}"#
+        ));
+    } else if preserves_key && !is_accessor {
+        group.set_if(&member(&record, key), &field.path(), &is_parsed);
+    }
+    group.set_if("body", &record, &is_parsed);
+}
+
+/// Drops the originals that are not kept, and returns the statements for the copies with a new tag.
+fn convert_rewrite_tag(filter: &Directive, originals: &mut StatementGroup) -> StatementGroup {
+    let mut emitted = StatementGroup::default();
+    let selected = originals
+        .condition
+        .clone()
+        .unwrap_or_else(|| "true".to_owned());
+    let new_tag = emitted.variable(&[]);
+    let is_kept = originals.variable(&[]);
+    for (key, rule) in filter.rules(&["rule"]) {
+        let [field, pattern, template, keep] = split_words(rule);
+        let Some(keep) = crate::scalar::boolean(keep) else {
+            filter.reject(
+                key,
+                "expected a field, a regular expression, a tag, and `true` or `false`",
+            );
+            continue;
+        };
+        let matches = field_matches(filter, key, field, pattern);
+        let tag = expand_template(filter, key, template, &mut emitted);
+        emitted.set_if(
+            &new_tag,
+            &tag,
+            &format!("{new_tag} == nil and {selected} and {matches}"),
+        );
+        originals.set_if(
+            &is_kept,
+            &keep.to_string(),
+            &format!("{is_kept} == nil and {matches}"),
+        );
+    }
+
+    originals.drop_if(&format!("{is_kept} == false"));
+    emitted.drop_if(&format!("{new_tag} == nil"));
+    emitted.set(TAG, &new_tag);
+    emitted
+}

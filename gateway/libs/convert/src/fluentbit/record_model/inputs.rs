@@ -1,0 +1,210 @@
+//! Converts `[INPUT]` sections.
+
+use super::settings::{is_on, plugin_name, reject_plugin};
+use super::{parsers, tail};
+use crate::{
+    body::{BlockBody, quote},
+    fluentd::{
+        ComponentList, NextInputs,
+        directive::Directive,
+        statements::{StatementGroup, TAG, concat, member},
+        strings::{expression, host_and_port, literal},
+    },
+    report::DiagnosticLevel,
+};
+
+/// `index` is the position among the inputs, which is part of the default tag.
+pub(super) fn convert(
+    root: &Directive,
+    input: &Directive,
+    index: usize,
+    label: &str,
+    next: NextInputs,
+    components: &mut ComponentList,
+) {
+    let name = plugin_name(input);
+    let mut group = StatementGroup::default();
+    let tag = literal(input.text("tag").unwrap_or(&format!("{name}.{index}")));
+    match name.as_str() {
+        "forward" if input.text("tag").is_none() => {}
+        "http" => {
+            group.push(format!(r#"replace_pattern({TAG}, "[^A-Za-z0-9_.]", "_")"#));
+            group.set_if(TAG, &tag, &format!(r#"{TAG} == nil or {TAG} == """#));
+        }
+        _ => group.set(TAG, &tag),
+    }
+    group.set_if(
+        "time_unix_nano",
+        "observed_time_unix_nano",
+        "time_unix_nano == 0",
+    );
+
+    let (component, mut body) = match name.as_str() {
+        "tail" => (
+            "otelcol.receiver.filelog",
+            tail::convert(root, input, &mut group),
+        ),
+        "forward" => (
+            "otelcol.receiver.fluentforward",
+            convert_forward(input, &mut group),
+        ),
+        "http" => {
+            input.report(DiagnosticLevel::Warning, "the response is 200, and a slash inside the path becomes a dot in the tag instead of an underscore");
+            input.ignore("successful_response_code", "the response is 200");
+            (
+                "otelcol.receiver.fluenthttp",
+                build_listener(input, "endpoint", "9880"),
+            )
+        }
+        "syslog" => (
+            "otelcol.receiver.syslog",
+            convert_syslog(root, input, &mut group),
+        ),
+        "systemd" => ("loki.source.journal", convert_systemd(input, &mut group)),
+        "tcp" => ("otelcol.receiver.tcplog", convert_tcp(input, &mut group)),
+        "cpu" | "mem" | "disk" | "netif" => {
+            return reject_plugin(input, "add a `prometheus.exporter.unix` and scrape it");
+        }
+        _ => return reject_plugin(input, "keep it in a Fluent Bit that forwards to Corten"),
+    };
+    group.push(r#"keep_keys(attributes, ["fluent.tag", "fluent.unparsed"])"#);
+
+    let next = components.add_statements(&format!("{label}_input"), &[group], next);
+    if name == "systemd" {
+        components.add_before("otelcol.receiver.loki", label, BlockBody::default(), &next);
+        body.set(
+            "forward_to",
+            format!("[otelcol.receiver.loki.{label}.receiver]"),
+        );
+        components.add(component, label, body);
+    } else {
+        components.add_before(component, label, body, &next);
+    }
+}
+
+fn build_listener(input: &Directive, argument: &str, default_port: &str) -> BlockBody {
+    let host = input
+        .text("listen")
+        .or(input.text("host"))
+        .unwrap_or("0.0.0.0");
+    let mut body = BlockBody::default();
+    body.set(
+        argument,
+        host_and_port(host, input.text("port").unwrap_or(default_port)),
+    );
+    if is_on(input, "tls", false) {
+        input.require("tls.verify", "off");
+        body.block(
+            "tls",
+            input.arguments(&[("tls.crt_file", "cert_file"), ("tls.key_file", "key_file")]),
+        );
+    }
+    input.ignore(
+        "chunk_size receive_buffer_size",
+        "it only tunes Fluent Bit's server",
+    );
+    body
+}
+
+fn convert_forward(input: &Directive, group: &mut StatementGroup) -> BlockBody {
+    if let Some(prefix) = input.text("tag_prefix") {
+        group.set(TAG, &concat(vec![literal(prefix), TAG.to_owned()]));
+    }
+    let mut body = build_listener(input, "endpoint", "24224");
+    body.set("record_as_body", "true");
+    body
+}
+
+fn convert_tcp(input: &Directive, group: &mut StatementGroup) -> BlockBody {
+    if input
+        .constant("format")
+        .is_some_and(|format| format.eq_ignore_ascii_case("none"))
+    {
+        group.set("body", r#"{"log": body}"#);
+    } else {
+        input.require("format", "json");
+        input.report(
+            DiagnosticLevel::Inexact,
+            "each JSON value must be on a line of its own",
+        );
+        group.set("body", "ParseJSON(body, parse_ints=true)");
+        group.set_if("body", r#"{"msg": body}"#, "IsList(body)");
+        group.fail_if("not IsMap(body)");
+    }
+
+    let mut body = build_listener(input, "listen_address", "5170");
+    body.set("preserve_leading_whitespaces", "true");
+    body.set("preserve_trailing_whitespaces", "true");
+    body
+}
+
+fn convert_syslog(root: &Directive, input: &Directive, group: &mut StatementGroup) -> BlockBody {
+    input.required("parser");
+    let record = parsers::parse(root, input, "body", group);
+    group.fail_if(&format!("{record} == nil"));
+    if let Some(key) = input.text("raw_message_key") {
+        group.set(&member(&record, key), "body");
+    }
+    group.set("body", &record);
+
+    let mut body = BlockBody::default();
+    body.set("operators", "[]");
+    match input.required("mode").to_lowercase().as_str() {
+        mode @ ("tcp" | "udp") => body.block(mode, build_listener(input, "listen_address", "5140")),
+        _ => input.reject("mode", "Unix sockets are not supported; use `udp` or `tcp`"),
+    }
+    body
+}
+
+fn convert_systemd(input: &Directive, group: &mut StatementGroup) -> BlockBody {
+    input.ignore(
+        "db* max_entries max_fields",
+        "the cursor is stored in the WAL, and is not imported",
+    );
+    let matches: Vec<_> = input
+        .rules(&["systemd_filter"])
+        .into_iter()
+        .map(|(_, rule)| rule)
+        .collect();
+    let has_several_fields = matches
+        .windows(2)
+        .any(|pair| pair[0].split('=').next() != pair[1].split('=').next());
+    if input
+        .constant("systemd_filter_type")
+        .unwrap_or("or")
+        .eq_ignore_ascii_case("or")
+        && has_several_fields
+    {
+        input.reject(
+            "systemd_filter",
+            "different fields are combined with AND; use one input for each field",
+        );
+    }
+
+    group.set("body", "ParseJSON(body)");
+    if let Some((prefix, suffix)) = input.text("tag").and_then(|tag| tag.split_once('*')) {
+        let unit = group.variable(&[r#""unknown""#, r#"body["_SYSTEMD_UNIT"]"#]);
+        group.set(TAG, &concat(vec![literal(prefix), unit, literal(suffix)]));
+    }
+    for (setting, key) in [
+        ("strip_underscores", r#"TrimPrefix(key, "_")"#),
+        ("lowercase", "ToLowerCase(key)"),
+    ] {
+        if is_on(input, setting, false) {
+            group.set("body", &format!("MapKeys(body, (key, value) => {key})"));
+        }
+    }
+
+    let mut body = input.arguments(&[("path", "path")]);
+    body.set("format_as_json", "true");
+    body.set("matches", expression(&matches.join(" ")));
+    if is_on(input, "read_from_tail", false) {
+        input.report(
+            DiagnosticLevel::Inexact,
+            "the first start reads the last 7 hours of the journal; see `max_age`",
+        );
+    } else {
+        body.set("max_age", quote("0s"));
+    }
+    body
+}

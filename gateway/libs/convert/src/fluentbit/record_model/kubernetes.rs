@@ -1,0 +1,117 @@
+//! Converts the `kubernetes` filter, whose metadata is nearly that of Fluentd's.
+
+use super::settings::{is_on, match_condition};
+use crate::{
+    fluentd::{
+        ComponentList, NextInputs,
+        directive::Directive,
+        statements::{StatementGroup, member},
+    },
+    report::DiagnosticLevel,
+};
+
+const POD: &str = r#"body["kubernetes"]"#;
+
+pub(super) fn convert(
+    root: &Directive,
+    filter: &Directive,
+    label: &str,
+    next: NextInputs,
+    components: &mut ComponentList,
+) -> NextInputs {
+    filter.ignore("kube_url kube_ca_* kube_token_* kube_meta_cache_ttl tls.* use_kubelet kubelet_* dns_* cache_use_docker_id", "Corten watches its own cluster with its service account");
+    filter.report(
+        DiagnosticLevel::Inexact,
+        "records lack `container_image` and `container_hash`",
+    );
+    filter.report(
+        DiagnosticLevel::Warning,
+        "set the environment variable `K8S_NODE_NAME` to watch only this node's pods",
+    );
+    if filter
+        .constant("kube_tag_prefix")
+        .is_some_and(|prefix| !prefix.ends_with("var.log.containers."))
+    {
+        filter.reject("kube_tag_prefix", "it must end in `var.log.containers.`");
+    }
+    if is_on(filter, "k8s-logging.parser", false) {
+        filter.report(
+            DiagnosticLevel::Inexact,
+            "the annotation `fluentbit.io/parser` has no effect; add a `parser` filter",
+        );
+    }
+
+    let mut fields = StatementGroup::default();
+    fields.condition = match_condition(filter);
+    fields.set(
+        &member(POD, "docker_id"),
+        r#"body["docker"]["container_id"]"#,
+    );
+    fields.push(format!(
+        r#"delete_key(body, "docker") where {POD}["docker_id"] != nil"#
+    ));
+    if is_on(filter, "k8s-logging.exclude", false) {
+        exclude_annotated(&mut fields);
+    }
+    for key in ["labels", "annotations"] {
+        if !is_on(filter, key, true) {
+            fields.push(format!(r#"delete_key({POD}, "{key}")"#));
+        }
+    }
+    // A logged field must not replace the pod's metadata.
+    let pod = fields.variable(&[POD]);
+    fields.push(r#"delete_key(body, "kubernetes")"#);
+    merge_log(root, filter, &mut fields);
+    fields.set(POD, &pod);
+    let next = components.add_statements(&format!("{label}_record"), &[fields], next);
+
+    let mut lookup = Directive::default();
+    for (key, value) in [
+        ("@type", "kubernetes"),
+        ("annotation_match", "."),
+        ("skip_namespace_metadata", "true"),
+    ] {
+        lookup.push_parameter(key.to_owned(), value.to_owned(), filter.line);
+    }
+    crate::fluentd::kubernetes::add_metadata(&lookup, match_condition(filter), next, components)
+}
+
+/// The most specific annotation applies.
+fn exclude_annotated(group: &mut StatementGroup) {
+    let stream = r#", "_", body["stream"]"#;
+    let container = format!(r#", "-", {POD}["container_name"]"#);
+    let setting = group.variable(&[]);
+    for suffix in ["", stream, &container, &format!("{stream}{container}")] {
+        group.set(
+            &setting,
+            &format!(r#"{POD}["annotations"][Concat(["fluentbit.io/exclude"{suffix}], "")]"#),
+        );
+    }
+    group.drop_if(&format!(r#"IsMatch({setting}, "(?i)^(true|on|yes)$")"#));
+}
+
+fn merge_log(root: &Directive, filter: &Directive, group: &mut StatementGroup) {
+    if !is_on(filter, "merge_log", false) {
+        return filter.ignore("merge_* keep_log", "`merge_log` is off");
+    }
+
+    let record = super::parsers::parse(root, filter, r#"body["log"]"#, group);
+    if filter.text("merge_parser").is_none() {
+        group.set(&record, r#"ParseJSON(body["log"], parse_ints=true)"#);
+    }
+    let is_parsed = format!("IsMap({record})");
+    if is_on(filter, "merge_log_trim", true) {
+        group.push(format!(
+            r#"replace_all_patterns({record}, "value", "[\r\n]+$", "") where {is_parsed}"#
+        ));
+    }
+    if !is_on(filter, "keep_log", true) {
+        group.push(format!(r#"delete_key(body, "log") where {is_parsed}"#));
+    }
+    match filter.text("merge_log_key") {
+        Some(key) => group.set_if(&member("body", key), &record, &is_parsed),
+        None => group.push(format!(
+            r#"merge_maps(body, {record}, "upsert") where {is_parsed}"#
+        )),
+    }
+}

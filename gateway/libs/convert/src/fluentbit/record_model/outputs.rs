@@ -1,0 +1,322 @@
+//! Converts `[OUTPUT]` sections. Every output whose `match` fits gets a copy of a record.
+
+use super::settings::{
+    base_url, client_tls, expand_template, is_on, match_condition, plugin_name, record_field,
+    reject_plugin,
+};
+use super::{elasticsearch, loki, modify::prepend_field, settings::split_list};
+use crate::{
+    body::{BlockBody, list, quote},
+    fluentd::{
+        ComponentList, NextInputs,
+        archives::ordered_queue,
+        directive::Directive,
+        statements::{StatementGroup, TAG, concat, member, tag_part},
+        strings::{expression, host_and_port},
+        time::output_format,
+    },
+    report::DiagnosticLevel,
+};
+
+const PATH_ATTRIBUTE: &str = "fluent.path";
+
+pub(super) fn convert(
+    output: &Directive,
+    label: &str,
+    components: &mut ComponentList,
+) -> NextInputs {
+    let mut group = StatementGroup::default();
+    let mut condition = match_condition(output);
+    let mut add = |kind: &str, body: BlockBody| {
+        components.add(
+            &format!("otelcol.exporter.{kind}"),
+            label,
+            body.without_empty_blocks(),
+        )
+    };
+    let exporter = match plugin_name(output).as_str() {
+        "es" | "opensearch" => add("elasticsearch", elasticsearch::convert(output, &mut group)),
+        "file" => add("logfile", convert_file(output, &mut group)),
+        "forward" => add("fluentforward", convert_forward(output, &mut group)),
+        "kafka" => add("kafka", convert_kafka(output, &mut group)),
+        "loki" => loki::convert(output, label, &mut group, components),
+        "s3" => add("s3logs", convert_s3(output, &mut group)),
+        "splunk" => add("splunkhec", convert_splunk(output, &mut group)),
+        "stdout" => {
+            output.skip(
+                DiagnosticLevel::Warning,
+                "`stdout` prints records in the format of `otelcol.exporter.debug`",
+            );
+            let mut body = BlockBody::default();
+            body.set("verbosity", quote("normal"));
+            add("debug", body)
+        }
+        "null" => {
+            condition = Some("false".to_owned());
+            Vec::new()
+        }
+        _ => {
+            reject_plugin(
+                output,
+                "keep it in a Fluent Bit, and replace it here with a `forward` output to that",
+            );
+            return Vec::new();
+        }
+    };
+
+    let next = components.add_statements(&format!("{label}_output"), &[group], exporter);
+    let Some(condition) = condition else {
+        return next;
+    };
+    let mut logs = BlockBody::default();
+    logs.set("context", quote("log"));
+    logs.set(
+        "conditions",
+        list(&[expression(&format!("not {condition}"))]),
+    );
+    let mut filter = BlockBody::default();
+    filter.block("log_conditions", logs);
+    components.add_before(
+        "otelcol.processor.filter",
+        &format!("{label}_match"),
+        filter,
+        &next,
+    )
+}
+
+fn convert_forward(output: &Directive, group: &mut StatementGroup) -> BlockBody {
+    output.ignore(
+        "require_ack_response send_options compress self_hostname",
+        "each batch is sent uncompressed until the server acknowledges it",
+    );
+    if let Some(template) = output.text("tag") {
+        let tag = expand_template(output, "tag", template, group);
+        group.set(TAG, &tag);
+    }
+    if is_on(output, "time_as_integer", false) {
+        group.set("time_unix_nano", "time_unix_nano / 1000000000 * 1000000000");
+    }
+
+    let mut body = BlockBody::default();
+    body.set(
+        "endpoints",
+        list(&[host_and_port(
+            output.text("host").unwrap_or("127.0.0.1"),
+            output.text("port").unwrap_or("24224"),
+        )]),
+    );
+    body.block("tls", client_tls(output));
+    body.block("sending_queue", ordered_queue());
+    body
+}
+
+fn convert_file(output: &Directive, group: &mut StatementGroup) -> BlockBody {
+    output.ignore("mkdir", "directories are always created");
+    match output
+        .constant("format")
+        .unwrap_or("out_file")
+        .to_lowercase()
+        .as_str()
+    {
+        "plain" => group.set("body", "RubyJSON(body)"),
+        "out_file" => group.set(
+            "body",
+            &format!(r#"Concat([{TAG}, RubyTime(time, ": [%s.%N, "), RubyJSON(body), "]"], "")"#),
+        ),
+        _ => output.reject("format", "expected `out_file` or `plain`"),
+    }
+
+    let file = output.text("file").unwrap_or_default();
+    let path = match output.text("path") {
+        None if !file.is_empty() => file.to_owned(),
+        directory => format!("{}/{file}", directory.unwrap_or(".").trim_end_matches('/')),
+    };
+    if path.contains('$') {
+        output.reject("file", "record accessors in the path are not supported");
+    }
+
+    let mut body = BlockBody::default();
+    body.set("path", expression(&path));
+    if file.is_empty() {
+        body.set("path_attribute", quote("fluent.tag"));
+    }
+    body.block("sending_queue", ordered_queue());
+    body
+}
+
+/// The expression for the event's time in the format that the setting `key` names.
+fn format_date(output: &Directive, key: &str, default: &str) -> &'static str {
+    match output
+        .constant(key)
+        .unwrap_or(default)
+        .to_lowercase()
+        .as_str()
+    {
+        "iso8601" => r#"RubyTime(time, "%FT%T.%6NZ", "UTC")"#,
+        "iso8601_ns" => r#"RubyTime(time, "%FT%T.%NZ", "UTC")"#,
+        "java_sql_timestamp" => r#"RubyTime(time, "%F %T.%6N", "UTC")"#,
+        "epoch" => "UnixSeconds(time)",
+        "epoch_ms" => "UnixMilli(time)",
+        _ => {
+            output.require(key, "double");
+            r#"Double(RubyTime(time, "%s.%6N"))"#
+        }
+    }
+}
+
+fn convert_kafka(output: &Directive, group: &mut StatementGroup) -> BlockBody {
+    output.require("format", "json");
+    output.ignore(
+        "queue_full_retries rdkafka.log* rdkafka.queue.* rdkafka.request.required.acks",
+        "messages are retried until the brokers acknowledge them",
+    );
+    prepend_field(
+        output.text("timestamp_key").unwrap_or("@timestamp"),
+        format_date(output, "timestamp_format", "double"),
+        group,
+    );
+    group.set("body", "ToBytes(RubyJSON(body))");
+
+    // Without `topic_key`, only the first topic is used.
+    let topics = split_list(output.text("topics").unwrap_or_default());
+    let mut logs = BlockBody::default();
+    logs.set("topic", expression(topics.first().unwrap_or(&"fluent-bit")));
+    logs.set("encoding", quote("raw"));
+
+    let mut body = output.arguments(&[("client_id", "client_id")]);
+    body.set(
+        "brokers",
+        format!(
+            r#"string.split(string.replace({}, " ", ""), ",")"#,
+            expression(output.required_text("brokers"))
+        ),
+    );
+    body.block("logs", logs);
+    body.block(
+        "producer",
+        output.arguments(&[("rdkafka.compression.codec", "compression")]),
+    );
+    body
+}
+
+fn convert_s3(output: &Directive, group: &mut StatementGroup) -> BlockBody {
+    output.ignore("total_file_size upload_chunk_size use_put_object store_dir* auto_retry_requests preserve_data_ordering send_content_md5", "each batch is queued in the WAL and uploaded as one object");
+    output.report(DiagnosticLevel::Inexact, "an object's key has the minute of its records and ends in a UUID, whereas Fluent Bit uses the time of the first record and a short random string");
+    let date = format_date(output, "json_date_format", "iso8601");
+    let date_key = output.text("json_date_key").unwrap_or("date");
+    if crate::scalar::boolean(date_key) != Some(false) {
+        prepend_field(date_key, date, group);
+    }
+    group.set("body", "RubyJSON(body)");
+
+    let mut body = output.arguments(&[
+        ("endpoint", "endpoint"),
+        ("role_arn", "role_arn"),
+        ("canned_acl", "acl"),
+        ("storage_class", "storage_class"),
+        ("content_type", "content_type"),
+    ]);
+    set_object_key(output, group, &mut body);
+    body.set("s3_bucket", expression(output.required_text("bucket")));
+    body.set(
+        "region",
+        expression(output.text("region").unwrap_or("us-east-1")),
+    );
+    body.set(
+        "s3_force_path_style",
+        output.text("endpoint").is_some().to_string(),
+    );
+    output.require("compression", "gzip");
+    body.set("gzip", output.text("compression").is_some().to_string());
+
+    let mut batch = BlockBody::default();
+    batch.set(
+        "flush_timeout",
+        output
+            .duration("upload_timeout")
+            .unwrap_or_else(|| quote("10m")),
+    );
+    batch.set("min_size", "100000");
+    let mut queue = ordered_queue();
+    queue.block("batch", batch);
+    body.block("sending_queue", queue);
+    body
+}
+
+fn set_object_key(output: &Directive, group: &mut StatementGroup, body: &mut BlockBody) {
+    const KEY: &str = "s3_key_format";
+
+    output.require("s3_key_format_tag_delimiters", ".");
+    let mut template = output
+        .text(KEY)
+        .unwrap_or("/fluent-bit-logs/$TAG/%Y/%m/%d/%H/%M/%S")
+        .trim_start_matches('/')
+        .to_owned();
+    if !template.contains("$UUID") {
+        template += "-object$UUID";
+    }
+    let template = template
+        .replace("$UUID", "%%{uuid_flush}")
+        .replace("$INDEX", "%%{index}");
+    let (fixed, variable) = template.split_at(template.find(['%', '$']).unwrap_or(0));
+
+    let mut parts = Vec::new();
+    for (position, piece) in variable.split("$TAG").enumerate() {
+        let (index, text) = piece
+            .strip_prefix('[')
+            .and_then(|rest| rest.split_once(']'))
+            .unwrap_or(("", piece));
+        if position > 0 {
+            parts.push(group.stringify(tag_part(TAG, index).as_deref().unwrap_or(TAG)));
+        }
+        parts.push(format!(
+            r#"RubyTime(time, {}, "UTC", 60)"#,
+            output_format(output, KEY, text)
+        ));
+    }
+    group.set(&member("attributes", PATH_ATTRIBUTE), &concat(parts));
+    body.set("path", expression(fixed));
+    body.set("path_attribute", quote(PATH_ATTRIBUTE));
+}
+
+fn convert_splunk(output: &Directive, group: &mut StatementGroup) -> BlockBody {
+    output.ignore(
+        "compress http_buffer_size http_debug_bad_request",
+        "it only tunes Fluent Bit's client",
+    );
+    output.require("splunk_send_raw", "off");
+    match output.text("event_host") {
+        Some(template) => {
+            let host = expand_template(output, "event_host", template, group);
+            group.set(r#"attributes["host.name"]"#, &host);
+        }
+        None => output.report(
+            DiagnosticLevel::Inexact,
+            "events have the host `unknown`; set `event_host`",
+        ),
+    }
+    if let Some(template) = output.text("event_source") {
+        let source = expand_template(output, "event_source", template, group);
+        group.set(r#"attributes["com.splunk.source"]"#, &source);
+    }
+    if let Some(key) = output.constant("event_key") {
+        group.set("body", &record_field(output, "event_key", key).path());
+    }
+    // Other attributes would become indexed fields.
+    group.push(r#"keep_keys(attributes, ["host.name", "com.splunk.source"])"#);
+
+    let mut client = BlockBody::default();
+    client.set(
+        "endpoint",
+        expression(&(base_url(output, "8088") + "/services/collector/event")),
+    );
+    client.block("tls", client_tls(output));
+    let mut splunk =
+        output.arguments(&[("event_index", "index"), ("event_sourcetype", "sourcetype")]);
+    splunk.set("token", expression(output.required_text("splunk_token")));
+
+    let mut body = BlockBody::default();
+    body.block("client", client);
+    body.block("splunk", splunk);
+    body
+}

@@ -1,0 +1,211 @@
+//! Reads a classic or YAML file, and the files that it refers to, into one list of sections.
+
+use std::collections::HashMap;
+
+use super::super::classic;
+use crate::{
+    body::quote,
+    fluentd::{directive::Directive, includes::IncludedFiles},
+    report::DiagnosticLevel,
+    yaml::{SyntaxError, YamlNode},
+};
+
+const INCLUDE_DEPTH_MAX: usize = 16;
+
+/// Limits variables that expand to several copies of each other.
+const VALUE_BYTES_MAX: usize = 1 << 20;
+
+struct SectionReader<'a, 'b> {
+    files: &'a mut IncludedFiles<'b>,
+    variables: HashMap<String, String>,
+    root: Directive,
+    depth: usize,
+}
+
+pub(super) fn read(text: &str, files: &mut IncludedFiles<'_>) -> Result<Directive, SyntaxError> {
+    let mut reader = SectionReader {
+        files,
+        variables: HashMap::new(),
+        root: Directive::new("", String::new(), 1),
+        depth: 0,
+    };
+    reader.read_file(1, text)?;
+
+    let mut parser_files = Vec::new();
+    for service in reader.root.sections(&["service"]) {
+        parser_files.extend(
+            service
+                .rules(&["parsers_file"])
+                .into_iter()
+                .map(|(_, path)| (service.line, path.to_owned())),
+        );
+    }
+    for (line, path) in parser_files {
+        match reader.files.open(line, &path) {
+            Ok(files) => {
+                for (first_line, text) in files {
+                    reader.read_file(first_line, &text)?;
+                }
+            }
+            // Many configurations name the file of Fluent Bit's image, and use none of its parsers.
+            Err(error) => reader.root.report_line(
+                DiagnosticLevel::Warning,
+                line,
+                format!("cannot read `parsers_file`: {error}"),
+            ),
+        }
+    }
+    Ok(reader.root)
+}
+
+impl SectionReader<'_, '_> {
+    fn read_file(&mut self, first_line: usize, text: &str) -> Result<(), SyntaxError> {
+        let text = text.trim_start_matches('\u{feff}');
+        if classic::is(text) {
+            self.read_classic(first_line, text)
+        } else {
+            self.read_yaml(&crate::yaml::read(&("\n".repeat(first_line - 1) + text))?)
+        }
+    }
+
+    fn include(&mut self, line: usize, glob: &str) -> Result<(), SyntaxError> {
+        if self.depth == INCLUDE_DEPTH_MAX {
+            return Err(SyntaxError::new(
+                line,
+                "includes are nested too deeply; check that no file includes itself",
+            ));
+        }
+
+        self.depth += 1;
+        match self.files.open(line, glob) {
+            Ok(files) => {
+                for (first_line, text) in files {
+                    self.read_file(first_line, &text)?;
+                }
+            }
+            Err(error) => self.root.report_line(
+                DiagnosticLevel::Error,
+                line,
+                format!("cannot read the included file: {error}"),
+            ),
+        }
+        self.depth -= 1;
+        Ok(())
+    }
+
+    fn read_classic(&mut self, first_line: usize, text: &str) -> Result<(), SyntaxError> {
+        for (line, content) in (first_line..).zip(text.lines().map(str::trim)) {
+            if content.is_empty() || content.starts_with('#') {
+                continue;
+            }
+
+            let (key, value) = classic::pair(content);
+            if let Some((name, _)) = content
+                .strip_prefix('[')
+                .and_then(|rest| rest.split_once(']'))
+            {
+                self.start_section(line, name.trim());
+            } else if key.eq_ignore_ascii_case("@include") {
+                self.include(line, value)?;
+            } else if key.eq_ignore_ascii_case("@set") {
+                let (name, value) = value
+                    .split_once('=')
+                    .ok_or_else(|| SyntaxError::new(line, "expected `@SET NAME=VALUE`"))?;
+                self.variables
+                    .insert(name.trim().to_owned(), self.expand(line, value.trim())?);
+            } else {
+                self.add_setting(line, key, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read_yaml(&mut self, document: &YamlNode) -> Result<(), SyntaxError> {
+        for variable in document
+            .get("env")
+            .map(YamlNode::entries)
+            .unwrap_or_default()
+        {
+            let value = self.expand(variable.line, variable.value.text().unwrap_or_default())?;
+            self.variables.insert(variable.key.clone(), value);
+        }
+
+        for entry in document.entries() {
+            for element in entry.value.elements() {
+                match entry.key.to_lowercase().as_str() {
+                    "env" => {}
+                    "pipeline" => self.read_yaml(element)?,
+                    "includes" => self.include(element.line, element.text().unwrap_or_default())?,
+                    kind => self.read_yaml_section(kind.trim_end_matches('s'), element)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read_yaml_section(&mut self, kind: &str, section: &YamlNode) -> Result<(), SyntaxError> {
+        self.start_section(section.line, kind);
+        for setting in section.entries() {
+            for value in setting.value.elements() {
+                match value.text() {
+                    Some(text) => self.add_setting(value.line, &setting.key, text)?,
+                    None if setting.key == "rules" => {
+                        let words = ["state", "regex", "next_state"].map(|key| format!("\"{}\"", value.text_of(key)));
+                        self.add_setting(value.line, "rule", &words.join(" "))?;
+                    }
+                    None => self.root.report_line(DiagnosticLevel::Error, setting.line, format!("`{}` is not converted: nested settings are not supported; rewrite processors as filters", setting.key)),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn start_section(&mut self, line: usize, kind: &str) {
+        self.root
+            .children
+            .push(Directive::new(&kind.to_lowercase(), String::new(), line));
+    }
+
+    fn add_setting(&mut self, line: usize, key: &str, value: &str) -> Result<(), SyntaxError> {
+        let value = self.expand(line, value)?;
+        let section = self
+            .root
+            .children
+            .last_mut()
+            .ok_or_else(|| SyntaxError::new(line, "expected a section such as `[INPUT]`"))?;
+        section.push_parameter(key.to_lowercase(), value, line);
+        Ok(())
+    }
+
+    /// Substitutes the file's own variables. Those of the environment are read at each load.
+    fn expand(&self, line: usize, mut rest: &str) -> Result<String, SyntaxError> {
+        if rest.contains('\0') {
+            return Err(SyntaxError::new(line, "the value contains a NUL character"));
+        }
+
+        let mut expanded = String::new();
+        while let Some((before, reference)) = rest.split_once("${")
+            && let Some((name, after)) = reference.split_once('}')
+        {
+            expanded += before;
+            expanded += &match self.variables.get(name) {
+                Some(value) => value.clone(),
+                None if name == "HOSTNAME" => {
+                    "\0coalesce(sys.env(\"HOSTNAME\"),constants.hostname)\0".to_owned()
+                }
+                None if name.contains([':', '$', '%']) => {
+                    return Err(SyntaxError::new(
+                        line,
+                        "only variables of the form `${NAME}` are converted",
+                    ));
+                }
+                None => format!("\0sys.env({})\0", quote(name)),
+            };
+            if expanded.len() > VALUE_BYTES_MAX {
+                return Err(SyntaxError::new(line, "the value is longer than 1 MiB"));
+            }
+            rest = after;
+        }
+        Ok(expanded + rest)
+    }
+}

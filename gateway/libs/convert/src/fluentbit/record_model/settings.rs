@@ -1,0 +1,203 @@
+//! Reads the kinds of values that several Fluent Bit plugins share.
+
+use crate::{
+    body::{BlockBody, quote},
+    fluentd::{
+        directive::Directive,
+        patterns::ruby_regex,
+        statements::{RecordField, StatementGroup, TAG, concat, tag_part},
+        strings::{is_dynamic, literal},
+    },
+    report::DiagnosticLevel,
+};
+
+pub(super) fn plugin_name(plugin: &Directive) -> String {
+    plugin.required("name").to_lowercase()
+}
+
+pub(super) fn reject_plugin(plugin: &Directive, alternative: &str) {
+    plugin.skip(
+        DiagnosticLevel::Error,
+        &format!(
+            "the `{}` {} is not converted: {alternative}",
+            plugin_name(plugin),
+            plugin.name
+        ),
+    );
+}
+
+pub(super) fn is_on(plugin: &Directive, key: &str, default: bool) -> bool {
+    plugin
+        .constant(key)
+        .map_or(Some(default), crate::scalar::boolean)
+        .unwrap_or_else(|| {
+            plugin.reject(key, "expected `on` or `off`");
+            default
+        })
+}
+
+/// Splits a value into words, which may be quoted. The last one gets the rest, and missing ones are
+/// empty.
+pub(super) fn split_words<const N: usize>(mut rest: &str) -> [&str; N] {
+    std::array::from_fn(|index| {
+        let text = rest.trim();
+        let quoted = ["\" ", "' "].into_iter().find_map(|end| {
+            let inner = text.strip_prefix(end.trim())?;
+            inner
+                .split_once(end)
+                .filter(|_| index + 1 < N)
+                .or_else(|| Some((inner.strip_suffix(end.trim())?, "")))
+        });
+        let plain = text
+            .split_once(char::is_whitespace)
+            .filter(|_| index + 1 < N);
+        let (word, after) = quoted.or(plain).unwrap_or((text, ""));
+        rest = after;
+        word
+    })
+}
+
+/// Splits at the commas that are not part of a variable.
+pub(super) fn split_list(text: &str) -> Vec<&str> {
+    let mut in_variable = false;
+    text.split(|character| {
+        in_variable ^= character == '\0';
+        character == ',' && !in_variable
+    })
+    .map(str::trim)
+    .filter(|element| !element.is_empty())
+    .collect()
+}
+
+/// Reads a name or a record accessor such as `$a['b']`, from the setting `key`.
+pub(super) fn record_field(plugin: &Directive, key: &str, accessor: &str) -> RecordField {
+    let accessor = accessor.trim_start_matches('$');
+    let (name, nested) = accessor.split_at(accessor.find('[').unwrap_or(accessor.len()));
+    RecordField::new(plugin, key, &format!("$['{name}']{nested}"))
+}
+
+/// The condition that a field is a string that matches a regular expression.
+pub(super) fn field_matches(
+    plugin: &Directive,
+    key: &str,
+    accessor: &str,
+    pattern: &str,
+) -> String {
+    let field = record_field(plugin, key, accessor);
+    if is_dynamic(pattern) {
+        plugin.reject(key, "substitute the variable in the regular expression");
+    }
+
+    // Slashes are delimiters only at both ends, so `/api/health` is literal.
+    let is_delimited = pattern.len() > 2
+        && pattern.starts_with('/')
+        && pattern.trim_end_matches(['i', 'm', 'x']).ends_with('/');
+    let delimited = if is_delimited {
+        pattern.to_owned()
+    } else {
+        format!("/{pattern}/")
+    };
+    let regex = quote(&ruby_regex(plugin, key, &delimited).unwrap_or_default());
+    format!(
+        "({0} and IsString({1}) and IsMatch({1}, {regex}))",
+        field.exists(),
+        field.path()
+    )
+}
+
+/// The expression for a string with `$TAG`, `$TAG[n]` and record accessors.
+pub(super) fn expand_template(
+    plugin: &Directive,
+    key: &str,
+    template: &str,
+    group: &mut StatementGroup,
+) -> String {
+    let mut pieces = template.split('$');
+    let mut parts = vec![literal(pieces.next().unwrap_or_default())];
+    for piece in pieces {
+        let mut in_brackets = false;
+        let end = piece.find(|character| {
+            in_brackets = character == '[' || in_brackets && character != ']';
+            !in_brackets && matches!(character, '.' | ' ' | ',' | '"' | '\0')
+        });
+        let (accessor, text) = piece.split_at(end.unwrap_or(piece.len()));
+        if accessor.starts_with(|first: char| first.is_ascii_digit()) {
+            plugin.reject(key, "use a field instead of a capture group");
+        }
+
+        let part = accessor
+            .strip_prefix("TAG[")
+            .and_then(|index| tag_part(TAG, index.strip_suffix(']')?));
+        let value = match part {
+            Some(part) => part,
+            None if accessor == "TAG" => TAG.to_owned(),
+            None => record_field(plugin, key, accessor).path(),
+        };
+        parts.extend([group.stringify(&value), literal(text)]);
+    }
+    concat(parts)
+}
+
+/// The condition for the tags of a filter or output, or `None` if it applies to all.
+pub(super) fn match_condition(plugin: &Directive) -> Option<String> {
+    let mut patterns = Vec::new();
+    if let Some(source) = plugin.constant("match_regex") {
+        patterns
+            .extend(ruby_regex(plugin, "match_regex", source).map(|regex| format!("^(?:{regex})")));
+    }
+    match plugin.constant("match") {
+        Some("*" | "**") => return None,
+        Some(wildcard) => {
+            let parts: Vec<_> = wildcard.split('*').map(crate::events::escape).collect();
+            patterns.push(format!("^{}$", parts.join(".*")));
+        }
+        None if patterns.is_empty() => {
+            plugin.report(
+                DiagnosticLevel::Error,
+                "`match` is required; use `*` for all records",
+            );
+            return Some("false".to_owned());
+        }
+        None => {}
+    }
+    Some(format!("IsMatch({TAG}, {})", quote(&patterns.join("|"))))
+}
+
+pub(super) fn base_url(output: &Directive, default_port: &str) -> String {
+    let scheme = if is_on(output, "tls", false) {
+        "https"
+    } else {
+        "http"
+    };
+    let host = output.text("host").unwrap_or("127.0.0.1");
+    let port = output.text("port").unwrap_or(default_port);
+    if host.parse::<std::net::Ipv6Addr>().is_ok() {
+        format!("{scheme}://[{host}]:{port}")
+    } else {
+        format!("{scheme}://{host}:{port}")
+    }
+}
+
+/// The TLS block of an output, which is empty without TLS.
+pub(super) fn client_tls(output: &Directive) -> BlockBody {
+    if !is_on(output, "tls", false) {
+        output.ignore("tls.*", "`tls` is off");
+        return BlockBody::default();
+    }
+
+    let mut tls = output.arguments(&[
+        ("tls.ca_file", "ca_file"),
+        ("tls.crt_file", "cert_file"),
+        ("tls.key_file", "key_file"),
+        ("tls.vhost", "server_name"),
+    ]);
+    output.ignore(
+        "tls.verify_hostname",
+        "the host name is always verified with the certificate",
+    );
+    tls.set(
+        "insecure_skip_verify",
+        (!is_on(output, "tls.verify", true)).to_string(),
+    );
+    tls
+}

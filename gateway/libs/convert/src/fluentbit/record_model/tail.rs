@@ -1,0 +1,196 @@
+//! Converts the `tail` input.
+
+use serde_json::{Value, json};
+
+use super::settings::{is_on, split_words};
+use super::{modify::prepend_field, parsers, settings::split_list};
+use crate::{
+    body::{BlockBody, list, quote},
+    fluentd::{
+        directive::Directive,
+        patterns::ruby_regex,
+        statements::{StatementGroup, TAG, concat},
+        strings::{expression, literal},
+    },
+    report::DiagnosticLevel,
+};
+
+const FILE_PATH: &str = r#"attributes["log.file.path"]"#;
+
+/// The fields of a container runtime's line.
+const CONTAINER: &str = r#"attributes["container"]"#;
+
+const CRI_LINE: &str = r"^(?P<time>\S+) (?P<stream>std(?:out|err)) (?P<_p>[FP]) (?P<log>.*)";
+
+pub(super) fn convert(
+    root: &Directive,
+    input: &Directive,
+    group: &mut StatementGroup,
+) -> BlockBody {
+    input.ignore("refresh_interval rotate_wait inotify_watcher watcher_interval static_batch_size event_batch_size file_cache_advise docker_mode_flush db.*", "Corten polls files and follows their rotation");
+    if input.text("db").is_some() {
+        input.report(DiagnosticLevel::Warning, "the offsets in `db` are not imported; `read_from_head` decides where existing files start");
+    }
+    if is_on(input, "skip_long_lines", false) {
+        input.report(
+            DiagnosticLevel::Warning,
+            "long lines are sent instead of skipped, and split above 1 MiB",
+        );
+    }
+    input.require("multiline", "off");
+
+    let mut body = select_files(input);
+    body.set(
+        "preserve_empty_lines",
+        (!is_on(input, "skip_empty_lines", false)).to_string(),
+    );
+    expand_tag(input, group);
+
+    let operators = join_lines(root, input);
+    let record = if operators.is_empty() {
+        parsers::parse(root, input, "body", group)
+    } else {
+        input.ignore("parser", "the multiline parser replaces it");
+        body.set(
+            "operators",
+            crate::filebeat::operators::expression(&operators.into()),
+        );
+        group.set(
+            "time_unix_nano",
+            &format!(r#"FluentTime({CONTAINER}["time"], "%FT%T.%L%z", "UTC")"#),
+        );
+        group.variable(&[CONTAINER])
+    };
+    group.set(
+        "body",
+        &format!("{{{}: body}}", literal(input.text("key").unwrap_or("log"))),
+    );
+    group.set_if("body", &record, &format!("IsMap({record})"));
+
+    if let Some(key) = input.text("offset_key") {
+        body.set("include_file_record_offset", "true");
+        prepend_field(key, r#"attributes["log.file.record_offset"]"#, group);
+    }
+    if let Some(key) = input.text("path_key") {
+        prepend_field(key, FILE_PATH, group);
+    }
+    body
+}
+
+fn select_files(input: &Directive) -> BlockBody {
+    let mut body = BlockBody::default();
+    let paths = split_list(input.required_text("path"));
+    // glob(3) has no recursive wildcard.
+    let include: Vec<_> = paths
+        .iter()
+        .map(|path| expression(&path.replace("**", "*")))
+        .collect();
+    body.set("include", list(&include));
+
+    // In an exclusion, a wildcard also matches slashes.
+    let mut exclude: Vec<_> = split_list(input.text("exclude_path").unwrap_or_default())
+        .into_iter()
+        .map(|pattern| expression(&pattern.replace("**", "*").replace('*', "{*,*/**/*}")))
+        .collect();
+    if !paths
+        .iter()
+        .any(|path| path.starts_with('.') || path.contains("/."))
+    {
+        exclude.push(quote("**/.*"));
+    }
+    body.set("exclude", list(&exclude));
+
+    if let Some(age) = input.duration("ignore_older") {
+        body.set("exclude_older_than", age);
+    }
+    if is_on(input, "read_from_head", false) {
+        body.set("start_at", quote("beginning"));
+    }
+    body.set("force_flush_period", quote("0s"));
+    for name in [
+        "use_loki_positions",
+        "include_file_path",
+        "preserve_leading_whitespaces",
+        "preserve_trailing_whitespaces",
+    ] {
+        body.set(name, "true");
+    }
+    body
+}
+
+/// A `*` in the tag stands for the file's path, with dots for slashes.
+fn expand_tag(input: &Directive, group: &mut StatementGroup) {
+    if let Some((prefix, suffix)) = input.text("tag").and_then(|tag| tag.split_once('*')) {
+        group.set(
+            TAG,
+            &concat(vec![
+                literal(prefix),
+                FILE_PATH.to_owned(),
+                literal(&suffix.replace('*', "")),
+            ]),
+        );
+        group.push(format!(r#"replace_pattern({TAG}, "[/:.]+", ".")"#));
+        group.set(TAG, &format!(r#"Trim({TAG}, ".")"#));
+    }
+}
+
+/// Returns the operators for `multiline.parser` and `docker_mode`.
+fn join_lines(root: &Directive, input: &Directive) -> Vec<Value> {
+    let mut names = input
+        .rules(&["multiline.parser"])
+        .into_iter()
+        .flat_map(|(_, names)| split_list(names))
+        .collect::<Vec<_>>();
+    if is_on(input, "docker_mode", false) {
+        input.require("parser", "docker");
+        names.push("docker");
+    }
+
+    let mut operators = Vec::new();
+    for name in &names {
+        let mut operator = match *name {
+            "docker" => json!({ "type": "json_parser", "if": r#"body startsWith "{\"log\":""# }),
+            "cri" => {
+                json!({ "type": "regex_parser", "regex": CRI_LINE, "if": format!("body matches {}", quote(CRI_LINE)) })
+            }
+            _ => {
+                let operator = join_custom(root, name).filter(|_| names.len() == 1);
+                if operator.is_none() {
+                    input.reject("multiline.parser", "expected `docker` and `cri`, or one parser with a `start_state` rule in a readable `parsers_file`");
+                }
+                return Vec::from_iter(operator);
+            }
+        };
+        operator["parse_to"] = "attributes.container".into();
+        operators.push(operator);
+    }
+
+    for stream in ["stdout", "stderr"]
+        .into_iter()
+        .filter(|_| !names.is_empty())
+    {
+        operators.push(json!({
+            "type": "recombine",
+            "if": format!(r#"attributes.container != nil and attributes.container.stream == "{stream}""#),
+            "is_last_entry": r#"attributes.container["_p"] == "F" or attributes.container.log endsWith "\n""#,
+            "combine_field": "attributes.container.log",
+            "combine_with": "",
+            "max_unmatched_batch_size": 0,
+        }));
+    }
+    operators
+}
+
+fn join_custom(root: &Directive, name: &str) -> Option<Value> {
+    let parser = root.definition("multiline_parser", name)?;
+    parser.require("type", "regex");
+    parser.report(DiagnosticLevel::Inexact, "an entry continues until the next line that matches `start_state`, and has no final line break; the other rules are not applied");
+
+    let [_, start, _] = split_words(parser.rules(&["rule"]).first()?.1);
+    Some(json!({
+        "type": "recombine",
+        "is_first_entry": format!("body matches {}", quote(&ruby_regex(parser, "rule", start)?)),
+        "combine_field": "body",
+        "force_flush_period": format!("{}ms", parser.constant("flush_timeout").unwrap_or("4000")),
+    }))
+}
