@@ -159,7 +159,10 @@ async fn serve(
 ) -> Result<(), CommandError> {
     let format_hint = sources.format_hint();
     let stability = options.config.stability.into();
-    let app = App::new(services, stability, Box::new(move || sources.read()));
+    let format = options.config.format.converted();
+    let storage = options.storage.clone();
+    let read_sources = move || super::label_history::keep_labels(format, &storage, sources.read()?);
+    let app = App::new(services, stability, Box::new(read_sources));
     let drain = options.drain_timeout.unwrap_or(DRAIN_TIMEOUT);
     let stall = if app.services().cluster().is_clustered() {
         CLUSTER_DRAIN_STALL_TIMEOUT

@@ -170,14 +170,7 @@ impl ConfigSources {
         }
         let files = self.read_unconverted()?;
         let convert = |file: &SourceFile| {
-            let flags: Vec<_> = options.extra_args.split_whitespace().collect();
-            let conversion = ::convert::convert_with_files(
-                format,
-                file.text(),
-                &flags,
-                super::convert::exists,
-                &|pattern| super::convert::read_matching(path, pattern),
-            );
+            let conversion = super::direct_conversion::convert(format, file.text(), path, options);
             runnable(&conversion, file.name(), options, report)
         };
         files.iter().map(convert).collect()

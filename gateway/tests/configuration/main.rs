@@ -11,6 +11,7 @@ mod converted_series;
 mod failover;
 mod filebeat;
 mod fluentd;
+mod log_agents;
 mod metricstransform;
 mod prometheus_pull;
 mod testing;

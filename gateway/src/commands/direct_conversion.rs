@@ -1,0 +1,64 @@
+//! Converts the file of `--config.format`. Unlike `corten convert`, this knows the environment and
+//! the stability level that the result runs with.
+
+use std::{cell::RefCell, collections::BTreeSet, env, path::Path};
+
+use ::convert::{ConversionResult, Diagnostic, DiagnosticLevel, Format};
+
+use super::convert::{exists, read_matching};
+use crate::cli::{ConfigOptions, StabilityLevel};
+
+pub(super) fn convert(
+    format: Format,
+    text: &str,
+    path: &Path,
+    options: &ConfigOptions,
+) -> ConversionResult {
+    let flags: Vec<_> = options.extra_args.split_whitespace().collect();
+    let all_text = RefCell::new(text.to_owned());
+    let mut conversion = ::convert::convert_with_files(format, text, &flags, exists, &|pattern| {
+        let files = read_matching(path, pattern)?;
+        all_text
+            .borrow_mut()
+            .extend(files.iter().map(|(_, content)| content.as_str()));
+        Ok(files)
+    });
+
+    if format == Format::Filebeat {
+        report_unset_variables(&all_text.borrow(), &mut conversion);
+    }
+
+    // Whole records can need experimental components, and a file that runs without them must not fail.
+    let may_use_records = matches!(options.stability, StabilityLevel::Experimental)
+        && conversion.runnable(false).is_some();
+    if format == Format::Fluentbit && flags.is_empty() && !may_use_records {
+        let lines = ::convert::convert_fluent_bit_lines(text, exists);
+        if lines.runnable(options.bypass_conversion_errors).is_some() {
+            return lines;
+        }
+    }
+    conversion
+}
+
+/// Like Filebeat, refuses an unset variable without a default if a setting in use refers to it.
+fn report_unset_variables(source: &str, conversion: &mut ConversionResult) {
+    const CALL: &str = "sys.env(\"";
+
+    let converted = conversion.text.as_deref().unwrap_or_default();
+    let unset: BTreeSet<_> = converted
+        .match_indices(CALL)
+        .filter(|(start, _)| !converted[..*start].ends_with("coalesce("))
+        .filter_map(|(start, _)| converted[start + CALL.len()..].split('"').next())
+        .filter(|name| source.contains(&format!("${{{name}}}")) && env::var_os(name).is_none())
+        .collect();
+
+    conversion
+        .diagnostics
+        .extend(unset.into_iter().map(|name| Diagnostic {
+        level: DiagnosticLevel::Error,
+        line: None,
+        message: format!(
+            "the environment variable `{name}` is not set; set it, or write `${{{name}:default}}`"
+        ),
+    }));
+}

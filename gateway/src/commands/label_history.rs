@@ -1,0 +1,188 @@
+//! Keeps the labels of converted components when their source file is edited.
+//!
+//! Queues and file offsets belong to a component ID, but converters number the blocks that have no
+//! name. A file in the storage directory therefore records what each label stood for, and a
+//! component gets the label that its backend or files had before. Without that file, the generated
+//! labels apply, as they did for data from earlier versions.
+
+mod identity;
+
+use std::{
+    cmp::Reverse,
+    fs,
+    io::{self, Write},
+    path::Path,
+};
+
+use ::convert::Format;
+use syntax::SourceFile;
+
+use self::identity::ComponentIdentity;
+use super::CommandError;
+
+const FILE_NAME: &str = "converted-labels.json";
+
+/// Relabels the components of a converted file, and records their labels in `storage`.
+pub(super) fn keep_labels(
+    format: Option<Format>,
+    storage: &Path,
+    files: Vec<SourceFile>,
+) -> Result<Vec<SourceFile>, CommandError> {
+    let numbers_blocks = matches!(
+        format,
+        Some(
+            Format::Filebeat
+                | Format::Fluentbit
+                | Format::Fluentd
+                | Format::Promtail
+                | Format::Static
+        )
+    );
+    let Some(file) = files.first().filter(|_| numbers_blocks) else {
+        return Ok(files);
+    };
+
+    let path = storage.join(FILE_NAME);
+    let previous = read_history(&path).map_err(|error| {
+        format!(
+            "cannot read {}: {error}; restore it, or delete it to use the generated labels",
+            path.display()
+        )
+    })?;
+    let (text, history) = relabel(file, &previous);
+    if history != previous
+        && let Err(error) = write_history(storage, &history)
+    {
+        let message = format!("cannot write {}: {error}", path.display());
+        if !previous.is_empty() {
+            return Err(message.into());
+        }
+        // A node that is upgraded with a full disk must start in order to deliver its backlog.
+        tracing::error!("{message}; reload before you edit the configuration");
+    }
+    Ok(vec![SourceFile::new(file.name(), text)])
+}
+
+fn read_history(path: &Path) -> io::Result<Vec<ComponentIdentity>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        content => Ok(serde_json::from_slice(&content?)?),
+    }
+}
+
+fn write_history(storage: &Path, history: &[ComponentIdentity]) -> io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(storage)?;
+    file.write_all(&serde_json::to_vec(history)?)?;
+    file.as_file().sync_all()?;
+    file.persist(storage.join(FILE_NAME))?;
+    fs::File::open(storage)?.sync_all()
+}
+
+/// Returns the relabelled text and the new history.
+fn relabel(file: &SourceFile, previous: &[ComponentIdentity]) -> (String, Vec<ComponentIdentity>) {
+    let (tree, _) = syntax::parse(file);
+    let (blocks, mut history): (Vec<_>, Vec<_>) = tree
+        .body
+        .blocks()
+        .filter_map(|block| {
+            Some((
+                block,
+                ComponentIdentity::new(block, &tree.body, file.text())?,
+            ))
+        })
+        .unzip();
+    let removed = assign_labels(&mut history, previous);
+
+    let mut edits = Vec::new();
+    for (
+        block,
+        ComponentIdentity {
+            generated_label,
+            label,
+            ..
+        },
+    ) in blocks.iter().zip(&history)
+    {
+        if generated_label == label {
+            continue;
+        }
+        let name = block.name.dotted();
+        tracing::info!(
+            "{name}.{generated_label} runs as {name}.{label}, so that each component keeps its own queue and offsets"
+        );
+
+        for (before, after) in [(" \"", "\" {"), (".", ".input"), (".", ".receiver")] {
+            let old = format!("{name}{before}{generated_label}{after}");
+            edits.extend(file.text().match_indices(&old).map(|(start, _)| {
+                (
+                    start,
+                    start + old.len(),
+                    format!("{name}{before}{label}{after}"),
+                )
+            }));
+        }
+    }
+
+    let mut text = file.text().to_owned();
+    edits.sort();
+    for (start, end, replacement) in edits.into_iter().rev() {
+        text.replace_range(start..end, &replacement);
+    }
+    history.extend(removed);
+    (text, history)
+}
+
+/// Pairs the most similar components first. Returns the previous ones that are left, whose labels
+/// stay reserved because they may have a backlog.
+fn assign_labels(
+    current: &mut [ComponentIdentity],
+    previous: &[ComponentIdentity],
+) -> Vec<ComponentIdentity> {
+    let mut pairs = Vec::new();
+    for (new, component) in current.iter().enumerate() {
+        for (old, candidate) in previous.iter().enumerate() {
+            pairs.extend(
+                component
+                    .similarity(candidate)
+                    .map(|score| (Reverse(score), new, old)),
+            );
+        }
+    }
+    pairs.sort();
+
+    let mut unpaired: Vec<_> = previous.iter().map(Some).collect();
+    for (_, new, old) in pairs {
+        if current[new].label.is_empty()
+            && let Some(predecessor) = unpaired[old].take()
+        {
+            current[new].label.clone_from(&predecessor.label);
+        }
+    }
+
+    while let Some(index) = current
+        .iter()
+        .position(|component| component.label.is_empty())
+    {
+        let ComponentIdentity {
+            kind,
+            generated_label,
+            ..
+        } = &current[index];
+        let mut label = generated_label.clone();
+        let mut number = 1;
+        while previous
+            .iter()
+            .chain(current.iter())
+            .any(|other| other.kind == *kind && other.label == label)
+        {
+            number += 1;
+            label = format!("{generated_label}_{number}");
+        }
+        current[index].label = label;
+    }
+    unpaired
+        .into_iter()
+        .flatten()
+        .map(ComponentIdentity::to_removed)
+        .collect()
+}
