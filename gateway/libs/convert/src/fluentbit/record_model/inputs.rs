@@ -148,7 +148,7 @@ fn convert_syslog(root: &Directive, input: &Directive, group: &mut StatementGrou
     group.set("body", &record);
 
     let mut body = BlockBody::default();
-    body.set("operators", "[]");
+    body.set("parse", "false");
     match input.required("mode").to_lowercase().as_str() {
         mode @ ("tcp" | "udp") => body.block(mode, build_listener(input, "listen_address", "5140")),
         _ => input.reject("mode", "Unix sockets are not supported; use `udp` or `tcp`"),
