@@ -160,6 +160,13 @@ impl Arguments {
     }
 }
 
+/// State that is kept across reloads.
+#[derive(Default)]
+struct ReloadState {
+    verifiers: SharedVerifiers,
+    overrides: last_valid::LastValidOverrides,
+}
+
 /// This block has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
@@ -179,7 +186,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (limits, overrides_error) = arguments.limit_table(&ctx)?;
-        let shared = ctx.reload_state::<SharedVerifiers>();
+        let shared = &ctx.reload_state::<ReloadState>().verifiers;
         let issuers = arguments.issuers.iter().map(|block| shared.get(block));
         let issuers = issuers.collect::<Result<Vec<_>, _>>().context("from.jwt")?;
         let logins = LoginMethods::new(arguments.certificate, &issuers, arguments.token.as_ref())?;

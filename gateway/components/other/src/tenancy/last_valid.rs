@@ -10,7 +10,10 @@ use engine::{
     tenancy::{LimitTable, state_file},
 };
 
-use super::overrides::{OverridesBlock, TenantEntries};
+use super::{
+    ReloadState,
+    overrides::{OverridesBlock, TenantEntries},
+};
 
 const OVERRIDES_FILE: &str = "tenant-overrides.json";
 
@@ -22,7 +25,7 @@ type SavedOverrides = BTreeMap<String, Vec<TenantEntries>>;
 
 /// A copy in memory, because saving can fail.
 #[derive(Default)]
-struct LastValidOverrides(Mutex<Option<SavedOverrides>>);
+pub(super) struct LastValidOverrides(Mutex<Option<SavedOverrides>>);
 
 /// Adds the limits in `blocks` to `table`, and returns the errors that were tolerated.
 ///
@@ -37,8 +40,12 @@ pub(super) fn apply_overrides(
         .services()
         .storage()
         .map(|storage| storage.join(OVERRIDES_FILE));
-    let state = ctx.reload_state::<LastValidOverrides>();
-    let mut state = state.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let state = ctx.reload_state::<ReloadState>();
+    let mut state = state
+        .overrides
+        .0
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     let saved =
         state.get_or_insert_with(|| path.as_deref().map(state_file::load).unwrap_or_default());
 
