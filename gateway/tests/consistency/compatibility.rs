@@ -20,7 +20,7 @@ use corten::{
 };
 use serde_json::Value;
 use syntax::{FieldKind, Schema};
-use test_support::{capture, corten};
+use test_support::{Gateway, capture, corten};
 
 use self::surface::PublicSurface;
 
@@ -28,19 +28,22 @@ use self::surface::PublicSurface;
 const ROOT: &str = "..";
 const BASELINE: &str = "tests/consistency/compatibility/baseline";
 
-/// The first words of the metrics that Corten exposes about itself.
-const METRIC_NAMESPACES: [&str; 11] = [
-    "alloy",
-    "cluster",
-    "corten",
-    "faro",
-    "loki",
-    "mimir",
-    "otelcol",
-    "process",
-    "prometheus",
-    "pyroscope",
-    "remotecfg",
+/// The prefixes of the metrics that Corten exposes about itself.
+const METRIC_PREFIXES: [&str; 14] = [
+    "alloy_",
+    "cluster_minimum_",
+    "cluster_node_",
+    "cluster_ready_",
+    "cluster_transport_",
+    "corten_",
+    "faro_",
+    "loki_",
+    "mimir_",
+    "otelcol_",
+    "process_",
+    "prometheus_",
+    "pyroscope_",
+    "remotecfg_",
 ];
 
 #[test]
@@ -148,8 +151,10 @@ fn routes_stay_in_the_source() {
     let mut surface = PublicSurface::default();
     for (_, source) in read_sources(&Path::new(ROOT).join("gateway/src/admin")) {
         for call in source.split(".route(").skip(1) {
-            let route = call.split('"').nth(1).unwrap();
-            surface.offer(route, "admin");
+            let first_argument = call.split(',').next().unwrap();
+            if let Some(route) = first_argument.split('"').nth(1) {
+                surface.offer(route, "admin");
+            }
         }
     }
 
@@ -172,18 +177,34 @@ fn routes_stay_in_the_source() {
     surface.check("routes");
 }
 
-#[test]
-fn metric_names_stay_in_the_source() {
+/// Most metrics exist only while their component runs, so their names are read from the source.
+#[tokio::test]
+async fn metrics_keep_their_names() {
     let mut surface = PublicSurface::default();
     for directory in ["components", "engine", "kafka_log", "src"] {
         for (_, source) in read_sources(&Path::new(ROOT).join("gateway").join(directory)) {
             for word in list_words(&source) {
-                let parts: Vec<_> = word.split('_').collect();
-                if parts.len() > 2 && METRIC_NAMESPACES.contains(&parts[0]) {
+                let has_prefix = METRIC_PREFIXES
+                    .iter()
+                    .any(|prefix| word.starts_with(prefix));
+                if has_prefix && word.split('_').count() > 2 {
                     surface.offer(word, "metric");
                 }
             }
         }
+    }
+
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = Gateway::start(directory.path(), "loki.echo \"a\" { }", &[])
+        .await
+        .unwrap();
+    let (_, exposition) = gateway.get("/metrics").await.unwrap();
+    for line in exposition
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE "))
+    {
+        let (name, _) = line.split_once(' ').unwrap();
+        surface.offer(name.trim_end_matches("_total"), "metric");
     }
     surface.check("metrics");
 }

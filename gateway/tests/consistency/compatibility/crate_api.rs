@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
+use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{
     Attribute, Fields, FnArg, ImplItem, Item, ItemImpl, Signature, TraitItem, Type, UseTree,
@@ -283,9 +284,34 @@ fn list_derives(surface: &mut PublicSurface, subject: &str, attributes: &[Attrib
 }
 
 fn parse_items(file: &Path) -> Vec<Item> {
-    syn::parse_file(&fs::read_to_string(file).unwrap())
+    let tokens = fs::read_to_string(file).unwrap().parse().unwrap();
+    syn::parse2::<syn::File>(remove_function_bodies(tokens))
         .unwrap()
         .items
+}
+
+/// Bodies are not part of the interface, and syn rejects some patterns that rustc accepts.
+fn remove_function_bodies(tokens: TokenStream) -> TokenStream {
+    let mut is_in_signature = false;
+    tokens
+        .into_iter()
+        .map(|token| {
+            match &token {
+                TokenTree::Ident(word) if word == "fn" => is_in_signature = true,
+                TokenTree::Punct(mark) if mark.as_char() == ';' => is_in_signature = false,
+                TokenTree::Group(group) if group.delimiter() == Delimiter::Brace => {
+                    let content = if std::mem::take(&mut is_in_signature) {
+                        TokenStream::new()
+                    } else {
+                        remove_function_bodies(group.stream())
+                    };
+                    return Group::new(Delimiter::Brace, content).into();
+                }
+                _ => {}
+            }
+            token
+        })
+        .collect()
 }
 
 fn enter_module(mut path: ModulePath, segment: String) -> ModulePath {
