@@ -14,6 +14,7 @@ mod limits;
 mod maintenance;
 mod metrics;
 mod policy;
+mod principal;
 mod rate;
 mod refusal_sampler;
 mod registry;
@@ -27,7 +28,8 @@ mod usage_handoff;
 
 pub use guard::TenantGuard;
 pub use limits::{LimitTable, NamePatterns, RateKey, RateLimit, RateUnit, TenantLimits};
-pub use policy::{CredentialVerifier, TenantPolicy};
+pub use policy::TenantPolicy;
+pub use principal::{CredentialVerifier, Principal};
 pub use registry::{RateCharge, TenantRegistry};
 pub(crate) use series::StateAccounts;
 pub use usage::{SignalUsage, TenantUsage};

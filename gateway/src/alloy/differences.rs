@@ -193,7 +193,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("otelcol.receiver.influxdb", INVALID_ITEMS),
     (
         "otelcol.receiver.kafka",
-        "a record's `X-Scope-OrgID` header selects its tenant, and undecodable records are skipped",
+        "a record's `X-Scope-OrgID` header selects its queue, and undecodable records are skipped",
     ),
     ("otelcol.receiver.otlp", "spans without IDs are refused"),
     ("otelcol.receiver.splunkhec", INVALID_ITEMS),

@@ -1,7 +1,9 @@
 //! The `tenancy` block, judged by the data that a backend stores for each tenant.
 
+mod combinations;
 mod identity;
 mod limits;
+mod propagation;
 mod unsent;
 
 use std::{
@@ -111,9 +113,13 @@ struct TenantGateway {
 
 impl TenantGateway {
     async fn start(tenancy: &str) -> Self {
+        Self::start_with(tenancy, PIPELINES).await
+    }
+
+    async fn start_with(tenancy: &str, pipelines: &str) -> Self {
         let (backend, url) = MockStore::serve(Router::new().route("/v1/{kind}", post(store))).await;
         let ports = [(); 3].map(|()| free_port());
-        let mut configuration = format!("{tenancy}{}", PIPELINES.replace("BACKEND", &url));
+        let mut configuration = format!("{tenancy}{}", pipelines.replace("BACKEND", &url));
         for (name, port) in ["OTLP_PORT", "WRITE_PORT", "LOKI_PORT"].iter().zip(ports) {
             configuration = configuration.replace(name, &port.to_string());
         }
@@ -189,6 +195,7 @@ async fn store(
     let plain = || snap::raw::Decoder::new().decompress_vec(&body).unwrap();
     let items = match &*kind {
         "metrics" => protos::count_items(Signal::Metrics, &body),
+        "logs" => protos::count_items(Signal::Logs, &body),
         "write" => prometheus::series(&plain())
             .map(|series| series.items())
             .sum(),

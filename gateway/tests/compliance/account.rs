@@ -148,7 +148,7 @@ async fn submit(
 }
 
 /// Sample batches with the handle type that accepts each. The examples drop part of every batch.
-fn samples() -> Vec<(&'static str, Payload)> {
+pub(crate) fn samples() -> Vec<(&'static str, Payload)> {
     let now = clock::nanoseconds();
     let labels = |env| -> Labels {
         [("env", env), ("service_name", "shop")]

@@ -10,6 +10,7 @@ mod generated;
 mod node;
 mod running;
 mod sandbox;
+mod tenant;
 
 /// A secret that must not appear in any message, page, metric or log line.
 const SECRET: &str = "hunter2-canary";

@@ -187,3 +187,49 @@ async fn limited_tenant_delays_only_its_own_partition() {
     let lines: Vec<_> = entries.into_iter().map(|(_, line, _)| line).collect();
     assert_eq!(lines, ["one", "two", "three"]);
 }
+
+#[tokio::test]
+async fn otlp_receiver_sends_the_record_header_only_after_an_opt_in() {
+    for (setting, tenant) in [("", ""), ("tenant_header = \"X-Scope-OrgID\"", "a")] {
+        let directory = tempfile::tempdir().unwrap();
+        let (loki, address) = Loki::start().await;
+        let mock = MockCluster::new(1).unwrap();
+        mock.create_topic("lines", 1, 1).unwrap();
+        let brokers = mock.bootstrap_servers();
+
+        let producer: FutureProducer = ClientConfig::new()
+            .set("bootstrap.servers", &brokers)
+            .create()
+            .unwrap();
+        let headers = OwnedHeaders::new().insert(Header {
+            key: "X-Scope-OrgID",
+            value: Some("a"),
+        });
+        let record = FutureRecord::<(), str>::to("lines")
+            .headers(headers)
+            .payload("line");
+        producer.send(record, Duration::ZERO).await.unwrap();
+
+        let config = format!(
+            r#"otelcol.receiver.kafka "in" {{
+                brokers          = ["{brokers}"]
+                protocol_version = "2.1.0"
+                initial_offset   = "earliest"
+                {setting}
+                logs {{
+                    topics   = ["lines"]
+                    encoding = "text"
+                }}
+                output {{ logs = [otelcol.exporter.loki.convert.input] }}
+            }}
+            otelcol.exporter.loki "convert" {{ forward_to = [loki.write.out.receiver] }}
+            loki.write "out" {{
+                endpoint {{ url = "http://{address}/loki/api/v1/push" }}
+            }}"#
+        );
+        let _gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+
+        loki.until_lines(1).await;
+        assert_eq!(loki.stream(tenant, r#"{exporter="OTLP"}"#).len(), 1);
+    }
+}

@@ -16,7 +16,17 @@ tenancy {
 }
 otelcol.receiver.otlp "in" {
     http { endpoint = "127.0.0.1:PORT" }
-    output { profiles = [otelcol.exporter.otlphttp.out.input] }
+    output { profiles = [otelcol.connector.routing.teams.input] }
+}
+otelcol.connector.routing "teams" {
+    route {
+        tenants = ["c"]
+        output { }
+    }
+    route {
+        tenants = ["a", "b"]
+        output { profiles = [otelcol.exporter.otlphttp.out.input] }
+    }
 }
 otelcol.auth.headers "tenant" {
     header {

@@ -151,7 +151,7 @@ async fn refusals_before_decoding_are_counted() {
         http: "auth = otelcol.auth.basic.counted.handler\ninclude_metadata = true\n\
                max_request_body_size = \"1MiB\"\nread_timeout = \"1s\"",
         grpc: "include_metadata = true",
-        components: "otelcol.auth.basic \"{name}\" {\nhtpasswd { inline = \"bob:sesame\" }\n}",
+        components: "otelcol.auth.basic \"{name}\" {\nusers_are_tenants = true\nhtpasswd { inline = \"bob:sesame\" }\n}",
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("counted", setup).await;

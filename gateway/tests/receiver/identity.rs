@@ -151,9 +151,12 @@ async fn login_determines_the_tenant() {
     let listed = "delegates = [\"edge\"]";
     let auth = "auth = otelcol.auth.basic.logins.handler\ninclude_metadata = true";
     for (arguments, login, header, expected) in [
-        ("", bob, "", Some("bob")),
-        ("", bob, "edge", None),
-        ("", bob, "team", Some("team")),
+        ("", bob, "", Some("(local)bob")),
+        ("", bob, "edge", Some("(local)bob(edge)")),
+        ("", bob, "team", Some("(local)team")),
+        ("users_are_tenants = true", bob, "", Some("bob")),
+        ("users_are_tenants = true", bob, "edge", None),
+        ("users_are_tenants = true", bob, "team", Some("team")),
         (listed, bob, "team", None),
         (listed, edge, "bob", Some("bob")),
         ("users_are_tenants = false", bob, "", Some("")),

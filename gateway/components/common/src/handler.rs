@@ -13,7 +13,7 @@ use engine::{
     graph::ComponentError,
 };
 use futures::future::BoxFuture;
-use http::{HeaderMap, Uri};
+use http::{HeaderMap, HeaderName, Uri, header::AUTHORIZATION};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
 use crate::sigv4::Sigv4Error;
@@ -99,9 +99,14 @@ pub trait ServerAuth: Send + Sync + 'static {
     /// The `WWW-Authenticate` value for refused clients.
     fn challenge(&self) -> &str;
 
-    /// Whether the `username` attribute of an identity determines its tenant.
-    fn users_are_tenants(&self) -> bool {
-        false
+    /// The header that holds the credentials.
+    fn header(&self) -> HeaderName {
+        AUTHORIZATION
+    }
+
+    /// How the `username` attribute of an identity relates to its tenant.
+    fn user_binding(&self) -> UserBinding {
+        UserBinding::AccessOnly
     }
 
     /// Whether the configuration lists `user` as allowed to write as any tenant.
@@ -113,6 +118,20 @@ pub trait ServerAuth: Send + Sync + 'static {
     fn may_delegate(&self, _user: &str, _tenant: &Tenant) -> bool {
         false
     }
+}
+
+/// How the users of a [`ServerAuth`] relate to tenants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UserBinding {
+    /// Each user is a tenant.
+    Tenant,
+    /// Each user is a tenant if there is a `tenancy` block, and a [local](Tenant::to_local) tenant
+    /// otherwise.
+    Implicit,
+    /// There is one user, which is not a tenant.
+    Single,
+    /// A login only grants access.
+    AccessOnly,
 }
 
 /// The attributes of an authenticated client, as batch metadata. The names start with a colon,

@@ -1,34 +1,41 @@
 //! Authenticates a request and derives its tenant. Every receiver that serves HTTP or gRPC uses
 //! this module.
 //!
-//! The tenant comes from the first of these sources that applies:
-//!
-//! 1. The tenant header, if the receiver trusts it and the login is allowed to delegate.
-//! 2. A client certificate, JWT or API token, if the `tenancy` block configures them.
-//! 3. The user, if the receiver's `auth` identifies users.
-//! 4. The tenant header, if the receiver trusts it. With a `tenancy` block, all receivers do.
+//! A login permits a set of tenants, and the tenant header selects one of them. The login is the
+//! first of a client certificate, a JWT or API token, and the user of the receiver's `auth`. Without
+//! a login that names tenants, the header alone decides, if the receiver trusts it.
 //!
 //! A header that names a tenant for which the login may not write is refused, not ignored, so that
 //! data never ends up under a tenant that the client did not intend.
 
+mod login;
+
 use std::{borrow::Cow, fmt, net::IpAddr, sync::Arc};
 
 use engine::{
-    batch::{Refusal, RefusalKind, RequestMetadata, Signal, Tenant, USERNAME_KEY},
+    batch::{Refusal, RefusalKind, RequestMetadata, Signal, Tenant, TenantSource, USERNAME_KEY},
     delivery::Intake,
     net::{
         activity::ClientAddress,
         forwarding::{REQUEST_ID, REQUEST_ID_HEADER},
         tenant,
     },
-    tenancy::TenantPolicy,
+    tenancy::{Principal, TenantPolicy},
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header::WWW_AUTHENTICATE,
     request::Parts,
 };
+use tokio::time::Instant;
 
-use crate::handler::{AuthHandler, HandlerError, Identity, ServerAuth};
+use self::login::{VerifiedLogin, user_name, verify_login};
+use crate::{
+    handler::{AuthHandler, HandlerError, Identity, ServerAuth, UserBinding},
+    rate_limited_log::RateLimitedLog,
+};
+
+/// The `WWW-Authenticate` value of a receiver without `auth`.
+const TOKEN_CHALLENGE: &str = "Bearer realm=\"corten\"";
 
 /// How one server identifies its clients.
 pub struct ClientIdentifier {
@@ -36,6 +43,9 @@ pub struct ClientIdentifier {
     include_metadata: bool,
     /// The header in which clients may name a tenant.
     tenant_header: Option<HeaderName>,
+    /// Whether the receiver reads `tenant_header` for its own sake, not through `include_metadata`.
+    has_explicit_header: bool,
+    warnings: RateLimitedLog,
 }
 
 /// The client that sent a request.
@@ -53,12 +63,6 @@ pub struct ClientIdentity {
     pub continues_request: bool,
 }
 
-/// The rights of a client under the `tenancy` block.
-struct ClientRights {
-    own: Tenant,
-    may_delegate: bool,
-}
-
 impl ClientIdentifier {
     /// Clients may name a tenant in `tenant_header`. If that is `None` and `include_metadata` is
     /// set, they may name it in `X-Scope-OrgID`.
@@ -74,7 +78,9 @@ impl ClientIdentifier {
         Ok(Self {
             auth: auth.map(AuthHandler::server).transpose()?,
             include_metadata,
+            has_explicit_header: tenant_header.is_some(),
             tenant_header: tenant_header.or(default_header),
+            warnings: RateLimitedLog::default(),
         })
     }
 
@@ -91,8 +97,15 @@ impl ClientIdentifier {
         let policy = intake.tenants().policy(intake.component());
         let sender = match &policy {
             Some(policy) => Box::pin(self.identify_by_policy(policy, head)).await,
-            None => self.identify_headers(&head.headers).await,
+            None => {
+                self.identify_by_receiver(&head.headers, intake.tenants().has_policy())
+                    .await
+            }
         };
+        if let Err(refusal) = &sender {
+            self.log_refusal(intake.component(), head, refusal);
+        }
+
         // The tenant that an unidentified client names is not trusted.
         let mut sender = sender
             .inspect_err(|refusal| intake.refused(signal, &Tenant::default(), refusal.reason, 1))?;
@@ -120,68 +133,124 @@ impl ClientIdentifier {
         }
     }
 
+    fn log_refusal(&self, component: &str, head: &Parts, refusal: &Refusal) {
+        if let Some(times) = self.warnings.count(refusal.reason, Instant::now()) {
+            let client = head
+                .extensions
+                .get()
+                .map(|ClientAddress(address)| address.to_string());
+            tracing::warn!(component, client, times, "refused a client: {refusal}");
+        }
+    }
+
+    fn user_binding(&self) -> UserBinding {
+        self.auth
+            .as_ref()
+            .map_or(UserBinding::AccessOnly, |auth| auth.user_binding())
+    }
+
     async fn identify_by_policy(
         &self,
         policy: &TenantPolicy,
         head: &Parts,
     ) -> Result<ClientIdentity, Refusal> {
-        let ClientRights { own, may_delegate } = self.login(policy, head).await?;
+        // Limits alone must not let a user choose a tenant.
+        if self.user_binding() == UserBinding::Single && !policy.configures_identity() {
+            let sender = self.identify_headers(&head.headers).await?;
+            self.log_ignored_header(&head.headers);
+            return Ok(sender);
+        }
+
+        let VerifiedLogin {
+            principal,
+            mut identity,
+        } = self.login(policy, head).await?;
         let header = self.tenant_header.clone().unwrap_or(tenant::TENANT_HEADER);
-        let claimed = tenant::read(&head.headers, &header)?.filter(|tenant| !tenant.is_none());
-        let data_names_tenants = may_delegate && claimed.is_none() && policy.has_tenant_key();
-        let tenant = match claimed {
-            Some(claimed) if claimed != own && !may_delegate => {
-                return Err(denied(own.as_str(), &claimed, "tenancy block"));
+        let requested = tenant::read(&head.headers, &header)?.filter(|tenant| !tenant.is_none());
+        let may_name_any = principal
+            .as_ref()
+            .map_or(policy.credentials.is_none(), |principal| {
+                principal.is_delegate
+            });
+        let data_names_tenants = may_name_any && requested.is_none() && policy.has_tenant_key();
+
+        let tenant = match (&principal, requested) {
+            (Some(principal), _) if data_names_tenants => {
+                principal.default_tenant.clone().unwrap_or_default()
             }
-            None if data_names_tenants => own,
-            claimed => policy.resolve(&claimed.unwrap_or(own))?,
+            (Some(principal), requested) => principal.select_tenant(requested)?,
+            (None, Some(tenant)) if may_name_any || tenant == policy.default_tenant => tenant,
+            (None, Some(tenant)) => return Err(login_required(&tenant)),
+            (None, None) => policy.default_tenant.clone(),
         };
+        let tenant = if data_names_tenants {
+            tenant
+        } else {
+            policy.resolve(&tenant)?
+        };
+
+        if principal.is_some() {
+            identity = vec![TenantSource::Login.to_pair()];
+        }
+        if user_name(&identity).is_none() && !tenant.is_none() {
+            identity.push((USERNAME_KEY.to_owned(), tenant.to_string()));
+        }
+
+        let mut metadata = self.metadata(identity, &tenant, &head.headers);
+        if tenant.is_none() {
+            // With a custom tenant header, the standard one must not bypass the policy.
+            metadata = metadata.filter(|name, _| tenant::TENANT_HEADER != name);
+        }
         Ok(ClientIdentity {
-            metadata: self
-                .metadata(Identity::new(), &tenant, &head.headers)
-                .with_tenant(&tenant),
             tenant,
-            client: None,
+            metadata,
             data_names_tenants,
-            continues_request: false,
+            ..ClientIdentity::default()
         })
     }
 
-    /// Tries the policy's credentials, and then the receiver's own `auth`.
-    async fn login(&self, policy: &TenantPolicy, head: &Parts) -> Result<ClientRights, Refusal> {
-        let named = |name: &str, is_delegate: bool| ClientRights {
-            own: Tenant::sanitize(name),
-            may_delegate: is_delegate || policy.delegates.matches(name),
-        };
-        let verified = match &policy.credentials {
-            Some(credentials) => credentials.verify(head).await,
-            None => Ok(None),
-        };
-        match (verified, &self.auth) {
-            (Ok(Some(name)), _) => return Ok(named(&name, false)),
-            (Err(refusal), None) => return Err(refusal),
-            (Ok(None), None) => {}
-            (verified, Some(auth)) => {
-                let identity = auth.authenticate(&head.headers).await;
-                let identity = identity.map_err(|refusal| verified.err().unwrap_or(refusal))?;
-                // If individual logins exist, a shared login must not be able to choose any tenant.
-                if let Some((_, user)) = identity.iter().find(|(key, _)| key == USERNAME_KEY)
-                    && (auth.users_are_tenants() || policy.credentials.is_some())
-                {
-                    return Ok(named(user, auth.is_delegate(user)));
-                }
-            }
+    fn log_ignored_header(&self, headers: &HeaderMap) {
+        if self.tenant_header.is_none()
+            && headers.contains_key(tenant::TENANT_HEADER)
+            && let Some(times) = self.warnings.count("ignored_header", Instant::now())
+        {
+            tracing::warn!(
+                times,
+                "ignored the X-Scope-OrgID header of a logged-in user; if tenants share the login, \
+                 set users_are_tenants = false in otelcol.auth.basic"
+            );
         }
-        if policy.credentials.is_some() && policy.default_tenant.is_none() {
+    }
+
+    /// Checks the policy's credentials and the receiver's own `auth`.
+    async fn login(&self, policy: &TenantPolicy, head: &Parts) -> Result<VerifiedLogin, Refusal> {
+        let mut login =
+            verify_login(self.auth.as_deref(), policy.credentials.as_deref(), head).await?;
+
+        // If individual logins exist, a shared login must not be able to choose any tenant.
+        let users_are_tenants = policy.credentials.is_some()
+            || matches!(
+                self.user_binding(),
+                UserBinding::Tenant | UserBinding::Implicit
+            );
+        if login.principal.is_none()
+            && users_are_tenants
+            && let Some((auth, user)) = self.auth.as_ref().zip(user_name(&login.identity))
+        {
+            let is_delegate = auth.is_delegate(user) || policy.delegates.matches(user);
+            login.principal = Some(Arc::new(user_principal(user, is_delegate)));
+        }
+
+        if login.principal.is_none()
+            && policy.credentials.is_some()
+            && policy.default_tenant.is_none()
+        {
             return Err(unauthenticated(
                 "the request has no credentials that name a tenant: send a token in the \
                  Authorization header, or a client certificate from the receiver's client CA",
             ));
         }
-        Ok(ClientRights {
-            own: policy.default_tenant.clone(),
-            may_delegate: policy.credentials.is_none(),
-        })
+        Ok(login)
     }
 
     /// Identifies the sender of a request without the `tenancy` block.
@@ -190,16 +259,68 @@ impl ClientIdentifier {
     /// If the credentials or the tenant name are invalid, or if the login may not write as that
     /// tenant.
     pub async fn identify_headers(&self, headers: &HeaderMap) -> Result<ClientIdentity, Refusal> {
-        let pairs = match &self.auth {
+        self.identify_by_receiver(headers, false).await
+    }
+
+    /// `has_policy` is true for a receiver that the `tenancy` block excludes.
+    async fn identify_by_receiver(
+        &self,
+        headers: &HeaderMap,
+        has_policy: bool,
+    ) -> Result<ClientIdentity, Refusal> {
+        let mut identity = match &self.auth {
             Some(auth) => auth.authenticate(headers).await?,
             None => Identity::new(),
         };
-        let tenant = self.tenant(&pairs, headers)?;
+        let requested = match &self.tenant_header {
+            Some(name) => tenant::read(headers, name)?.filter(|tenant| !tenant.is_none()),
+            None => None,
+        };
+
+        let tenant = match (user_name(&identity), self.user_binding()) {
+            (Some(user), UserBinding::Implicit) if !has_policy => {
+                self.select_implicit_tenant(user, requested)
+            }
+            (Some(user), UserBinding::Implicit | UserBinding::Tenant) => {
+                let tenant = self.select_user_tenant(user, requested)?;
+                identity.push(TenantSource::Login.to_pair());
+                tenant
+            }
+            _ => requested.unwrap_or_default(),
+        };
+
         Ok(ClientIdentity {
-            metadata: self.metadata(pairs, &tenant, headers),
+            metadata: self.metadata(identity, &tenant, headers),
             tenant,
             ..ClientIdentity::default()
         })
+    }
+
+    fn select_user_tenant(&self, user: &str, requested: Option<Tenant>) -> Result<Tenant, Refusal> {
+        let own = Tenant::sanitize(user);
+        let Some(other) = requested.filter(|tenant| *tenant != own) else {
+            return Ok(own);
+        };
+
+        let is_delegate = self
+            .auth
+            .as_ref()
+            .is_some_and(|auth| auth.may_delegate(user, &other));
+        user_principal(user, is_delegate).select_tenant(Some(other))
+    }
+
+    /// As in Alloy, neither the user nor its metadata reaches a backend unless an exporter is
+    /// configured to forward it. Each sender still gets its own queues.
+    fn select_implicit_tenant(&self, user: &str, requested: Option<Tenant>) -> Tenant {
+        match requested {
+            Some(tenant) if self.has_explicit_header => tenant,
+            Some(tenant) => self
+                .select_user_tenant(user, Some(tenant.clone()))
+                // The header names another user, whose queues must stay its own.
+                .unwrap_or_else(|_| Tenant::sanitize(&format!("{user}({tenant})")))
+                .to_local(),
+            None => Tenant::sanitize(user).to_local(),
+        }
     }
 
     fn metadata(
@@ -208,7 +329,7 @@ impl ClientIdentifier {
         tenant: &Tenant,
         headers: &HeaderMap,
     ) -> RequestMetadata {
-        let has_tenant = !tenant.as_str().is_empty();
+        let has_tenant = tenant.header_value().is_some();
         let tenant_header = self.tenant_header.as_ref().filter(|_| has_tenant);
         if self.include_metadata {
             let others = headers
@@ -232,32 +353,26 @@ impl ClientIdentifier {
 
     /// Adds `WWW-Authenticate` to a 401 response.
     pub fn add_challenge<B>(&self, response: &mut Response<B>) {
+        let challenge = self
+            .auth
+            .as_ref()
+            .map_or(TOKEN_CHALLENGE, |auth| auth.challenge());
         if response.status() == StatusCode::UNAUTHORIZED
-            && let Some(auth) = &self.auth
-            && let Ok(challenge) = HeaderValue::from_str(auth.challenge())
+            && let Ok(challenge) = HeaderValue::from_str(challenge)
         {
             response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
         }
     }
+}
 
-    fn tenant(&self, identity: &Identity, headers: &HeaderMap) -> Result<Tenant, Refusal> {
-        let claimed = match &self.tenant_header {
-            Some(name) => tenant::read(headers, name)?.unwrap_or_default(),
-            None => Tenant::default(),
-        };
-        let auth = self.auth.as_ref().filter(|auth| auth.users_are_tenants());
-        let user = identity.iter().find(|(key, _)| key == USERNAME_KEY);
-        let Some((auth, (_, user))) = auth.zip(user) else {
-            return Ok(claimed);
-        };
-        let own = Tenant::sanitize(user);
-        if claimed == own || claimed.as_str().is_empty() {
-            return Ok(own);
-        }
-        if auth.may_delegate(user, &claimed) {
-            return Ok(claimed);
-        }
-        Err(denied(user, &claimed, "auth component"))
+fn user_principal(user: &str, is_delegate: bool) -> Principal {
+    let tenant = Tenant::sanitize(user);
+    Principal {
+        source: "auth component".into(),
+        name: user.to_owned(),
+        tenants: vec![tenant.clone()],
+        default_tenant: Some(tenant),
+        is_delegate,
     }
 }
 
@@ -270,10 +385,10 @@ pub fn unauthenticated(message: impl Into<Cow<'static, str>>) -> Refusal {
     }
 }
 
-fn denied(user: &str, claimed: &Tenant, delegates_in: &str) -> Refusal {
+fn login_required(tenant: &Tenant) -> Refusal {
     let message = format!(
-        "user {user:?} may not write as tenant \"{claimed}\": omit the tenant header, or add the \
-         user to delegates in the gateway's {delegates_in}"
+        "a client without a login may not write as tenant \"{tenant}\": log in, or omit the tenant \
+         header"
     );
     Refusal {
         kind: RefusalKind::Denied,
@@ -315,8 +430,8 @@ mod tests {
             "Mock"
         }
 
-        fn users_are_tenants(&self) -> bool {
-            true
+        fn user_binding(&self) -> UserBinding {
+            UserBinding::Tenant
         }
 
         fn may_delegate(&self, user: &str, _tenant: &Tenant) -> bool {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 use engine::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Consumer, LokiPayload,
-        MemoryReservation, Payload, Refusal, RefusalKind, Tenant,
+        MemoryReservation, Payload, Refusal, RefusalKind, RequestMetadata, Tenant, TenantSource,
     },
     delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, Fanout},
@@ -112,11 +112,14 @@ impl SourceOutput {
         }
     }
 
-    fn has_tenant(&self) -> bool {
-        let policy = || self.intake.tenants().policy(self.intake.component());
-        self.tenant.is_some()
-            || self.uses_default_tenant
-                && policy().is_some_and(|policy| !policy.default_tenant.is_none())
+    /// The policy's default tenant, if the source uses it.
+    fn default_tenant(&self) -> Option<Tenant> {
+        if !self.uses_default_tenant || self.tenant.is_some() {
+            return None;
+        }
+
+        let policy = self.intake.tenants().policy(self.intake.component())?;
+        Some(policy.default_tenant.clone()).filter(|tenant| !tenant.is_none())
     }
 
     /// Returns an empty charge for the lines that the source buffers.
@@ -191,8 +194,16 @@ impl SourceOutput {
             effects,
         });
         loop {
+            let default_tenant = self.default_tenant();
+            let source = default_tenant
+                .is_some()
+                .then(|| TenantSource::Default.to_pair());
+            let tenant = default_tenant.or_else(|| self.tenant.clone());
+            let has_tenant = tenant.is_some();
+
             let context = BatchContext {
-                tenant: self.tenant.clone().unwrap_or_default(),
+                tenant: tenant.unwrap_or_default(),
+                metadata: RequestMetadata::new(source),
                 reservation: attached.reservation.clone(),
                 ..BatchContext::default()
             };
@@ -200,7 +211,7 @@ impl SourceOutput {
                 context,
                 payload: payload.clone(),
             };
-            let submitted = if self.has_tenant() {
+            let submitted = if has_tenant {
                 Box::pin(self.admit(with.clone(), batch, attached)).await
             } else {
                 self.intake

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, Consumer, Refusal},
+    batch::{Batch, Consumer, Refusal, RequestMetadata},
     delivery::{AcceptedBatch, Intake},
     graph::ComponentContext,
     tenancy::{RateCharge, TenantGuard, TenantPolicy},
@@ -25,10 +25,17 @@ pub fn guard(ctx: &ComponentContext, outputs: impl Consumer) -> TenantGuard {
 /// If a tenant is over a rate limit, in which case nothing is stored, or if `store` fails.
 pub async fn admit<F: Future<Output = Result<AcceptedBatch, Refusal>>>(
     intake: &Intake,
-    batch: Batch,
+    mut batch: Batch,
     sender: &ClientIdentity,
     mut store: impl FnMut(Batch) -> F,
 ) -> Result<AcceptedBatch, Refusal> {
+    // A receiver that keeps no request headers must still pass on the login.
+    if batch.context.metadata.is_empty() {
+        batch.context.metadata = sender
+            .metadata
+            .filter(|name, value| RequestMetadata::identifies_sender(name, value, &sender.tenant));
+    }
+
     let Some(policy) = intake.tenants().policy(intake.component()) else {
         return store(batch).await;
     };

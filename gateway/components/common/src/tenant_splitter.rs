@@ -3,7 +3,7 @@
 use std::{marker::PhantomData, sync::Arc};
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, StagedWrites},
+    batch::{Batch, ConsumeFuture, Consumer, StagedWrites, TenantSource},
     graph::{Component, ComponentContext, ComponentError, ComponentPort, TenantRole},
 };
 
@@ -59,7 +59,11 @@ impl<A: SplitterArguments> Component for TenantSplitter<A> {
 
 impl<A: SplitterArguments> Consumer for TenantSplitter<A> {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        if !batch.context.tenant.is_none() {
+        let is_default = batch
+            .context
+            .metadata
+            .has_tenant_from(TenantSource::Default);
+        if !batch.context.tenant.is_none() && !is_default {
             return self.outputs.consume(batch);
         }
         Box::pin(async move {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use common::receivers::loki::{metadata, time};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     ledger::ItemOutcome,
     telemetry::SHOWN,
 };
@@ -32,6 +32,10 @@ impl graph::Component for Component {
 
     fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { ctx })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::Neutral
     }
 
     fn exports(&self) -> ReceiverExports {

@@ -30,10 +30,10 @@ use encode::PushEncoder;
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, LokiPayload, QueueKey, Refusal, Signal, StagedWrites,
-        Tenant,
+        Tenant, TenantSource,
     },
     delivery::{PayloadFamily, QueueName, QueueSender, admit},
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;
@@ -97,6 +97,10 @@ impl graph::Component for Component {
         })
     }
 
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::Neutral
+    }
+
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
             receiver: LogsReceiver(self.ctx.input()),
@@ -134,10 +138,13 @@ impl Consumer for Component {
             // Endpoints with the same tenant and batch size share their bodies, which the WAL
             // stores once.
             let mut made: BTreeMap<(Tenant, usize), EncodedBatch> = BTreeMap::new();
+            let has_login = batch.context.metadata.has_tenant_from(TenantSource::Login)
+                && !batch.context.tenant.is_none();
             for end in &self.endpoints {
-                let fallback = match end.tenant.as_str() {
-                    "" => &batch.context.tenant,
-                    _ => &end.tenant,
+                let fallback = if has_login || end.tenant.is_none() {
+                    &batch.context.tenant
+                } else {
+                    &end.tenant
                 };
                 let key = (fallback.clone(), end.batch_bytes);
                 let bodies = match made.entry(key) {

@@ -117,7 +117,7 @@ pub(super) fn client(context: &BatchContext) -> ClientInfo {
         ..ClientInfo::default()
     };
     let prefix = attribute_key("");
-    for (name, value) in context.metadata.iter() {
+    for (name, value) in context.metadata.resolve(&context.tenant) {
         if let Some(attribute) = name.strip_prefix(&*prefix) {
             client.auth.push((attribute.to_owned(), value.to_owned()));
             continue;

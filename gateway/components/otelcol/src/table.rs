@@ -24,7 +24,9 @@ pub static TABLE: &[Definition] = &[
         .with_profiles()
         .runs_in_tests(),
     component::<connector::host_info::Component>("otelcol.connector.host_info").runs_in_tests(),
-    component::<connector::routing::Component>("otelcol.connector.routing").runs_in_tests(),
+    component::<connector::routing::Component>("otelcol.connector.routing")
+        .with_profiles()
+        .runs_in_tests(),
     component::<connector::servicegraph::Component>("otelcol.connector.servicegraph")
         .runs_in_tests(),
     Definition::component::<connector::signaltometrics::Component>(

@@ -3,7 +3,8 @@
 //! With this block, every HTTP and gRPC receiver takes the tenant from the first source that
 //! applies: a client certificate, a JWT, an API token, the user of the receiver's `auth`, or the
 //! `X-Scope-OrgID` header. If any `from.certificate`, `from.jwt` or `from.token` block is present,
-//! clients must log in.
+//! clients must log in. Each login permits a set of tenants, from which the header can select one.
+//! A receiver's `auth` must still pass, unless the header that it reads holds a valid token.
 //!
 //! ```alloy
 //! tenancy {
@@ -27,11 +28,14 @@
 //! ```
 
 mod credentials;
+mod delegates;
 mod jwks;
 mod jwt;
 mod last_valid;
 mod limits;
+mod mapping;
 mod overrides;
+mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,10 +49,11 @@ use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    credentials::{CertificateBlock, LoginMethods, TokenBlock},
+    credentials::{CertificateBlock, LoginMethods},
     jwt::{JwtBlock, JwtVerifier, SharedVerifiers},
     limits::{LimitsBlock, OverrideBlock},
     overrides::OverridesBlock,
+    tokens::TokenBlock,
 };
 
 /// How often the age of the issuers' keys is checked, which is also the retry interval.
@@ -56,21 +61,24 @@ const KEYS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Arguments of the `tenancy` block.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warn_about_delegates)]
 pub struct Arguments {
-    /// The tenants that may write. A trailing `*` matches any suffix. If set, data without a tenant
-    /// is refused. By default, all data is accepted.
+    /// The tenants that may write. A trailing `*` matches any suffix. If set, requests and Kafka
+    /// records without a tenant are refused. It does not apply to files and scrapes, and applies to
+    /// syslog, GELF, TCP and Fluent Forward listeners only through `default_tenant`.
     #[attr]
     allowed_tenants: Option<Vec<String>>,
     /// Counts active series and streams also for tenants that have no limit on them.
     #[attr(default = true)]
     count_series: bool,
-    /// The tenant of data that has none. If clients must log in, setting this also admits clients
-    /// without credentials, as this tenant only.
+    /// The tenant of received data that has none; files and scrapes stay without one. If clients
+    /// must log in, setting this also admits clients without credentials, as this tenant only.
     #[attr(default = "")]
     default_tenant: String,
     /// The logins that may write as any tenant, such as edge nodes. A trailing `*` matches any
-    /// suffix.
+    /// suffix. Prefer `delegates` in a `from` block or in `otelcol.auth.basic`. This list applies to
+    /// `from.certificate`, or else to `from.token`, or else to users and a single JWT issuer. Names
+    /// without `*` always apply to tokens and users too.
     #[attr(default)]
     delegates: Vec<String>,
     /// The IDs of receivers to which this block does not apply. A trailing `*` matches any suffix.
@@ -175,6 +183,8 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     policy: Arc<TenantPolicy>,
+    /// The invalid entries of credentials, which were skipped.
+    login_problems: Option<String>,
     issuers: Vec<Arc<JwtVerifier>>,
     overrides_error: Option<String>,
     ctx: ComponentContext,
@@ -184,12 +194,17 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (limits, overrides_error) = arguments.limit_table(&ctx)?;
         let shared = &ctx.reload_state::<ReloadState>().verifiers;
-        let issuers = arguments.issuers.iter().map(|block| shared.get(block));
+        arguments.distribute_delegates();
+        let issuers = arguments
+            .issuers
+            .iter()
+            .map(|block| shared.get(block, ctx.services().storage()));
         let issuers = issuers.collect::<Result<Vec<_>, _>>().context("from.jwt")?;
         let logins = LoginMethods::new(arguments.certificate, &issuers, arguments.token.as_ref())?;
+        let login_problems = logins.as_ref().and_then(LoginMethods::describe_problems);
         let policy = TenantPolicy {
             excluded_receivers: NamePatterns(arguments.excluded_receivers),
             credentials: logins.map(|logins| Arc::new(logins) as Arc<dyn CredentialVerifier>),
@@ -205,14 +220,19 @@ impl graph::Component for Component {
         };
         Ok(Self {
             policy: Arc::new(policy),
+            login_problems,
             issuers,
             overrides_error,
             ctx,
         })
     }
 
-    fn tenant_role(_arguments: &Arguments) -> TenantRole {
-        TenantRole::Policy
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::Policy {
+            requires_tenant: arguments.allowed_tenants.is_some()
+                && arguments.default_tenant.is_empty(),
+            excluded_receivers: NamePatterns(arguments.excluded_receivers.clone()),
+        }
     }
 
     fn exports(&self) -> Exports {
@@ -236,7 +256,9 @@ impl Component {
         loop {
             let results = join_all(self.issuers.iter().map(|issuer| issuer.refresh())).await;
             let failure = results.into_iter().find_map(Result::err);
-            let failure = failure.map(|refusal| refusal.to_string());
+            let failure = failure
+                .map(|refusal| refusal.to_string())
+                .or_else(|| self.login_problems.clone());
             let failure = self.overrides_error.clone().or(failure);
             if reported.as_ref() != Some(&failure) {
                 self.ctx.report(match &failure {

@@ -8,7 +8,7 @@ use std::{fmt::Write as _, io::Write as _, sync::Arc};
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ComponentContext, ComponentError, Health, TenantRole},
     ledger::ItemOutcome,
 };
 use protos::prometheus::{Labels, NAME, SeriesView, series};
@@ -50,6 +50,10 @@ impl graph::Component for Component {
             format: arguments.format,
             ctx,
         })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::Neutral
     }
 
     fn exports(&self) -> ReceiverExports {

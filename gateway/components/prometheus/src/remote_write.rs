@@ -38,7 +38,7 @@ use engine::{
         self, BlockedQueues, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName,
         QueueSender, admit,
     },
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use futures::future::try_join_all;
 use metrics::{EndpointMetrics, InputMetrics, raise};
@@ -112,6 +112,10 @@ impl graph::Component for Component {
             ctx,
             routes,
         })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::Neutral
     }
 
     fn exports(&self) -> ReceiverExports {

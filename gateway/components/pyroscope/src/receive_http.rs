@@ -37,7 +37,7 @@ use common::{
 };
 use engine::{
     batch::Signal,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use service::IngestService;
 use tokio_util::sync::CancellationToken;
@@ -81,6 +81,10 @@ impl graph::Component for Component {
         // Load certificates here so that an invalid one fails the reload.
         arguments.http.server()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::of_receiver(arguments.tenant.is_some())
     }
 
     fn exports(&self) -> Exports {

@@ -28,7 +28,7 @@ use engine::{
         RequestMetadata, Signal, StagedWrites,
     },
     delivery::{DeliverySettings, PayloadFamily, QueueName, QueueSender, QueueSettings, admit},
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;
@@ -113,6 +113,10 @@ impl graph::Component for Component {
             external_labels: arguments.external_labels.into_iter().collect(),
             ctx,
         })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::Neutral
     }
 
     fn exports(&self) -> ReceiverExports {

@@ -82,15 +82,25 @@ impl LokiPayload {
         Self::new(streams)
     }
 
-    /// Overwrites each [`TENANT_LABEL`] that names another tenant. Does nothing without a tenant.
+    /// Whether a [`TENANT_LABEL`] names a tenant other than `tenant`.
+    pub fn names_other_tenant(&self, tenant: &Tenant) -> bool {
+        let mut names = self
+            .streams
+            .iter()
+            .filter_map(|stream| stream.labels.get(TENANT_LABEL));
+        names.any(|name| Some(name) != tenant.header_value())
+    }
+
+    /// Makes each [`TENANT_LABEL`] name `tenant`, or removes it if that has no name to send.
     pub fn restrict_to(&mut self, tenant: &Tenant) {
-        let names_other = |stream: &LokiStream| {
-            let label = stream.labels.get(TENANT_LABEL);
-            label.is_some_and(|name| name != tenant.as_str())
-        };
-        if !tenant.is_none() && self.streams.iter().any(names_other) {
-            for stream in Arc::make_mut(&mut self.streams) {
-                stream.labels.set(TENANT_LABEL, tenant.as_str());
+        if !self.names_other_tenant(tenant) {
+            return;
+        }
+
+        for stream in Arc::make_mut(&mut self.streams) {
+            match tenant.header_value() {
+                Some(name) => stream.labels.set(TENANT_LABEL, name),
+                None => stream.labels.remove(TENANT_LABEL),
             }
         }
     }

@@ -40,7 +40,7 @@ pub(crate) use queue_key::parse_dead_letters_name;
 pub use queue_key::{QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of};
 pub use series_index::SeriesIndex;
 pub use signal::{Signal, UnknownSignal};
-pub use tenant::{InvalidTenant, RequestMetadata, Tenant, USERNAME_KEY};
+pub use tenant::{InvalidTenant, RequestMetadata, Tenant, TenantSource, USERNAME_KEY};
 pub use weights::TenantWeights;
 pub use working_memory::WorkingMemory;
 
@@ -100,6 +100,16 @@ pub struct BatchContext {
     /// The component that submitted the batch, if there is no client that could retry it: the data is
     /// already acknowledged, or comes from a source that cannot wait.
     pub held_by: Option<Arc<str>>,
+}
+
+impl BatchContext {
+    /// The values of a request header, as [`RequestMetadata::resolve`] derives them.
+    pub fn header_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.metadata
+            .resolve(&self.tenant)
+            .filter(move |(key, _)| key.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value)
+    }
 }
 
 /// When this node last took over series from another cluster member. Times are Unix nanoseconds, or

@@ -9,7 +9,7 @@ use protos::{
 
 use super::{
     Batch, LokiPayload, OtlpPayload, Payload, PrometheusPayload, PyroscopePayload, Refusal,
-    RefusalKind, RequestMetadata, Tenant, USERNAME_KEY,
+    RefusalKind, Tenant, USERNAME_KEY,
 };
 
 /// The field of a `WriteRequest` that holds its series.
@@ -97,13 +97,7 @@ impl Batch {
         let context = &mut self.context;
         let has_metadata = context.metadata.values(USERNAME_KEY).next().is_some();
         if context.tenant != *tenant || !(has_metadata || tenant.is_none()) {
-            // A receiver can have a tenant header of its own.
-            let pairs = context.metadata.iter().map(|(name, value)| {
-                let names_tenant = !value.is_empty() && value == context.tenant.as_str();
-                let value = if names_tenant { tenant.as_str() } else { value };
-                (name.to_owned(), value.to_owned())
-            });
-            context.metadata = RequestMetadata::new(pairs).with_tenant(tenant);
+            context.metadata = context.metadata.reassign(&context.tenant, tenant);
             context.tenant = tenant.clone();
         }
         if let Payload::Loki(loki) = &mut self.payload {

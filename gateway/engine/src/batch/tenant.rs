@@ -8,6 +8,39 @@ const TENANT_LENGTH_MAX: usize = 150;
 /// The metadata key of the authenticated user's name.
 pub const USERNAME_KEY: &str = ":auth.username";
 
+/// The metadata key of the tenant header.
+const HEADER_KEY: &str = "x-scope-orgid";
+
+/// The metadata key of the [`TenantSource`]. Clients cannot send a name that starts with a colon.
+const SOURCE_KEY: &str = ":tenant.source";
+
+/// Marks a [local](Tenant::to_local) tenant. As part of the name, the mark stays with the data in
+/// every queue and on every node.
+const LOCAL_PREFIX: &str = "(local)";
+
+/// How a batch got its tenant, where that decides which settings may replace it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TenantSource {
+    /// The client's credentials permit the tenant. It outranks an exporter's default tenant.
+    Login,
+    /// The source cannot identify clients, and used `default_tenant`. A processor may replace it.
+    Default,
+}
+
+impl TenantSource {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Login => "login",
+            Self::Default => "default",
+        }
+    }
+
+    /// The metadata entry that records the source.
+    pub fn to_pair(self) -> (String, String) {
+        (SOURCE_KEY.to_owned(), self.as_str().to_owned())
+    }
+}
+
 /// The name of a tenant, or none for single-tenant use.
 ///
 /// The rules are those of Grafana's backends: up to 150 letters, digits and characters from
@@ -48,6 +81,14 @@ impl Tenant {
     /// as it is. In any other name the invalid characters become `_`, and a hash is appended to
     /// keep different names apart.
     pub fn sanitize(name: &str) -> Self {
+        if name.starts_with(LOCAL_PREFIX) {
+            // The space becomes `_`, so that a client cannot name a local tenant.
+            return Self::make_valid(&format!(" {name}"));
+        }
+        Self::make_valid(name)
+    }
+
+    fn make_valid(name: &str) -> Self {
         Self::new(name).unwrap_or_else(|_| {
             let hash = format!("-{:016x}", xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
             let bytes = name.bytes().take(TENANT_LENGTH_MAX - hash.len());
@@ -55,6 +96,32 @@ impl Tenant {
             let valid: String = valid.map(char::from).collect();
             Self(Some((valid + &hash).into()))
         })
+    }
+
+    /// Returns a tenant that has its own queues and state, but is never sent as a tenant header.
+    /// It isolates senders that the configuration does not declare to be tenants of the backend.
+    #[must_use]
+    pub fn to_local(&self) -> Self {
+        if self.is_none() {
+            return Self::default();
+        }
+        Self::make_valid(&format!("{LOCAL_PREFIX}{self}"))
+    }
+
+    /// Whether the tenant is [local](Tenant::to_local).
+    pub fn is_local(&self) -> bool {
+        self.as_str().starts_with(LOCAL_PREFIX)
+    }
+
+    /// The value of the tenant header for backends, if one is sent.
+    pub fn header_value(&self) -> Option<&str> {
+        self.0.as_deref().filter(|_| !self.is_local())
+    }
+
+    /// The name without the mark of a local tenant, for settings that explicitly use the tenant.
+    pub fn bare_name(&self) -> &str {
+        let name = self.as_str();
+        name.strip_prefix(LOCAL_PREFIX).unwrap_or(name)
     }
 
     /// Whether there is no tenant.
@@ -158,14 +225,61 @@ impl RequestMetadata {
         Self::new(both.map(|(name, value)| (name.to_owned(), value.to_owned())))
     }
 
-    /// Sets both keys from which `otelcol.auth.headers` commonly reads the tenant.
+    /// Returns the pairs for which `keep` is true.
     #[must_use]
-    pub fn with_tenant(&self, tenant: &Tenant) -> Self {
-        const KEYS: [&str; 2] = ["x-scope-orgid", USERNAME_KEY];
-        let others = self.iter().filter(|(name, _)| !KEYS.contains(name));
-        let own = KEYS.into_iter().filter(|_| !tenant.is_none());
-        let pairs = others.chain(own.map(|key| (key, tenant.as_str())));
-        Self::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    pub fn filter(&self, keep: impl Fn(&str, &str) -> bool) -> Self {
+        let kept = self.iter().filter(|(name, value)| keep(name, value));
+        Self::new(kept.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    }
+
+    /// Whether a pair identifies the sender of `tenant`'s data. Components that remove metadata
+    /// must keep these pairs.
+    pub fn identifies_sender(name: &str, value: &str, tenant: &Tenant) -> bool {
+        matches!(name, USERNAME_KEY | SOURCE_KEY)
+            || (name == HEADER_KEY && tenant.is_local())
+            || (!value.is_empty() && value == tenant.bare_name())
+    }
+
+    /// Whether the tenant comes from `source`.
+    pub fn has_tenant_from(&self, source: TenantSource) -> bool {
+        self.values(SOURCE_KEY).eq([source.as_str()])
+    }
+
+    /// The pairs as a configuration sees them. The tenant header is derived from `tenant`, so the
+    /// two cannot differ.
+    pub fn resolve<'a>(&'a self, tenant: &'a Tenant) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let header = tenant.header_value().map(|value| (HEADER_KEY, value));
+        let is_hidden =
+            move |name: &str| name == SOURCE_KEY || (name == HEADER_KEY && header.is_some());
+        self.iter()
+            .filter(move |(name, _)| !is_hidden(name))
+            .chain(header)
+    }
+
+    /// Returns the metadata for data that moves from one tenant to another. Custom headers that
+    /// named the old tenant name the new one. The tenant is also the user name, unless the client
+    /// has a login that is not a tenant.
+    #[must_use]
+    pub fn reassign(&self, from: &Tenant, to: &Tenant) -> Self {
+        let replaces_default = from != to && self.has_tenant_from(TenantSource::Default);
+        let mut pairs = Vec::new();
+        for (name, value) in self.iter() {
+            let value = match name {
+                SOURCE_KEY if replaces_default => continue,
+                SOURCE_KEY => value,
+                HEADER_KEY => to.header_value().unwrap_or(value),
+                _ if from.header_value() == Some(value) => to.as_str(),
+                _ => value,
+            };
+            pairs.push((name.to_owned(), value.to_owned()));
+        }
+
+        if self.values(USERNAME_KEY).next().is_none()
+            && let Some(name) = to.header_value()
+        {
+            pairs.push((USERNAME_KEY.to_owned(), name.to_owned()));
+        }
+        Self::new(pairs)
     }
 
     /// Returns only the named headers.
@@ -221,6 +335,15 @@ mod tests {
         assert_eq!(tenants.len(), names.len());
         for tenant in tenants {
             assert_eq!(Tenant::new(tenant.as_str()), Ok(tenant));
+        }
+    }
+
+    #[test]
+    fn local_tenant_survives_storage_and_cannot_be_named() {
+        for name in ["shop", &"x".repeat(150)] {
+            let local = Tenant::sanitize(name).to_local();
+            assert_eq!(Tenant::new(local.as_str()).unwrap().header_value(), None);
+            assert!(!Tenant::sanitize(local.as_str()).is_local());
         }
     }
 

@@ -7,34 +7,32 @@ use crate::{
 };
 
 /// The client headers to store with a record: those that the exporter forwards now, and any custom
-/// header that names the tenant. The standard tenant header follows from the queue's name.
+/// header that names the tenant. The standard tenant header follows from the queue's name,
+/// unless the tenant is local.
 pub(super) fn for_record(
     client: &RequestMetadata,
     tenant: &Tenant,
     forwarded: &[String],
 ) -> RequestMetadata {
-    let is_kept = |(name, value): &(&str, &str)| {
-        let names_tenant = !value.is_empty() && *value == tenant.as_str();
-        contains(forwarded, name) || names_tenant && TENANT_HEADER != *name
-    };
-    let kept = client.iter().filter(is_kept);
-    RequestMetadata::new(kept.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    client.filter(|name, value| {
+        let names_tenant = if TENANT_HEADER == name {
+            tenant.is_local()
+        } else {
+            !value.is_empty() && value == tenant.bare_name()
+        };
+        names_tenant || contains(forwarded, name)
+    })
 }
 
-/// The client headers for a request: those of the `stored` ones that the exporter forwards, plus the
-/// standard tenant header if it is forwarded and missing.
+/// The client headers that the exporter forwards with a request.
 pub(super) fn for_request(
     stored: &RequestMetadata,
     tenant: &Tenant,
     forwarded: &[String],
 ) -> RequestMetadata {
-    let (headers, name) = (stored.only(forwarded), TENANT_HEADER);
-    let is_missing =
-        contains(forwarded, name.as_str()) && headers.values(name.as_str()).next().is_none();
-    if !is_missing || tenant.as_str().is_empty() {
-        return headers;
-    }
-    let pairs = headers.iter().chain([(name.as_str(), tenant.as_str())]);
+    let pairs = stored
+        .resolve(tenant)
+        .filter(|(name, _)| contains(forwarded, name));
     RequestMetadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 

@@ -327,7 +327,11 @@ impl Uplink {
             .as_deref()
             .unwrap_or(&DEFAULT_PRIORITIES);
         let rank = signals.iter().position(|listed| *listed == signal);
-        let is_ordinary = !self.settings.priority_tenants.contains(tenant);
+        let is_ordinary = !self
+            .settings
+            .priority_tenants
+            .iter()
+            .any(|listed| listed.bare_name() == tenant.bare_name());
         rank.unwrap_or(signals.len()) + usize::from(is_ordinary) * (signals.len() + 1)
     }
 

@@ -36,8 +36,11 @@ pub trait Component: Sized + Send + Sync + 'static {
     fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError>;
 
     /// What the component does with tenants, for the warning about tenants that are never sent.
+    /// An exporter is assumed to omit the tenant unless it declares otherwise.
     fn tenant_role(_arguments: &Self::Arguments) -> TenantRole {
-        TenantRole::Neutral
+        let arguments = <Self::Arguments as syntax::Arguments>::schema();
+        let exports = <Self::Exports as syntax::Exports>::schema();
+        TenantRole::undeclared(arguments, exports)
     }
 
     /// The current exports.

@@ -23,7 +23,10 @@ pub fn read(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tenant>, Re
     let text = value
         .to_str()
         .map_err(|_| wrong("contains non-ASCII characters".to_owned()))?;
-    Tenant::new(text)
-        .map(Some)
-        .map_err(|error| wrong(format!("is not a valid tenant: {error}")))
+    let tenant =
+        Tenant::new(text).map_err(|error| wrong(format!("is not a valid tenant: {error}")))?;
+    if tenant.is_local() {
+        return Err(wrong("starts with the reserved prefix (local)".to_owned()));
+    }
+    Ok(Some(tenant))
 }

@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use x509_parser::{extensions::GeneralName, x509::AttributeTypeAndValue};
 
-/// The first value of each name field in a client certificate that a configured CA has signed.
+/// The values of each name field in a client certificate that a configured CA has signed.
 /// Requests have it as an extension, inside an `Arc`.
 #[derive(Debug, Default)]
 pub struct VerifiedClient {
     /// The subject's CN.
-    pub common_name: Option<String>,
+    pub common_name: Vec<String>,
     /// The subject's O.
-    pub organization: Option<String>,
+    pub organization: Vec<String>,
     /// The subject's OU.
-    pub organizational_unit: Option<String>,
+    pub organizational_unit: Vec<String>,
     /// The subject alternative name of type DNS.
-    pub dns_name: Option<String>,
+    pub dns_name: Vec<String>,
     /// The subject alternative name of type URI, such as a SPIFFE ID.
-    pub uri: Option<String>,
+    pub uri: Vec<String>,
 }
 
 impl VerifiedClient {
@@ -27,11 +27,11 @@ impl VerifiedClient {
         };
         let subject = certificate.subject();
         let text =
-            |value: Option<&AttributeTypeAndValue<'_>>| value?.as_str().ok().map(str::to_owned);
+            |value: &AttributeTypeAndValue<'_>| value.as_str().unwrap_or_default().to_owned();
         let mut client = Self {
-            common_name: text(subject.iter_common_name().next()),
-            organization: text(subject.iter_organization().next()),
-            organizational_unit: text(subject.iter_organizational_unit().next()),
+            common_name: subject.iter_common_name().map(text).collect(),
+            organization: subject.iter_organization().map(text).collect(),
+            organizational_unit: subject.iter_organizational_unit().map(text).collect(),
             ..Self::default()
         };
         let extension = certificate.subject_alternative_name().ok().flatten();
@@ -44,7 +44,7 @@ impl VerifiedClient {
                 GeneralName::URI(value) => (&mut client.uri, value),
                 _ => continue,
             };
-            field.get_or_insert_with(|| (*value).to_owned());
+            field.push((*value).to_owned());
         }
         Arc::new(client)
     }

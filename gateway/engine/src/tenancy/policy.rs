@@ -1,21 +1,9 @@
 //! The settings of the `tenancy` block, in the form in which receivers use them.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
-use http::request::Parts;
-
-use super::{LimitTable, NamePatterns};
+use super::{CredentialVerifier, LimitTable, NamePatterns};
 use crate::batch::{Payload, Refusal, RefusalKind, Tenant};
-
-/// Verifies client certificates and tokens.
-pub trait CredentialVerifier: fmt::Debug + Send + Sync {
-    /// Returns the name of the client, or `None` if the request has no credentials.
-    ///
-    /// # Errors
-    /// If the credentials are invalid, or cannot be checked at the moment.
-    fn verify<'a>(&'a self, head: &'a Parts) -> BoxFuture<'a, Result<Option<String>, Refusal>>;
-}
 
 /// How receivers identify tenants, and the tenants' limits.
 #[derive(Debug, Default)]
@@ -24,7 +12,7 @@ pub struct TenantPolicy {
     pub excluded_receivers: NamePatterns,
     /// The credentials that clients log in with.
     pub credentials: Option<Arc<dyn CredentialVerifier>>,
-    /// The logins that may write as other tenants.
+    /// The users of receivers' `auth` that may write as other tenants.
     pub delegates: NamePatterns,
     /// The tenant of data that has none.
     pub default_tenant: Tenant,
@@ -56,6 +44,15 @@ impl TenantPolicy {
     /// Whether the data in a request can name tenants.
     pub fn has_tenant_key(&self) -> bool {
         self.resource_attribute.is_some() || self.label.is_some()
+    }
+
+    /// Whether any setting is about identity rather than limits.
+    pub fn configures_identity(&self) -> bool {
+        self.credentials.is_some()
+            || self.allowed_tenants.is_some()
+            || self.has_tenant_key()
+            || !self.default_tenant.is_none()
+            || !self.delegates.0.is_empty()
     }
 
     /// Applies the default tenant and the list of allowed tenants.

@@ -135,6 +135,11 @@ impl TenantRegistry {
         policy.filter(|policy| !policy.excluded_receivers.matches(component))
     }
 
+    /// Whether the configuration has a `tenancy` block.
+    pub fn has_policy(&self) -> bool {
+        self.0.policy.load().is_some()
+    }
+
     /// The tenant's weight under the current policy.
     pub fn weight(&self, tenant: &Tenant) -> u32 {
         let policy = self.0.policy.load();

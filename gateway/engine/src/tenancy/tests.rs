@@ -260,7 +260,7 @@ fn new_tenant_replaces_the_old_one_in_a_custom_header() {
         parts[0]
             .context
             .metadata
-            .iter()
+            .resolve(&parts[0].context.tenant)
             .map(|(_, value)| value)
             .eq(["7"; 3])
     );

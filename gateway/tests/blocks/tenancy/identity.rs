@@ -204,3 +204,108 @@ async fn ignore_audience_skips_only_the_audience_check() {
         assert_eq!(response.0, status, "{claim}");
     }
 }
+
+/// Keycloak groups, Entra application IDs and Kubernetes service accounts.
+const MAPPED_ISSUERS: &str = r#"tenancy {
+    delegates = ["edge-*"]
+    from.certificate { }
+    from.jwt {
+        issuer   = "ISSUER"
+        audience = "telemetry"
+        claim    = "groups"
+        delegates = ["/platform"]
+        map {
+            rule {
+                regex   = "/teams/([^/]+)"
+                tenants = ["${1}"]
+            }
+        }
+    }
+    from.jwt {
+        issuer   = "entra"
+        jwks_url = "ISSUER/keys"
+        audience = "telemetry"
+        claim    = "azp"
+        map {
+            tenants = {"6e74172b-be56-4843-9ff4-e66a39bb12e3" = "a", "typo" = 1042}
+        }
+    }
+    from.jwt {
+        issuer   = "kubernetes"
+        jwks_url = "ISSUER/keys"
+        audience = "telemetry"
+        claim    = "sub"
+        map {
+            rule {
+                regex   = "system:serviceaccount:([^:]+):.+"
+                tenants = ["${1}"]
+            }
+        }
+    }
+}"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn claims_map_to_tenants_also_after_a_restart_without_the_issuer() {
+    let issuer = MockIssuer::start().await;
+    let key = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+    issuer.publish(Some(&key));
+    let mut gateway = TenantGateway::start(&MAPPED_ISSUERS.replace("ISSUER", &issuer.url)).await;
+
+    let groups = |groups: &[&str]| json!({"iss": issuer.url, "groups": groups});
+    let application = |id: &str| json!({"iss": "entra", "azp": id});
+    let account = |name: &str| json!({"iss": "kubernetes", "sub": name});
+    let cases = [
+        (groups(&["/staff", "/teams/a"]), "", 204),
+        (groups(&["/teams/a", "/teams/b"]), "b", 204),
+        (groups(&["/teams/a", "/teams/b"]), "c", 403),
+        (groups(&["/teams/a", "/teams/b"]), "", 401),
+        (groups(&["/guests/teams/a"]), "a", 403),
+        (groups(&["/platform"]), "c", 204),
+        (groups(&["edge-cache"]), "c", 403),
+        (application("6e74172b-be56-4843-9ff4-e66a39bb12e3"), "", 204),
+        (application("typo"), "", 403),
+        (application("/platform"), "c", 403),
+        (account("system:serviceaccount:b:default"), "", 204),
+        (
+            account("system:serviceaccount:edge-cache:default"),
+            "b",
+            403,
+        ),
+    ];
+    let check_cases = async |gateway: &TenantGateway| {
+        for (mut claims, tenant, status) in cases.clone() {
+            claims["aud"] = "telemetry".into();
+            claims["exp"] = (get_current_timestamp() + 3600).into();
+            let token =
+                jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key).unwrap();
+            let login = format!("Bearer {token}");
+            let headers = [("authorization", &*login), ("x-scope-orgid", tenant)];
+
+            let response = gateway.send(Loki, &headers, &[("x", "1")]).await;
+            assert_eq!(response.0, status, "{claims} {response:?}");
+        }
+    };
+
+    check_cases(&gateway).await;
+    gateway.expect_stored(&[("a", 2), ("b", 2), ("c", 1)]).await;
+    assert!(gateway.gateway.log().contains("refused a client"));
+
+    gateway.gateway.end().await.unwrap();
+    issuer.publish(None);
+    gateway.gateway = Gateway::start(gateway.directory.path(), &gateway.configuration, &FLAGS)
+        .await
+        .unwrap();
+    check_cases(&gateway).await;
+}
+
+#[test]
+fn refusal_without_receiver_auth_has_a_bearer_challenge() {
+    let identifier = common::identity::ClientIdentifier::new(None, false, None).unwrap();
+    let mut response = http::Response::builder().status(401).body(()).unwrap();
+
+    identifier.add_challenge(&mut response);
+    assert_eq!(
+        response.headers()["www-authenticate"],
+        "Bearer realm=\"corten\""
+    );
+}

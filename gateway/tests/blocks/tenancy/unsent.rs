@@ -72,3 +72,48 @@ fn warning_follows_evaluated_arguments_through_modules() {
         }
     }
 }
+
+/// The exporters that need no setting, because they pass the tenant on or have no backend.
+const KEEP_THE_TENANT: [&str; 3] = ["debug", "loki", "prometheus"];
+
+#[test]
+fn every_exporter_in_the_registry_keeps_the_tenant_or_warns() {
+    for definition in corten::registry::TABLE.iter() {
+        let name = definition.name;
+        let Some(kind) = name.strip_prefix("otelcol.exporter.") else {
+            continue;
+        };
+
+        let page = corten::reference::component(definition);
+        let example = page
+            .split("```")
+            .nth(1)
+            .unwrap()
+            .trim_start_matches("alloy");
+        let label = example
+            .split_once(&format!("{name} \""))
+            .unwrap()
+            .1
+            .split('"')
+            .next()
+            .unwrap();
+        // Examples read their secrets from variables that are not set here.
+        let example = example.replace("sys.env(", "string.to_lower(");
+        let text = format!(
+            r#"{example}
+            tenancy {{ }}
+            otelcol.receiver.otlp "tenants" {{
+                http {{ }}
+                output {{ logs = [{name}.{label}.input] }}
+            }}"#
+        );
+
+        let files = [SourceFile::new("config.alloy", &*text)];
+        let report = corten::app::check(Stability::Experimental, &files).render();
+        assert_eq!(
+            report.contains("does not send the tenant"),
+            !KEEP_THE_TENANT.contains(&kind),
+            "{name}: {report}"
+        );
+    }
+}

@@ -244,8 +244,8 @@ impl PushClient {
     ) -> Result<Response<Bytes>, DeliveryVerdict> {
         let mut private = self.headers.clone();
         // Tenant IDs contain only characters that are valid in a header.
-        if !tenant.as_str().is_empty()
-            && let Ok(value) = HeaderValue::from_str(tenant.as_str())
+        if let Some(name) = tenant.header_value()
+            && let Ok(value) = HeaderValue::from_str(name)
         {
             private.insert(TENANT_HEADER, value);
         }

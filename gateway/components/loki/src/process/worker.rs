@@ -14,7 +14,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 use engine::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, Payload, QueueKey,
-        RefusalKind, Signal,
+        RefusalKind, RequestMetadata, Signal,
     },
     delivery::{Intake, body_of, record_of},
     graph::ComponentError,
@@ -50,6 +50,8 @@ pub(super) struct TenantWorker {
     key: QueueKey,
     queue: wal::Queue,
     pending_blocks: PendingBlocks,
+    /// The metadata that all held lines share, for blocks that are flushed by their timeout.
+    held_metadata: RequestMetadata,
     /// Sequence number of the next line.
     next: usize,
     progress: QueueProgress,
@@ -98,6 +100,7 @@ impl TenantWorker {
             component,
             key,
             queue,
+            held_metadata: RequestMetadata::default(),
             next: 0,
             progress: QueueProgress::default(),
             open: 0,
@@ -144,6 +147,12 @@ impl TenantWorker {
                     round.arrived
                 };
                 let context = round.context.clone();
+                self.held_metadata = if self.pending_blocks.soonest().is_none() {
+                    context.metadata.clone()
+                } else {
+                    self.held_metadata.in_common(&context.metadata)
+                };
+
                 let outcome = self.process(round, known);
                 if !self.forward(context, outcome, &stop).await {
                     return Ok(());
@@ -158,6 +167,7 @@ impl TenantWorker {
     fn context(&self) -> BatchContext {
         BatchContext {
             tenant: self.key.tenant.clone(),
+            metadata: self.held_metadata.clone(),
             ..BatchContext::default()
         }
     }

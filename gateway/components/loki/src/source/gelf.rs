@@ -25,7 +25,7 @@ use chunks::ChunkAssembler;
 use common::{ArgumentError, component_metrics::counter};
 use engine::{
     batch::{Codec, Labels, LokiEntry, LokiPayload},
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{ListenAddress, listener::has_port},
     relabel::RelabelRules,
 };
@@ -114,6 +114,10 @@ impl graph::Component for Component {
         Ok(Self { arguments, ctx })
     }
 
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsDefault
+    }
+
     fn exports(&self) -> Exports {
         Exports {}
     }
@@ -124,8 +128,9 @@ impl graph::Component for Component {
         let Some(socket) = socket.datagrams() else {
             return Err("listener is not a UDP socket".into());
         };
-        let outlet =
-            SourceOutput::new(&self.ctx, &self.arguments.forward_to).without_backpressure();
+        let outlet = SourceOutput::new(&self.ctx, &self.arguments.forward_to)
+            .for_default_tenant()
+            .without_backpressure();
         let (mut reader, mut chunks) = (
             GelfDecoder::new(&self),
             ChunkAssembler::new(outlet.buffer_charge()),

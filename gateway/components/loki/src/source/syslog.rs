@@ -35,7 +35,7 @@ use common::{
 };
 use engine::{
     batch::Payload,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{ListenAddress, Listener, listener::has_port, tls::ServerTlsHandle},
     relabel::RelabelRules,
 };
@@ -379,6 +379,10 @@ impl graph::Component for Component {
         Ok(Self { arguments, ctx })
     }
 
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsDefault
+    }
+
     fn exports(&self) -> Exports {
         Exports {}
     }
@@ -399,7 +403,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let outlet = SourceOutput::new(&self.ctx, &self.arguments.forward_to);
+        let outlet = SourceOutput::new(&self.ctx, &self.arguments.forward_to).for_default_tenant();
         let counts = SyslogMetrics::new(&self.ctx);
         let places = self.arguments.listeners.iter().map(ListenerBlock::place);
         let places: Vec<ListenAddress> = places.collect();

@@ -69,7 +69,8 @@ pub struct EndpointBlock {
     /// during this time.
     #[attr(default = "1s")]
     pub batch_wait: Duration,
-    /// The tenant, sent as `X-Scope-OrgID`, of lines that have no `__tenant_id__` label.
+    /// The tenant, sent as `X-Scope-OrgID`, of lines that have no `__tenant_id__` label and no
+    /// tenant from a login.
     #[attr(default)]
     pub tenant_id: String,
     /// Settings of the endpoint's queue in the WAL.

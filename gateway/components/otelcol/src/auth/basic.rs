@@ -1,6 +1,6 @@
 //! HTTP basic authentication. Exporters send a user name and password, and receivers require them.
 //!
-//! On a receiver, the user name is also the tenant of the data, so each user has its own queues.
+//! On a receiver, each `htpasswd` user has its own queues. See `users_are_tenants`.
 //!
 //! ```alloy
 //! otelcol.auth.basic "backend" {
@@ -26,7 +26,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use common::ArgumentError;
 use engine::{
     batch::RequestMetadata,
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ComponentContext, ComponentError, Health, TenantRole},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use syntax::Secret;
@@ -36,9 +36,11 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::{
         DebugMetrics,
-        handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, ServerAuth},
+        handler::{
+            AuthHandler, ClientAuth, ClientAuthError, HandlerExports, ServerAuth, UserBinding,
+        },
     },
-    users::{self, TenantRules, UserRegistry},
+    users::{TenantRules, UserList, UserRegistry},
 };
 
 /// How long the content of a credentials file is cached. It is short enough for rotation, and long
@@ -67,8 +69,9 @@ pub struct Arguments {
     username: Option<String>,
     /// Whether the user name is the tenant of the data that a client sends. If false, a login only
     /// grants access, and the tenant comes from the tenant header alone. The default is true with
-    /// `htpasswd` or `delegates`, and false for the single shared login of `username`. Specific to
-    /// Corten.
+    /// `delegates`, or with `htpasswd` and a `tenancy` block. With `htpasswd` alone, each user has
+    /// its own queues, named `(local)USER`, and backends get no tenant header unless
+    /// `otelcol.auth.headers` sets one. Specific to Corten.
     #[attr]
     users_are_tenants: Option<bool>,
     /// The credentials that exporters send.
@@ -113,7 +116,8 @@ impl ClientBlock {
 }
 
 /// Users in `htpasswd` format, one `name:password` per line. Passwords can be plain text, or
-/// bcrypt, MD5, SHA-1, SHA-256 crypt or SHA-512 crypt hashes.
+/// bcrypt, MD5, SHA-1, SHA-256 crypt or SHA-512 crypt hashes. A malformed line or another hash
+/// admits no client, and makes the component unhealthy.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct HtpasswdBlock {
     /// Path of an htpasswd file. Changes take effect within a few seconds, without a reload.
@@ -188,6 +192,8 @@ pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
     users: Arc<UserRegistry>,
+    /// The invalid htpasswd lines at the time of the build.
+    problems: Vec<String>,
     handler: AuthHandler,
 }
 
@@ -199,18 +205,18 @@ impl graph::Component for Component {
         let client = BasicCredentials::new(&arguments)?
             .map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
         let rules = TenantRules {
-            users_are_tenants: arguments
-                .users_are_tenants
-                .unwrap_or(arguments.htpasswd.is_some() || arguments.delegates.is_some()),
+            binding: arguments.user_binding(),
             delegates: arguments.delegates.clone(),
         };
         let users = Arc::new(UserRegistry::new(ctx.id().clone(), rules));
         let file = arguments.htpasswd_file().map(read_file).transpose()?;
-        users.replace(&arguments.users(file.as_deref().unwrap_or_default())?);
+        let UserList { entries, problems } = arguments.users(file.as_deref().unwrap_or_default());
+        users.replace(&entries);
         if let Some(htpasswd) = &arguments.htpasswd
             && users.is_empty()
         {
-            return Err(htpasswd.no_users_error().into());
+            let cause = problems.into_iter().next();
+            return Err(cause.unwrap_or_else(|| htpasswd.no_users_error()).into());
         }
         let server = (!users.is_empty()).then(|| users.clone() as Arc<dyn ServerAuth>);
         Ok(Self {
@@ -218,7 +224,15 @@ impl graph::Component for Component {
             arguments,
             ctx,
             users,
+            problems,
         })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        match arguments.user_binding() {
+            UserBinding::Implicit => TenantRole::ImplicitUsers,
+            _ => TenantRole::Neutral,
+        }
     }
 
     fn exports(&self) -> HandlerExports {
@@ -228,6 +242,10 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        if !self.problems.is_empty() {
+            self.report_problems(&self.problems);
+        }
+
         match self.arguments.htpasswd_file() {
             Some(path) => drop(stop.run_until_cancelled(self.watch(path)).await),
             None => stop.cancelled().await,
@@ -256,22 +274,41 @@ impl Component {
     }
 
     fn apply(&self, content: &Result<String, String>) {
-        let content = content.as_ref().map_err(String::clone);
-        match content.and_then(|content| self.arguments.users(content)) {
-            Ok(entries) => {
-                self.users.replace(&entries);
-                self.ctx.report(Health::healthy("htpasswd file is loaded"));
+        match content {
+            Ok(content) => {
+                let list = self.arguments.users(content);
+                self.users.replace(&list.entries);
+                self.report_problems(&list.problems);
             }
             Err(error) => {
-                let message = format!("{error}; the previous users remain in effect");
-                tracing::warn!(component = %self.ctx.id(), "{message}");
-                self.ctx.report(Health::unhealthy(message));
+                self.report_problems(&[format!("{error}; the previous users remain in effect")])
             }
         }
+    }
+
+    fn report_problems(&self, problems: &[String]) {
+        for problem in problems {
+            tracing::warn!(component = %self.ctx.id(), "{problem}");
+        }
+
+        self.ctx.report(match problems.first() {
+            Some(problem) => Health::unhealthy(problem),
+            None => Health::healthy("htpasswd file is loaded"),
+        });
     }
 }
 
 impl Arguments {
+    fn user_binding(&self) -> UserBinding {
+        match self.users_are_tenants {
+            Some(true) => UserBinding::Tenant,
+            Some(false) => UserBinding::AccessOnly,
+            None if self.delegates.is_some() => UserBinding::Tenant,
+            None if self.htpasswd.is_some() => UserBinding::Implicit,
+            None => UserBinding::Single,
+        }
+    }
+
     fn htpasswd_file(&self) -> Option<&str> {
         let path = self.htpasswd.as_ref()?.file.as_deref();
         path.filter(|path| !path.is_empty())
@@ -279,23 +316,28 @@ impl Arguments {
 
     /// Returns all names and passwords, given the content of the htpasswd file. Later entries take
     /// precedence.
-    fn users<'a>(&'a self, file: &'a str) -> Result<Vec<(&'a str, &'a str)>, String> {
+    fn users<'a>(&'a self, file: &'a str) -> UserList<'a> {
         let path = self.htpasswd_file().unwrap_or_default();
-        let mut entries =
-            users::parse(file).map_err(|error| format!("htpasswd file {path}: {error}"))?;
         let inline = self
             .htpasswd
             .as_ref()
             .and_then(|htpasswd| expose(htpasswd.inline.as_ref()));
-        let inline = users::parse(inline.unwrap_or_default());
-        entries.extend(inline.map_err(|error| format!("htpasswd inline: {error}"))?);
-        entries.extend(self.username.as_deref().zip(expose(self.password.as_ref())));
-        Ok(entries)
+        // Unset environment variables must not create a user with an empty name and password.
+        let username = self.username.as_deref().filter(|name| !name.is_empty());
+
+        let mut list = UserList::default();
+        list.add_lines(&format!("file {path}"), file);
+        list.add_lines("inline", inline.unwrap_or_default());
+        list.entries
+            .extend(username.map(|name| (name, expose(self.password.as_ref()))));
+        list
     }
 }
 
+/// A line in another encoding must not make the other lines unreadable.
 fn read_file(path: &str) -> Result<String, String> {
-    std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))
+    let content = std::fs::read(path).map_err(|error| format!("cannot read {path}: {error}"))?;
+    Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
 struct BasicCredentials {
@@ -458,7 +500,7 @@ mod tests {
         for (content, expected) in [
             ("old:1", [true, false]),
             ("new:2", [false, true]),
-            ("malformed", [false, true]),
+            ("malformed\nold:1", [true, false]),
             ("", [false, false]),
         ] {
             std::fs::write(&path, content).unwrap();

@@ -132,6 +132,10 @@ impl ServerAuth for BearerToken {
         Box::pin(async { identity.ok_or_else(super::invalid_credentials) })
     }
 
+    fn header(&self) -> HeaderName {
+        self.header.clone()
+    }
+
     fn challenge(&self) -> &str {
         "Bearer"
     }

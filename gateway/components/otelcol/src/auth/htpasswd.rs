@@ -23,6 +23,9 @@ const CRYPT_ALPHABET: &[u8; 64] =
 /// The order in which MD5 crypt encodes the bytes of its digest.
 const MD5_ORDER: [[usize; 3]; 5] = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]];
 
+/// The length of DES crypt, the shortest password hash.
+const DIGEST_LENGTH_MIN: usize = 13;
+
 /// The number of wrong passwords that are cached for each user.
 const WRONG_MAX: usize = 64;
 
@@ -137,6 +140,26 @@ fn hash_of(written: &str) -> Option<Check> {
     let found = checks.into_iter();
     let mut found = found.filter(|(prefix, _)| written.starts_with(prefix));
     found.next().map(|(_, check)| check)
+}
+
+/// Whether an entry is a hash that cannot be verified, or a locked account. As plain text, it would
+/// admit anyone who has read the file.
+pub(super) fn is_unsupported(written: &str) -> bool {
+    let unlocked = written.trim_start_matches(['!', '*']);
+    let has_scheme = |open: char, close: char| {
+        let parts = unlocked
+            .strip_prefix(open)
+            .and_then(|rest| rest.split_once(close));
+        parts.is_some_and(|(scheme, digest)| {
+            let is_scheme = scheme
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.,=".contains(&byte));
+            is_scheme && (digest.len() >= DIGEST_LENGTH_MIN || digest.contains('$'))
+        })
+    };
+
+    let is_locked = unlocked.is_empty() && !written.is_empty();
+    hash_of(written).is_none() && (is_locked || has_scheme('$', '$') || has_scheme('{', '}'))
 }
 
 fn is_bcrypt(written: &str, sent: &[u8]) -> bool {

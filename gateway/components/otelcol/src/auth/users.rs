@@ -18,19 +18,23 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, header::AUTHORIZATION};
 
 use super::{
-    super::handler::{Identity, ServerAuth, attribute_key},
-    htpasswd::StoredPassword,
+    super::handler::{Identity, ServerAuth, UserBinding, attribute_key},
+    htpasswd::{StoredPassword, is_unsupported},
 };
 
-/// A line of a user list is malformed. Holds the line number, because the line may be a secret.
-#[derive(Debug, thiserror::Error)]
-#[error("line {0} is not name:password")]
-pub(super) struct LineError(u32);
+/// Users and their passwords. Later entries take precedence.
+#[derive(Default)]
+pub(super) struct UserList<'a> {
+    /// The password is `None` if it cannot be verified.
+    pub(super) entries: Vec<(&'a str, Option<&'a str>)>,
+    /// Why lines admit no client. They are not quoted, because they may be passwords.
+    pub(super) problems: Vec<String>,
+}
 
 /// How logins relate to tenants.
 #[derive(Debug)]
 pub(super) struct TenantRules {
-    pub(super) users_are_tenants: bool,
+    pub(super) binding: UserBinding,
     /// The users that may write as any tenant. If `None`, every user may write as a tenant that is
     /// not a user.
     pub(super) delegates: Option<Vec<String>>,
@@ -52,20 +56,30 @@ struct UserTable {
     tenants: HashSet<Tenant>,
 }
 
-/// Parses htpasswd lines into names and passwords.
-///
-/// # Errors
-/// If a line has no colon. The line is not quoted, because it may be a password.
-pub(super) fn parse(text: &str) -> Result<Vec<(&str, &str)>, LineError> {
-    let text = text.trim_start_matches('\u{feff}');
-    let lines = text.lines().map(str::trim).zip(1..);
-    let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
-    lines
-        .map(|(line, number): (&str, u32)| {
-            let entry = line.split_once(':');
-            entry.ok_or(LineError(number))
-        })
-        .collect()
+impl<'a> UserList<'a> {
+    /// Adds htpasswd lines. An invalid line affects no other, so it cannot block a revocation.
+    pub(super) fn add_lines(&mut self, origin: &str, text: &'a str) {
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        for (line, number) in lines.zip(1_u32..) {
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+
+            match line.split_once(':') {
+                None => self.problems.push(format!(
+                    "htpasswd {origin}: line {number} is not name:password"
+                )),
+                Some((name, written)) if is_unsupported(written) => {
+                    self.problems.push(format!(
+                        "htpasswd {origin}: user {name:?} on line {number} cannot log in, because it is \
+                         locked or has an unsupported hash; use bcrypt (htpasswd -B)"
+                    ));
+                    self.entries.push((name, None));
+                }
+                Some((name, written)) => self.entries.push((name, Some(written))),
+            }
+        }
+    }
 }
 
 impl UserRegistry {
@@ -80,19 +94,24 @@ impl UserRegistry {
 
     /// Replaces all users. The last entry for a name wins, and unchanged entries keep their cached
     /// checks.
-    pub(super) fn replace(&self, entries: &[(&str, &str)]) {
+    pub(super) fn replace(&self, entries: &[(&str, Option<&str>)]) {
         let mut new = UserTable::default();
         for &(name, written) in entries {
+            new.tenants.insert(Tenant::sanitize(name));
+            let Some(written) = written else {
+                new.passwords.remove(name);
+                continue;
+            };
+
             let unchanged = self.password(name).filter(|old| old.is_written_as(written));
             let password = unchanged.unwrap_or_else(|| StoredPassword::new(written));
             new.passwords.insert(name.to_owned(), password);
-            new.tenants.insert(Tenant::sanitize(name));
         }
         *self.table.write().unwrap_or_else(PoisonError::into_inner) = new;
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.table().passwords.is_empty()
+        self.table().tenants.is_empty()
     }
 
     async fn login(&self, headers: &HeaderMap) -> Option<Identity> {
@@ -128,8 +147,8 @@ impl ServerAuth for UserRegistry {
         "Basic realm=\"corten\", charset=\"UTF-8\""
     }
 
-    fn users_are_tenants(&self) -> bool {
-        self.rules.users_are_tenants
+    fn user_binding(&self) -> UserBinding {
+        self.rules.binding
     }
 
     fn is_delegate(&self, user: &str) -> bool {
@@ -163,16 +182,44 @@ mod tests {
 
     #[test]
     fn byte_order_mark_is_not_part_of_the_first_user() {
-        assert_eq!(parse("\u{feff}a:b\r\n\r\n").ok(), Some(vec![("a", "b")]));
+        assert_eq!(parse("\u{feff}a:b\r\n\r\n").entries, [("a", Some("b"))]);
+    }
+
+    fn parse(text: &str) -> UserList<'_> {
+        let mut list = UserList::default();
+        list.add_lines("inline", text);
+        list
+    }
+
+    #[tokio::test]
+    async fn unsupported_hash_is_not_a_plain_password() {
+        for (written, is_plain) in [
+            ("$argon2id$v=19$m=65536,t=3,p=4$c2FsdA$aGFzaA", false),
+            ("{MD5}Xr4ilOzQ4PCOq3aQ0qbuaQ==", false),
+            ("!$1$abcdefgh$cHJi5PXp/ki/ktXzqlk6I1", false),
+            ("*", false),
+            ("$ecret$1", true),
+        ] {
+            let line = format!("bob:{written}");
+            let value = format!("Basic {}", BASE64_STANDARD.encode(&line));
+            let headers = HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]);
+
+            assert_eq!(
+                users(&line, None).authenticate(&headers).await.is_ok(),
+                is_plain,
+                "{written}"
+            );
+            assert_eq!(parse(&line).problems.is_empty(), is_plain, "{written}");
+        }
     }
 
     fn users(lines: &str, delegates: Option<&[&str]>) -> UserRegistry {
         let rules = TenantRules {
-            users_are_tenants: true,
+            binding: UserBinding::Tenant,
             delegates: delegates.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
         };
         let users = UserRegistry::new("test".into(), rules);
-        users.replace(&parse(lines).unwrap());
+        users.replace(&parse(lines).entries);
         users
     }
 
@@ -208,8 +255,8 @@ mod tests {
     #[test]
     fn malformed_line_is_reported_by_number() {
         assert_eq!(
-            parse("a:b\n\nsesame").unwrap_err().to_string(),
-            "line 3 is not name:password"
+            parse("a:b\n\nsesame").problems,
+            ["htpasswd inline: line 3 is not name:password"]
         );
     }
 

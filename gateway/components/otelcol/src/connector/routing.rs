@@ -43,7 +43,7 @@ use protos::count_items;
 
 use self::route::{CompiledRoute, RouteAction, RouteBlock, RouteCondition};
 use crate::{
-    ConsumerHandle, OutputBlock,
+    ConsumerHandle, ProfilesOutputBlock,
     output::SignalRouter,
     rate_limited_log::RateLimitedLog,
     statements::{ErrorMode, client, report_failures},
@@ -61,13 +61,13 @@ pub struct Arguments {
     routes: Vec<RouteBlock>,
     /// Where to send the items that no route moves.
     #[block(default)]
-    output: OutputBlock,
+    output: ProfilesOutputBlock,
 }
 
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts logs, metrics and traces.
+    /// Accepts logs, metrics, traces and profiles.
     #[attr]
     input: ConsumerHandle,
 }
@@ -116,7 +116,8 @@ impl graph::Component for Component {
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let (items, size) = (batch.items(), batch.payload.otlp()?.frame().plain_length);
+            let items = batch.items();
+            let size = batch.payload.uncompressed_bytes();
             let table = self.table.clone();
             let parts = offload(size as usize, move || table.split(batch)).await;
             let parts =
@@ -166,17 +167,19 @@ struct RoutingTable {
 impl RoutingTable {
     /// Returns the non-empty parts of a batch with their outputs.
     fn split(&self, mut rest: Batch) -> Result<Vec<(SignalRouter, Batch)>, Refusal> {
-        let (signal, client) = (rest.payload.otlp()?.signal(), client(&rest.context));
+        let client = client(&rest.context);
         let mut report = |text: &str, error: &EvalError| {
             report_failures(&self.failures, self.ctx.id(), text, error)
         };
         let mut parts = Vec::new();
-        for route in self.routes.iter().filter(|route| route.signal == signal) {
+        for route in &self.routes {
+            if !route.applies_to(&rest) {
+                continue;
+            }
+
             let (matching, others) = match &route.condition {
-                RouteCondition::Header(header) if header.matches(&rest.context.metadata) => {
-                    (rest.clone(), Vec::new())
-                }
-                RouteCondition::Header(_) => continue,
+                RouteCondition::Header(header) if !header.matches(&rest.context) => continue,
+                RouteCondition::Always | RouteCondition::Header(_) => (rest.clone(), None),
                 RouteCondition::Ottl(filter) => {
                     let body = rest.payload.otlp()?.bytes();
                     let body =
@@ -186,11 +189,15 @@ impl RoutingTable {
                     let split = filter.partition(&body, &client, &mut report);
                     let (matching, others) = split
                         .map_err(|error| Refusal::invalid("condition_failed", error.to_string()))?;
-                    (self.part_of(&rest, matching)?, others)
+                    (self.part_of(&rest, matching)?, Some(others))
                 }
             };
             parts.push((route.output.clone(), matching));
             if route.action == RouteAction::Move {
+                let Some(others) = others else {
+                    parts.retain(|(_, part)| part.items() > 0);
+                    return Ok(parts);
+                };
                 rest = self.part_of(&rest, others)?;
             }
         }

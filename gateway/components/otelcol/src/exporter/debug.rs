@@ -27,7 +27,7 @@ use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Refusal, Signal, StagedWrites},
-    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health, TenantRole},
     ledger::ItemOutcome,
     telemetry::SHOWN,
 };
@@ -106,6 +106,10 @@ impl graph::Component for Component {
             ctx,
             is_failing: AtomicBool::new(false),
         })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::Neutral
     }
 
     fn exports(&self) -> Exports {

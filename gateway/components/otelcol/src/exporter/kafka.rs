@@ -21,7 +21,7 @@ use engine::{
         DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
         SendFuture, admit,
     },
-    graph::{self, ComponentContext, ComponentError, ConsumerHandle},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, TenantRole},
 };
 use kafka::{
     ErrorCode, IDLE_TIMEOUT, KafkaError,
@@ -488,6 +488,17 @@ impl graph::Component for Component {
             sender,
             left_in: arguments.sending_queue.left_in(),
         })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        // A receiver can read the tenant from any header, so each forwarded one counts.
+        let mut routes = Signal::ALL
+            .into_iter()
+            .filter_map(|signal| arguments.route(signal).ok());
+        TenantRole::omits_unless(
+            routes.any(|route| route.context_keys().next().is_some()),
+            "add \"X-Scope-OrgID\" to include_metadata_keys",
+        )
     }
 
     fn exports(&self) -> Exports {

@@ -2,7 +2,8 @@
 //!
 //! The hint attributes `loki.attribute.labels` and `loki.resource.labels` select the attributes
 //! that become labels. Everything else goes into the log line as JSON or logfmt, or only the body
-//! is kept, depending on `loki.format`.
+//! is kept, depending on `loki.format`. Hints cannot set the tenant; use `stage.tenant` or
+//! `otelcol.processor.tenant`.
 //!
 //! ```alloy
 //! otelcol.exporter.loki "default" {
@@ -25,6 +26,7 @@ use common::{
     component_metrics::counter,
     go_json,
     logfmt::pairs as logfmt_pairs,
+    rate_limited_log::RateLimitedLog,
     receivers::loki::{LogsReceiver, fanout},
     time::now,
 };
@@ -47,6 +49,7 @@ use protos::{
     resources,
 };
 use serde_json::Value as Json;
+use tokio::time::Instant;
 
 use self::encoded::EncodedConverter;
 use super::debug::text::{json_value, plain};
@@ -88,6 +91,7 @@ pub struct Component {
     total: Counter,
     failed: Counter,
     processed: Counter,
+    warnings: RateLimitedLog,
 }
 
 impl graph::Component for Component {
@@ -110,6 +114,7 @@ impl graph::Component for Component {
                 "loki_exporter_entries_processed",
                 "Total number of log records converted",
             ),
+            warnings: RateLimitedLog::default(),
             ctx,
         })
     }
@@ -143,13 +148,15 @@ impl Consumer for Component {
             let mut memory = self.ctx.working_memory(&batch);
             let (mut loki, failed) = translate(&body, now(), &mut memory)?;
             memory.attach_all(&mut batch.context)?;
-            if self
-                .ctx
-                .services()
-                .tenants()
-                .policy(self.ctx.id())
-                .is_some()
-            {
+            if loki.names_other_tenant(&batch.context.tenant) {
+                if let Some(times) = self.warnings.count("tenant_hint", Instant::now()) {
+                    tracing::warn!(
+                        component = %self.ctx.id(),
+                        times,
+                        "ignored a hint for the label __tenant_id__; to take the tenant from an \
+                         attribute, use otelcol.processor.tenant or stage.tenant"
+                    );
+                }
                 // Clients write the hints that create labels, and must not pick a tenant that way.
                 loki.restrict_to(&batch.context.tenant);
             }

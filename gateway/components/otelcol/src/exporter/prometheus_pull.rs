@@ -47,7 +47,7 @@ use std::{
 use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, StagedWrites, offload},
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     ledger::ItemOutcome,
     net::response::{HttpResponse, refuse},
 };
@@ -136,6 +136,13 @@ impl graph::Component for Component {
             scraping: Arc::default(),
             ctx,
         })
+    }
+
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        TenantRole::omits_unless(
+            arguments.translation.tenant_label.is_some(),
+            "set tenant_label",
+        )
     }
 
     fn exports(&self) -> Exports {

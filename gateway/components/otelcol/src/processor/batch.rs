@@ -33,7 +33,7 @@ use common::ArgumentError;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, MergeSettings, Refusal, RefusalKind,
-        RequestMetadata, USERNAME_KEY,
+        RequestMetadata,
     },
     graph::{self, ComponentContext, ComponentError},
 };
@@ -166,19 +166,12 @@ impl Consumer for Component {
     }
 }
 
-/// Tenants are never merged, so a header or user name that names the tenant can stay.
+/// Different senders are never merged, so the metadata that identifies one can stay.
 fn forwarded_metadata(context: &BatchContext, keys: &[String]) -> RequestMetadata {
-    let (metadata, tenant) = (&context.metadata, &context.tenant);
-    let kept = metadata.iter().filter(|(name, value)| {
-        (!tenant.is_none() && *value == tenant.as_str())
+    context.metadata.filter(|name, value| {
+        RequestMetadata::identifies_sender(name, value, &context.tenant)
             || keys.iter().any(|key| key.eq_ignore_ascii_case(name))
-    });
-    let kept = RequestMetadata::new(kept.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    if metadata.values(USERNAME_KEY).eq([tenant.as_str()]) {
-        kept.with_tenant(tenant)
-    } else {
-        kept
-    }
+    })
 }
 
 /// The metadata combinations seen so far. They are never evicted, so a client that keeps sending

@@ -34,7 +34,7 @@ use std::{sync::Arc, time::Duration};
 use common::ArgumentError;
 use connection::BeatsListener;
 use engine::{
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{
         ListenAddress, accept::accept_evicting, listener::has_port, server::connection_limit,
         tls::ServerTls,
@@ -130,6 +130,10 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.load_tls()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsUnderPolicy
     }
 
     fn exports(&self) -> Exports {

@@ -30,7 +30,7 @@ use common::{
 };
 use engine::{
     batch::{Codec, CodecError, MemoryBudget, OtlpPayload, Payload, Refusal},
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{ListenAddress, listener::has_port, reservation::RequestReservation},
 };
 use protos::{
@@ -135,6 +135,10 @@ impl graph::Component for Component {
         Ok(Self { arguments, ctx })
     }
 
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsDefault
+    }
+
     fn exports(&self) -> Exports {
         Exports {}
     }
@@ -149,7 +153,8 @@ impl graph::Component for Component {
             way: ListenerContext {
                 encryption: super::tcplog::encryption(self.arguments.tls.as_ref())?,
                 memory: ctx.services().memory().clone(),
-                outlet: SourceOutput::to(ctx, output.outputs(ctx).of(Signal::Logs).clone()),
+                outlet: SourceOutput::to(ctx, output.outputs(ctx).of(Signal::Logs).clone())
+                    .for_default_tenant(),
             },
             component: ctx.id().clone(),
             body: if self.arguments.record_as_body {

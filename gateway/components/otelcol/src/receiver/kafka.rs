@@ -141,9 +141,10 @@ pub struct Arguments {
     #[attr(default = "10s")]
     session_timeout: Duration,
     /// The record header that names the tenant. Each tenant has its own queues. If empty, records
-    /// have no tenant. Specific to Corten.
-    #[attr(default = "X-Scope-OrgID")]
-    tenant_header: String,
+    /// have no tenant. The default is `X-Scope-OrgID`, but without a `tenancy` block that default
+    /// only separates queues, named `(local)NAME`, and is not sent to backends. Specific to Corten.
+    #[attr]
+    tenant_header: Option<String>,
     /// The topic for signals whose own block sets none.
     #[attr(default)]
     topic: String,
@@ -480,8 +481,11 @@ impl graph::Component for Component {
         Ok(Self { arguments, ctx })
     }
 
-    fn tenant_role(_arguments: &Arguments) -> TenantRole {
-        TenantRole::AssignsUnderPolicy
+    fn tenant_role(arguments: &Arguments) -> TenantRole {
+        match &arguments.tenant_header {
+            Some(name) => TenantRole::of_receiver(!name.is_empty()),
+            None => TenantRole::ImplicitRecordHeader,
+        }
     }
 
     fn exports(&self) -> Exports {
@@ -530,7 +534,7 @@ struct RecordForwarder {
     encoding: RecordEncoding,
     /// The headers to copy to resource attributes.
     headers: Vec<String>,
-    tenant_header: String,
+    tenant_header: Option<String>,
     admission: Arc<RequestAdmission>,
     ctx: ComponentContext,
     stop: CancellationToken,
@@ -735,7 +739,7 @@ impl RecordHandler for RecordForwarder {
     }
 
     fn tenant_header(&self) -> &str {
-        &self.tenant_header
+        self.tenant_header.as_deref().unwrap_or("X-Scope-OrgID")
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
@@ -743,7 +747,10 @@ impl RecordHandler for RecordForwarder {
         for (partition, read) in &read {
             for record in &read.records {
                 self.until_below_limit().await;
-                let tenant = record_tenant(record, &self.tenant_header);
+                let mut tenant = record_tenant(record, self.tenant_header());
+                if self.tenant_header.is_none() && !self.ctx.services().tenants().has_policy() {
+                    tenant = tenant.to_local();
+                }
                 let Some((request, items)) = self.request(&tenant, partition, record).await else {
                     continue;
                 };

@@ -80,7 +80,8 @@ impl LineListener {
             way: ListenerContext {
                 encryption,
                 memory: ctx.services().memory().clone(),
-                outlet: SourceOutput::to(ctx, outputs.of(Signal::Logs).clone()),
+                outlet: SourceOutput::to(ctx, outputs.of(Signal::Logs).clone())
+                    .for_default_tenant(),
             },
             component: ctx.id().clone(),
             failures: RateLimitedLog::default(),

@@ -1,7 +1,8 @@
 //! Converts Loki streams to OpenTelemetry logs.
 //!
 //! As in Alloy, labels and structured metadata become attributes of each log record, and a hint
-//! attribute lists which of them were labels. The resource stays empty.
+//! attribute lists which of them were labels. The resource stays empty. A tenant that
+//! `stage.tenant` has set becomes the tenant of the logs.
 //!
 //! ```alloy
 //! otelcol.receiver.loki "default" {
@@ -25,7 +26,10 @@ use common::{
     receivers::loki::{LogsReceiver, ReceiverExports},
 };
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, OtlpPayload, Payload},
+    batch::{
+        Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, OtlpPayload, Payload,
+        Refusal, StagedWrites, TENANT_LABEL,
+    },
     graph::{self, ComponentContext, ComponentError},
 };
 use indexmap::IndexMap;
@@ -90,16 +94,34 @@ impl graph::Component for Component {
 }
 
 impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let loki = batch.payload.loki()?;
-            let mut memory = self.ctx.working_memory(&batch);
-            let otlp = translate(loki, clock::nanoseconds(), &mut memory);
-            memory.attach(&mut batch.context, otlp.frame().bytes.len())?;
-            let payload = Payload::Otlp(otlp);
-            let batch = Batch { payload, ..batch };
-            self.outputs.consume(batch).await
+            if !batch
+                .payload
+                .loki()?
+                .names_other_tenant(&batch.context.tenant)
+            {
+                return self.convert_batch(batch).await;
+            }
+
+            let mut staged = StagedWrites::nothing();
+            for part in batch.split_by_tenant(TENANT_LABEL)? {
+                staged.add_part(self.convert_batch(part).await?);
+            }
+            Ok(staged)
         })
+    }
+}
+
+impl Component {
+    async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
+        let loki = batch.payload.loki()?;
+        let mut memory = self.ctx.working_memory(&batch);
+        let otlp = translate(loki, clock::nanoseconds(), &mut memory);
+        memory.attach(&mut batch.context, otlp.frame().bytes.len())?;
+        let payload = Payload::Otlp(otlp);
+        let batch = Batch { payload, ..batch };
+        self.outputs.consume(batch).await
     }
 }
 

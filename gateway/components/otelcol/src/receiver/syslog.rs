@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use common::{ArgumentError, socket_listener};
 use engine::{
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{ListenAddress, tls::ServerTlsHandle},
 };
 use futures::future::join;
@@ -330,6 +330,10 @@ impl graph::Component for Component {
         let tls = arguments.tcp.as_ref().and_then(|tcp| tcp.tls.as_ref());
         encryption(tls)?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsDefault
     }
 
     fn exports(&self) -> Exports {

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use common::{ArgumentError, socket_listener};
 use engine::{
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{ListenAddress, listener::has_port, tls::ServerTlsHandle},
 };
 use syntax::ByteSize;
@@ -158,6 +158,10 @@ impl graph::Component for Component {
         encryption(arguments.tls.as_ref())?;
         arguments.settings()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn tenant_role(_arguments: &Arguments) -> TenantRole {
+        TenantRole::AssignsDefault
     }
 
     fn exports(&self) -> Exports {

@@ -2,6 +2,9 @@
 
 use std::{
     collections::HashMap,
+    fs,
+    io::{self, Write},
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -11,6 +14,7 @@ use common::blocks::http_client::{HttpClient, url};
 use engine::{
     batch::Refusal,
     graph::{ComponentError, ErrorContext},
+    tenancy::Principal,
 };
 use http::HeaderMap;
 use jsonwebtoken::{
@@ -18,6 +22,7 @@ use jsonwebtoken::{
     jwk::{Jwk, PublicKeyUse},
 };
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep_until};
 
 /// The timeout of each request to the issuer. Clients can be waiting for two of them.
@@ -32,6 +37,12 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// The most verified tokens that are cached. A signature check costs more than a small request.
 const VERIFIED_MAX: usize = 20_000;
 
+/// A cached token counts once towards [`VERIFIED_MAX`] for each this many tenants that it permits.
+const TENANTS_PER_ENTRY: usize = 4;
+
+/// The client of a verified token, and the token's expiry time in Unix seconds.
+type VerifiedToken = (Arc<Principal>, u64);
+
 /// The keys of one fetch, and the tokens that they have verified.
 #[derive(Debug, Default)]
 pub(super) struct SigningKeys {
@@ -39,7 +50,7 @@ pub(super) struct SigningKeys {
     published: Vec<Value>,
     keys: Vec<(Option<String>, DecodingKey)>,
     /// The login and expiry time of tokens, by their SHA-256 hash.
-    verified: Mutex<HashMap<[u8; 32], (String, u64)>>,
+    verified: Mutex<HashMap<[u8; 32], VerifiedToken>>,
 }
 
 impl SigningKeys {
@@ -69,39 +80,59 @@ impl SigningKeys {
     }
 
     /// The login of a token that was verified before and has not expired.
-    pub(super) fn cached(&self, hash: &[u8; 32]) -> Option<String> {
+    pub(super) fn cached(&self, hash: &[u8; 32]) -> Option<Arc<Principal>> {
         let verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
-        let (name, expiry) = verified.get(hash)?;
-        (jsonwebtoken::get_current_timestamp() < *expiry).then(|| name.clone())
+        let (principal, expiry) = verified.get(hash)?;
+        (jsonwebtoken::get_current_timestamp() < *expiry).then(|| principal.clone())
     }
 
-    pub(super) fn cache(&self, hash: [u8; 32], name: String, expiry: u64) {
+    pub(super) fn cache(&self, hash: [u8; 32], principal: Arc<Principal>, expiry: u64) {
         let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
-        if verified.len() >= VERIFIED_MAX {
+        let weight = 1 + principal.tenants.len() / TENANTS_PER_ENTRY;
+        if verified.len() * weight >= VERIFIED_MAX {
             verified.clear();
         }
-        verified.insert(hash, (name, expiry));
+        verified.insert(hash, (principal, expiry));
     }
 }
 
-/// An issuer's current keys. They stay in use while the issuer is unreachable.
+/// An issuer's current keys. They stay in use while the issuer is unreachable, also after a
+/// restart.
 #[derive(Debug)]
 pub(super) struct KeyCache {
     client: HttpClient,
     issuer: String,
     jwks_url: Option<String>,
     keys: ArcSwap<SigningKeys>,
+    /// The copy of the keys on disk. `None` during validation.
+    file: Option<PathBuf>,
     /// The start and the result of the last fetch. It is locked during a fetch.
     last_fetch: tokio::sync::Mutex<Option<(Instant, Result<(), Refusal>)>>,
 }
 
 impl KeyCache {
-    pub(super) fn new(client: HttpClient, issuer: String, jwks_url: Option<String>) -> Self {
+    pub(super) fn new(
+        client: HttpClient,
+        issuer: String,
+        jwks_url: Option<String>,
+        storage: Option<&Path>,
+    ) -> Self {
+        let origin = Sha256::digest(format!(
+            "{issuer} {}",
+            jwks_url.as_deref().unwrap_or_default()
+        ));
+        let file = storage.map(|directory| directory.join(format!("issuer-keys-{origin:x}.json")));
+        // The first fetch replaces a missing or corrupt file.
+        let saved = file
+            .as_ref()
+            .and_then(|file| serde_json::from_slice(&fs::read(file).ok()?).ok());
+
         Self {
             client,
             issuer,
             jwks_url,
-            keys: ArcSwap::default(),
+            keys: ArcSwap::from_pointee(SigningKeys::new(saved.unwrap_or_default())),
+            file,
             last_fetch: tokio::sync::Mutex::default(),
         }
     }
@@ -156,7 +187,11 @@ impl KeyCache {
             return Err("the key set has no RSA, ECDSA or Ed25519 signing key".into());
         }
         if new.published != self.keys().published {
+            let content = serde_json::to_vec(&new.published)?;
             self.keys.store(Arc::new(new));
+            if let Some(file) = self.file.clone() {
+                tokio::task::spawn_blocking(move || save_keys(&file, &content)).await?;
+            }
         }
         Ok(())
     }
@@ -171,5 +206,22 @@ impl KeyCache {
             return Err(format!("the server responded with {}", response.status()).into());
         }
         Ok(serde_json::from_slice(response.body())?)
+    }
+}
+
+fn save_keys(path: &Path, content: &[u8]) {
+    let temporary = path.with_extension(format!("{:x}.new", rand::random::<u64>()));
+    let write = || -> io::Result<()> {
+        let mut file = fs::File::create(&temporary)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)
+    };
+
+    if let Err(error) = write() {
+        tracing::warn!(path = %path.display(), "failed to save the signing keys of a JWT issuer: {error}");
+        // A restart must not bring back keys that the issuer has withdrawn.
+        fs::remove_file(path).ok();
+        fs::remove_file(temporary).ok();
     }
 }

@@ -1,6 +1,7 @@
 //! Verifies JSON Web Tokens and reads the tenant from a claim.
 
 use std::{
+    path::Path,
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
 };
@@ -10,7 +11,7 @@ use common::{
     blocks::http_client::{HttpClient, HttpClientArguments, url},
     identity::unauthenticated,
 };
-use engine::{batch::Refusal, graph::ComponentError};
+use engine::{batch::Refusal, graph::ComponentError, tenancy::Principal};
 use jsonwebtoken::{
     Header, Validation,
     dangerous::{insecure_decode, insecure_decode_claims},
@@ -18,7 +19,10 @@ use jsonwebtoken::{
 };
 use serde_json::Value;
 
-use super::jwks::{KeyCache, SigningKeys};
+use super::{
+    jwks::{KeyCache, SigningKeys},
+    mapping::{MappingArguments, TenantMapping},
+};
 
 /// Takes the tenant from a claim in a JWT that an OpenID Connect issuer has signed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -28,7 +32,8 @@ pub(super) struct JwtBlock {
     #[attr(default)]
     audience: String,
     /// The claim that names the tenant. For a nested claim, use a JSON pointer such as
-    /// `/kubernetes.io/namespace`.
+    /// `/kubernetes.io/namespace`. If it is a list, such as `groups`, the token has the rights of
+    /// all its values.
     #[attr]
     claim: String,
     /// The tolerated difference between the issuer's clock and this host's.
@@ -40,7 +45,7 @@ pub(super) struct JwtBlock {
     ignore_audience: bool,
     /// The exact value of the token's `iss` claim.
     #[attr]
-    issuer: String,
+    pub(super) issuer: String,
     /// The URL of the signing keys. By default, it is discovered from `issuer`.
     #[attr]
     jwks_url: Option<String>,
@@ -50,6 +55,8 @@ pub(super) struct JwtBlock {
     /// Configures the HTTP client that fetches the keys.
     #[block(default)]
     client: HttpClientArguments,
+    #[squash]
+    pub(super) mapping: MappingArguments,
 }
 
 impl JwtBlock {
@@ -79,7 +86,11 @@ impl JwtBlock {
 pub(super) struct SharedVerifiers(Mutex<Vec<Weak<JwtVerifier>>>);
 
 impl SharedVerifiers {
-    pub(super) fn get(&self, block: &JwtBlock) -> Result<Arc<JwtVerifier>, ComponentError> {
+    pub(super) fn get(
+        &self,
+        block: &JwtBlock,
+        storage: Option<&Path>,
+    ) -> Result<Arc<JwtVerifier>, ComponentError> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|verifier| verifier.strong_count() > 0);
         let mut running = all.iter().filter_map(Weak::upgrade);
@@ -88,7 +99,16 @@ impl SharedVerifiers {
         }
         let client = HttpClient::new(&block.client)?;
         let verifier = Arc::new(JwtVerifier {
-            cache: KeyCache::new(client, block.issuer.clone(), block.jwks_url.clone()),
+            cache: KeyCache::new(
+                client,
+                block.issuer.clone(),
+                block.jwks_url.clone(),
+                storage,
+            ),
+            mapping: TenantMapping::new(
+                &format!("from.jwt block for {}", block.issuer),
+                &block.mapping,
+            )?,
             block: block.clone(),
         });
         all.push(Arc::downgrade(&verifier));
@@ -101,12 +121,12 @@ pub(super) async fn verify(
     issuers: &[Arc<JwtVerifier>],
     token: &str,
     hash: [u8; 32],
-) -> Result<Option<String>, Refusal> {
-    if let Some(name) = issuers
+) -> Result<Option<Arc<Principal>>, Refusal> {
+    if let Some(principal) = issuers
         .iter()
         .find_map(|issuer| issuer.cache.keys().cached(&hash))
     {
-        return Ok(Some(name));
+        return Ok(Some(principal));
     }
     // The unverified claims only select the issuer.
     let Ok(unverified) = insecure_decode::<Value>(token) else {
@@ -145,6 +165,7 @@ pub(super) fn explain_untrusted(token: &str) -> Option<String> {
 pub(super) struct JwtVerifier {
     block: JwtBlock,
     cache: KeyCache,
+    pub(super) mapping: TenantMapping,
 }
 
 impl JwtVerifier {
@@ -158,7 +179,7 @@ impl JwtVerifier {
         token: &str,
         header: &Header,
         hash: [u8; 32],
-    ) -> Result<String, Refusal> {
+    ) -> Result<Arc<Principal>, Refusal> {
         let mut keys = self.cache.keys();
         let mut claims = self.claims(&keys, token, header)?;
         if claims.is_none() {
@@ -169,13 +190,13 @@ impl JwtVerifier {
         }
         let claims = claims
             .ok_or_else(|| unauthenticated("the JWT's signature matches no key of its issuer"))?;
-        let name = self.login(&claims)?;
+        let principal = Arc::new(self.mapping.authorize(&self.read_names(&claims)?)?);
         keys.cache(
             hash,
-            name.clone(),
+            principal.clone(),
             claims["exp"].as_f64().unwrap_or_default() as u64,
         );
-        Ok(name)
+        Ok(principal)
     }
 
     /// Returns the validated claims, or `None` if no key matches the signature.
@@ -215,20 +236,28 @@ impl JwtVerifier {
         Ok(None)
     }
 
-    fn login(&self, claims: &Value) -> Result<String, Refusal> {
+    fn read_names(&self, claims: &Value) -> Result<Vec<String>, Refusal> {
         let claim = &self.block.claim;
         let value = claims.get(claim).or_else(|| claims.pointer(claim));
         let value =
             value.ok_or_else(|| unauthenticated(format!("the JWT has no claim {claim:?}")))?;
-        match value
+
+        let values = value
             .as_array()
-            .map_or(std::slice::from_ref(value), Vec::as_slice)
-        {
-            [Value::String(name)] if !name.is_empty() => Ok(name.clone()),
-            [Value::Number(number)] => Ok(number.to_string()),
-            _ => Err(unauthenticated(format!(
-                "the JWT's claim {claim:?} must name exactly one tenant"
-            ))),
+            .map_or(std::slice::from_ref(value), Vec::as_slice);
+        let names: Vec<String> = values
+            .iter()
+            .filter_map(|value| match value {
+                Value::String(name) if !name.is_empty() => Some(name.clone()),
+                Value::Number(number) => Some(number.to_string()),
+                _ => None,
+            })
+            .collect();
+        if names.is_empty() {
+            return Err(unauthenticated(format!(
+                "the JWT's claim {claim:?} names no tenant"
+            )));
         }
+        Ok(names)
     }
 }

@@ -312,8 +312,8 @@ impl RemoteWriteBackend {
     ) -> Result<HeaderMap, ComponentError> {
         let mut headers = self.headers.clone();
         if !self.names_tenant
-            && !tenant.as_str().is_empty()
-            && let Ok(value) = HeaderValue::from_str(tenant.as_str())
+            && let Some(name) = tenant.header_value()
+            && let Ok(value) = HeaderValue::from_str(name)
         {
             headers.insert(TENANT_HEADER, value);
         }

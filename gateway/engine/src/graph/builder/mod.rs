@@ -26,7 +26,7 @@ use super::{
     node::GraphNode,
     plan::{BlockKind, PlanSettings, PlannedNode, ScopePlan},
     scope::NodeScope,
-    tenant_flow::{TenantRoles, unsent_tenants},
+    tenant_flow::{TenantRoles, unassigned_tenants, unsent_tenants},
     test_mode::TestMode,
 };
 use crate::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
@@ -175,6 +175,8 @@ impl<'a> GraphBuilder<'a> {
             let nodes: Vec<_> = self.prepared.iter().map(PreparedNode::planned).collect();
             self.diagnostics
                 .extend(unsent_tenants(&nodes, &self.tenant_roles));
+            self.diagnostics
+                .extend(unassigned_tenants(&nodes, &self.tenant_roles));
         }
     }
 

@@ -277,8 +277,8 @@ impl PushService {
                 continue;
             };
             let mut labels = without_internal_labels(&labels);
-            if !tenant.as_str().is_empty() {
-                labels.set(TENANT, tenant.as_str());
+            if let Some(name) = tenant.header_value() {
+                labels.set(TENANT, name);
             }
             let mut stream = LokiStream { labels, entries };
             if !self.keeps_time {

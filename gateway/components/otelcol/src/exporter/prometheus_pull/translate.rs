@@ -46,7 +46,7 @@ pub(super) struct TranslationSettings {
     resource_to_telemetry_conversion: bool,
     /// A label for the tenant. Without it, a series accepts only the tenant that created it.
     #[attr]
-    tenant_label: Option<String>,
+    pub(super) tenant_label: Option<String>,
     /// How to translate names. Names are always escaped for scrapers that do not accept UTF-8 names.
     #[attr]
     translation_strategy: Option<TranslationStrategy>,
@@ -123,7 +123,7 @@ impl TranslationSettings {
         };
         for resource in resources(body) {
             let before = request.updates.len();
-            let identity = self.identity(resource, tenant.as_str());
+            let identity = self.identity(resource, tenant.bare_name());
             let source = hash_attributes(resource);
             let of_resource = self.resource_labels(resource, &identity);
             for scope in resource.scopes() {

@@ -260,7 +260,7 @@ impl AttributeAction {
             ValueSource::Value(value) => Some(value.lend()),
             ValueSource::Attribute(_) | ValueSource::Default => None,
             ValueSource::Metadata(key) => {
-                let values: Vec<&str> = context.metadata.values(key).collect();
+                let values: Vec<&str> = context.header_values(key).collect();
                 (!values.is_empty()).then(|| Encoded::from(&*values.join(";")))
             }
             ValueSource::Address => {

@@ -78,8 +78,11 @@ impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
             for part in &self.parts {
                 let request =
                     OtlpPayload::plain(otlp.signal(), part.items, rest.split_to(part.bytes));
+                let pairs = batch.context.metadata.iter().chain(part.metadata.iter());
                 let context = BatchContext {
-                    metadata: part.metadata.clone(),
+                    metadata: RequestMetadata::new(
+                        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())),
+                    ),
                     ..batch.context.clone()
                 };
                 let payload = Payload::Otlp(request);
