@@ -5,7 +5,7 @@ use std::{marker::PhantomData, path::PathBuf, sync::Arc};
 use engine::{
     batch::{Batch, Codec, ConsumeFuture, Consumer, MergeSettings, Refusal},
     delivery::{DeliverySettings, Destination, QueueSender, admit},
-    graph::{self, ComponentContext, ComponentError, ConsumerHandle},
+    graph::{self, ComponentContext, ComponentError, ConsumerHandle, TenantRole},
 };
 use otelcol::{
     DebugMetrics,
@@ -46,6 +46,9 @@ pub(crate) trait ExporterArguments:
 
     /// The batching that applies if none is configured.
     const BATCHING: Option<MergeSettings> = None;
+
+    /// Whether the output has a place for `tenant_attribute`.
+    const STORES_TENANT: bool = true;
 
     fn delivery(&self) -> &DeliveryBlocks;
 
@@ -113,6 +116,18 @@ impl<A: ExporterArguments> graph::Component for QueuedExporter<A> {
             arguments: PhantomData,
             ctx,
         })
+    }
+
+    fn tenant_role(arguments: &A) -> TenantRole {
+        if !A::STORES_TENANT {
+            return TenantRole::Omits {
+                remedy: "route each tenant to its own exporter",
+            };
+        }
+        TenantRole::omits_unless(
+            !arguments.delivery().tenant_attribute.is_empty(),
+            "set tenant_attribute",
+        )
     }
 
     fn exports(&self) -> Exports {

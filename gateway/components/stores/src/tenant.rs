@@ -8,8 +8,63 @@ use engine::{
     graph::ComponentError,
 };
 use protos::{Signal, edit::edit_metered};
+use serde_json::Value as Json;
 
-use crate::{item::working_memory, outcomes::not_translated};
+use crate::{
+    item::{ItemContext, working_memory},
+    outcomes::not_translated,
+    queued::DeliveryBlocks,
+};
+
+/// Makes `field` of a finished document hold the tenant wherever it occurs. Backends treat
+/// `{"a.b": 1}` and `{"a": {"b": 1}}` as one field, so a client could otherwise set it through an
+/// attribute with another name.
+pub(crate) fn enforce_tenant(
+    document: &mut Json,
+    field: &str,
+    context: &ItemContext<'_>,
+    delivery: &DeliveryBlocks,
+) {
+    if !delivery.tenant_attribute.is_empty() {
+        overwrite_field(
+            document,
+            field,
+            context.resource.get(&delivery.tenant_attribute),
+        );
+    }
+}
+
+/// Replaces each dotted or nested form of a field, including its subfields, or removes them all.
+fn overwrite_field(document: &mut Json, field: &str, value: Option<&Json>) {
+    match document {
+        Json::Array(elements) => {
+            for element in elements {
+                overwrite_field(element, field, value);
+            }
+        }
+        Json::Object(members) => {
+            let mut is_present = false;
+            members.retain(|name, member| {
+                if let Some(rest) = strip_parent(field, name) {
+                    overwrite_field(member, rest, value);
+                }
+                let is_field = name == field || strip_parent(name, field).is_some();
+                is_present |= is_field;
+                // The field keeps its position in the document.
+                !is_field || (name == field && value.is_some())
+            });
+
+            if is_present && let Some(value) = value {
+                members.insert(field.to_owned(), value.clone());
+            }
+        }
+        _ => {}
+    }
+}
+
+fn strip_parent<'a>(field: &'a str, parent: &str) -> Option<&'a str> {
+    field.strip_prefix(parent)?.strip_prefix('.')
+}
 
 /// Sets a resource attribute to the tenant. It runs after the queue, so it also applies to data that
 /// was moved from another exporter.
@@ -26,7 +81,7 @@ impl<B> TenantTagger<B> {
         request: &mut ExportRequest,
     ) -> Result<WorkingMemory, DeliveryVerdict> {
         let (signal, mut memory) = (request.otlp()?, working_memory(&self.budget, request));
-        let (key, tenant) = (self.attribute.as_str(), request.tenant.as_str());
+        let (key, tenant) = (self.attribute.as_str(), request.tenant.bare_name());
         let edited = edit_metered(signal, &request.frame.bytes, &mut memory, |resource| {
             resource.attributes(|list| {
                 list.retain(|other| other != key);

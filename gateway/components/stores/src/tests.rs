@@ -202,6 +202,46 @@ fn tenant_attribute_replaces_the_clients_value() {
 }
 
 #[test]
+fn nested_attribute_cannot_replace_the_tenant() {
+    let tagger = crate::tenant::TenantTagger {
+        backend: (),
+        attribute: "org.id".to_owned(),
+        budget: MemoryBudget::new(BUDGET_BYTES),
+    };
+    let members = attributes(&[("id", "forged"), ("name", "kept")]);
+    let nested = json!([{ "key": "org", "value": { "kvlistValue": { "values": members } } }]);
+    let settings = format!("{CLIENT}\ntenant_attribute = \"org.id\"");
+
+    for tenant in ["checkout", ""] {
+        let record = json!({ "body": { "stringValue": "line" }, "attributes": nested });
+        let mut request = request(Signal::Logs, "shop", json!([record]));
+        request.tenant = Tenant::sanitize(tenant);
+        let _memory = tagger.tag(&mut request).unwrap();
+
+        let splunk = format!("{settings}\nsplunk {{ token = \"t\" }}");
+        let mut documents = vec![
+            encoded(backend::<splunkhec::Arguments>(&splunk), &request),
+            encoded(backend::<opensearch::Arguments>(&settings), &request),
+        ];
+        for mode in ["otel", "ecs", "none", "raw"] {
+            let settings = format!("{settings}\nmapping {{ mode = {mode:?} }}");
+            documents.push(encoded(
+                backend::<elasticsearch::Arguments>(&settings),
+                &request,
+            ));
+        }
+
+        for document in documents {
+            assert!(!document.contains("forged"), "{document}");
+            assert!(
+                document.contains("kept") && document.contains(tenant),
+                "{document}"
+            );
+        }
+    }
+}
+
+#[test]
 fn elasticsearch_routes_to_data_streams() {
     let request = logs("shop", 1, &[("data_stream.dataset", "My-App"), ("a", "b")]);
     let lines = json_lines(&encoded(

@@ -55,6 +55,7 @@ use crate::{
     item::{ItemContext, OtlpItem},
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordWriter},
+    tenant::enforce_tenant,
     value::{JsonMap, timestamp, to_map},
 };
 
@@ -210,6 +211,37 @@ impl Arguments {
         (format!("{signal}-{dataset}-{namespace}"), stream)
     }
 
+    /// Writes the tenant into every field that a query for `tenant_attribute` reads.
+    fn finish_document(&self, mut document: Json, context: &ItemContext<'_>) -> Json {
+        let attribute = self.delivery.tenant_attribute.as_str();
+        // Elasticsearch requires these fields to match the name of the data stream.
+        let names_stream = attribute.starts_with("data_stream.") && self.logs_index.is_empty();
+        if attribute.is_empty() || names_stream {
+            return document;
+        }
+
+        let (prefixes, name): (&[&str], _) = match self.mapping.mode {
+            MappingMode::Otel => (
+                &["attributes.", "scope.attributes.", "resource.attributes."],
+                attribute,
+            ),
+            MappingMode::Ecs => (&[""], ecs::resource_field(attribute)),
+            MappingMode::Bodymap => (&[""], attribute),
+            MappingMode::None | MappingMode::Raw => {
+                (&["Resource.", self.legacy_prefix("Attributes.")], attribute)
+            }
+        };
+        for prefix in prefixes {
+            enforce_tenant(
+                &mut document,
+                &format!("{prefix}{name}"),
+                context,
+                &self.delivery,
+            );
+        }
+        document
+    }
+
     fn write_log(
         &self,
         context: &ItemContext<'_>,
@@ -237,7 +269,13 @@ impl Arguments {
                 self.legacy_document(legacy::log_fields(record, context), &attributes, &stream)?
             }
         };
-        write_document(out, "create", &index, id, &document)
+        write_document(
+            out,
+            "create",
+            &index,
+            id,
+            &self.finish_document(document, context),
+        )
     }
 
     fn write_otel_span(
@@ -250,7 +288,13 @@ impl Arguments {
             let time = context.time(time);
             let (index, stream) = self.route(signal, context, attributes, time);
             let document = document::complete(fields, time, stream, attributes, context);
-            write_document(out, "create", &index, "", &document)
+            write_document(
+                out,
+                "create",
+                &index,
+                "",
+                &self.finish_document(document, context),
+            )
         };
         let (attributes, fields) = (to_map(&span.attributes), document::span_fields(span));
         write(
@@ -308,7 +352,13 @@ impl DocumentMapping for Arguments {
                 let (index, stream) = self.route(Signal::Traces, context, &attributes, time);
                 let fields = legacy::span_fields(span, context, self.legacy_prefix("Events."));
                 let document = self.legacy_document(fields, &attributes, &stream)?;
-                write_document(out, "create", &index, "", &document)
+                write_document(
+                    out,
+                    "create",
+                    &index,
+                    "",
+                    &self.finish_document(document, context),
+                )
             }
             (OtlpItem::Point(metric, point), MappingMode::Otel) => {
                 let field = MetricField::decode(metric, point)?;
@@ -319,6 +369,7 @@ impl DocumentMapping for Arguments {
                 let action =
                     json!({ "create": { "_index": index, "dynamic_templates": templates } });
                 let document = field.into_document(metric, point, stream, context);
+                let document = self.finish_document(document, context);
                 out.push(format!("{action}\n{document}\n"))
             }
             _ => Err(EncodeError::SIGNAL),

@@ -50,6 +50,7 @@ use crate::{
     outcomes::AttemptOutcomes,
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+    tenant::enforce_tenant,
     value::to_json,
 };
 
@@ -215,6 +216,7 @@ impl RecordStore for ForwardStore {
             message => json!({ "message": message }),
         };
         let delivery = &self.arguments.delivery;
+        enforce_tenant(&mut fields, &delivery.tenant_attribute, context, delivery);
         if !delivery.tenant_attribute.is_empty() {
             fields[delivery.tenant_attribute.as_str()] = json!(keyed::tenant(context, delivery));
         }

@@ -44,9 +44,11 @@ use tokio::{
 
 use crate::{
     item::{ItemContext, OtlpItem},
+    keyed,
     outcomes::{AttemptOutcomes, busy},
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+    tenant::enforce_tenant,
     value::{rfc3339, to_json},
 };
 
@@ -133,6 +135,7 @@ impl ExporterArguments for Arguments {
         let store = LogstashStore {
             urls: self.urls(if tls.is_some() { "https" } else { "http" })?,
             next: AtomicUsize::new(0),
+            delivery: self.delivery.clone(),
             load_balance: self.load_balance,
             timeout: limit(self.timeout),
             dialer: Dialer::new(DialSettings {
@@ -154,6 +157,7 @@ pub(crate) struct LogstashStore {
     timeout: Duration,
     dialer: Dialer,
     tls: Option<Arc<ClientTls>>,
+    delivery: DeliveryBlocks,
 }
 
 impl LogstashStore {
@@ -210,6 +214,12 @@ impl RecordStore for LogstashStore {
                 .find(|pair| pair.key == "@metadata")
         {
             event["@metadata"] = to_json(metadata.value.as_ref());
+        }
+
+        let delivery = &self.delivery;
+        enforce_tenant(&mut event, &delivery.tenant_attribute, context, delivery);
+        if !delivery.tenant_attribute.is_empty() {
+            event[delivery.tenant_attribute.as_str()] = json!(keyed::tenant(context, delivery));
         }
         out.push(event.to_string())
     }

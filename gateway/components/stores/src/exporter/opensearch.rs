@@ -33,6 +33,7 @@ use crate::{
     item::{ItemContext, OtlpItem},
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordWriter},
+    tenant::enforce_tenant,
     value::{JsonMap, to_map},
 };
 
@@ -124,6 +125,7 @@ impl DocumentMapping for OpenSearchMapping {
             namespace,
             mapping,
             bulk_action,
+            delivery,
             ..
         } = &self.arguments;
         let with_stream = |mut attributes: JsonMap, kind: &str| {
@@ -131,7 +133,7 @@ impl DocumentMapping for OpenSearchMapping {
             attributes.insert("data_stream".to_owned(), stream);
             attributes
         };
-        let (index, document) = match (item, mapping.mode) {
+        let (index, mut document) = match (item, mapping.mode) {
             (OtlpItem::Log(record), mode) => {
                 let attributes = with_stream(to_map(&record.attributes), "record");
                 let document = match mode {
@@ -155,6 +157,16 @@ impl DocumentMapping for OpenSearchMapping {
             }
             _ => return Err(EncodeError::SIGNAL),
         };
+
+        let prefixes: &[&str] = match mapping.mode {
+            MappingMode::SimpleSchema => &["attributes.", "resource."],
+            MappingMode::Bodymap => &[""],
+        };
+        for prefix in prefixes {
+            let field = format!("{prefix}{}", delivery.tenant_attribute);
+            enforce_tenant(&mut document, &field, context, delivery);
+        }
+
         let action = match bulk_action {
             BulkAction::Create => "create",
             BulkAction::Index => "index",

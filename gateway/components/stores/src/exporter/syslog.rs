@@ -128,6 +128,8 @@ impl ExporterArguments for Arguments {
         wait_milliseconds: 200,
     });
 
+    const STORES_TENANT: bool = false;
+
     fn delivery(&self) -> &DeliveryBlocks {
         &self.delivery
     }

@@ -95,6 +95,12 @@ pub(super) fn log_fields(
     fields
 }
 
+/// The field that stores a resource attribute.
+pub(super) fn resource_field(attribute: &str) -> &str {
+    let entry = RESOURCE_FIELDS.iter().find(|(name, _)| *name == attribute);
+    entry.map_or(attribute, |(_, field)| field)
+}
+
 fn renamed(attributes: &JsonMap, names: &FieldNames) -> JsonMap {
     let rename = |(key, value): (&String, &Json)| {
         let name = names

@@ -17,6 +17,7 @@ use crate::{
     item::{ItemContext, OtlpItem},
     point::PointValues,
     records::EncodeError,
+    tenant::enforce_tenant,
     value::{JsonMap, float, hex_id, span_kind, span_status, text, to_json, to_map, without_empty},
 };
 
@@ -82,6 +83,14 @@ fn envelope(
         }
     }
     event["fields"] = fields.into();
+
+    let delivery = &arguments.delivery;
+    enforce_tenant(
+        &mut event["fields"],
+        &delivery.tenant_attribute,
+        context,
+        delivery,
+    );
     event
 }
 
@@ -154,6 +163,13 @@ fn log(
             event["fields"][name] = value;
         }
     }
+    // Splunk extracts the fields of a JSON event at search time.
+    enforce_tenant(
+        &mut body,
+        &arguments.delivery.tenant_attribute,
+        context,
+        &arguments.delivery,
+    );
     event["event"] = body;
     Ok(event.to_string())
 }
