@@ -286,6 +286,8 @@ struct FilelogSettings {
     pipeline: OperatorPipeline,
     /// The attributes of every record.
     attributes: Attributes,
+    /// Resource attributes that are written after the operators.
+    pinned_resource: BTreeMap<String, String>,
     header: Option<(regex::Regex, OperatorPipeline)>,
     about: FileAttributes,
     flush_after: Option<Duration>,
@@ -337,6 +339,7 @@ impl FilelogSettings {
             pipeline: pipeline(&arguments.operators)
                 .map_err(|error| ArgumentError::new("operators", error.source))?,
             attributes: attributes.map_err(|error| ArgumentError::new("attributes", error))?,
+            pinned_resource: BTreeMap::new(),
             header: header.transpose()?,
             about: arguments.about,
             flush_after: Some(arguments.force_flush_period).filter(|period| !period.is_zero()),
@@ -355,6 +358,9 @@ pub struct Component {
     arguments: Arguments,
     /// The name under which the read positions are stored.
     positions: String,
+    /// The identity of a container. It can determine the tenant, so the operators in the pod's
+    /// annotations must not change it.
+    pinned_resource: BTreeMap<String, String>,
     /// Once cancelled, the receiver reads the rest of its files and ends.
     drain: CancellationToken,
     ctx: ComponentContext,
@@ -372,6 +378,7 @@ impl Component {
     ) -> Self {
         self.arguments.output = output.clone();
         self.arguments.resource.extend(resource.clone());
+        self.pinned_resource.clone_from(resource);
         Self {
             positions,
             drain,
@@ -399,6 +406,7 @@ impl graph::Component for Component {
         Ok(Self {
             arguments,
             drain: CancellationToken::new(),
+            pinned_resource: BTreeMap::new(),
             positions,
             ctx,
         })
@@ -412,7 +420,13 @@ impl graph::Component for Component {
         let (mut search, exclude) = FilelogSource::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
-        let files = FilelogSource::new(&self.arguments, &self.positions, &self.ctx).await?;
+        let files = FilelogSource::new(
+            &self.arguments,
+            &self.positions,
+            &self.pinned_resource,
+            &self.ctx,
+        )
+        .await?;
         let rotated_away = files.find_rotated_away(&compile_globs(&self.arguments.include)?);
         let mut selector = None;
         if let Some(block) = &self.arguments.filebeat {
@@ -531,6 +545,7 @@ impl FilelogSource {
     async fn new(
         arguments: &Arguments,
         positions: &str,
+        pinned_resource: &BTreeMap<String, String>,
         ctx: &ComponentContext,
     ) -> Result<Self, ComponentError> {
         let places = FilePositions::open(ctx.services().wal(), positions).await?;
@@ -567,7 +582,10 @@ impl FilelogSource {
         ];
         Ok(Self {
             work: TailContext::new(places, pauses),
-            settings: Arc::new(FilelogSettings::new(arguments)?),
+            settings: Arc::new(FilelogSettings {
+                pinned_resource: pinned_resource.clone(),
+                ..FilelogSettings::new(arguments)?
+            }),
             outlet: SourceOutput::to(ctx, outputs.of(Signal::Logs).clone()),
             compression: arguments.compression,
             known: KnownFiles::left_in(

@@ -51,6 +51,8 @@ struct ExtractionRule {
     key: KeyMatcher,
     /// The attribute name. By default, it is derived from the object's kind and the key.
     name: Option<String>,
+    /// The attributes that a pattern must not set.
+    reserved: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -85,7 +87,9 @@ impl ExtractionRules {
         if extract.otel_annotations {
             annotations.push(ExtractionRule::new(&FieldExtractBlock::otel())?);
         }
-        let labels = rules(&extract.labels)?;
+        let mut labels = rules(&extract.labels)?;
+        reserve_namespace_attributes(&mut labels, &mut annotations);
+
         let kinds = labels.iter().chain(&annotations).map(|rule| rule.kind);
         let kinds = kinds.filter(|kind| *kind != ObjectKind::Pod);
         Ok(Self {
@@ -307,6 +311,35 @@ impl ExtractionRules {
     }
 }
 
+/// With a pattern, a pod's author chooses the attribute names. The namespace and its attributes can
+/// determine the tenant, so they are off limits.
+fn reserve_namespace_attributes(labels: &mut [ExtractionRule], annotations: &mut [ExtractionRule]) {
+    let mut reserved = vec![MetadataAttribute::NamespaceName.as_str().to_owned()];
+    for (kind, rules) in [("labels", &*labels), ("annotations", &*annotations)] {
+        for rule in rules
+            .iter()
+            .filter(|rule| rule.kind == ObjectKind::Namespace)
+        {
+            if let KeyMatcher::Name(key) = &rule.key {
+                reserved.push(
+                    rule.name
+                        .clone()
+                        .unwrap_or_else(|| format!("k8s.namespace.{kind}.{key}")),
+                );
+            }
+        }
+    }
+
+    // These describe the workload, so a namespace only supplies their defaults.
+    reserved.retain(|name| !name.starts_with("service.") && !name.starts_with("deployment."));
+
+    for rule in labels.iter_mut().chain(annotations) {
+        if rule.kind == ObjectKind::Pod {
+            rule.reserved.clone_from(&reserved);
+        }
+    }
+}
+
 /// Labels that determine the service attributes. The last one present wins.
 const SERVICE_LABELS: [(MetadataAttribute, &str); 3] = [
     (MetadataAttribute::ServiceName, "app.kubernetes.io/name"),
@@ -358,7 +391,9 @@ fn mark(
                         }
                         _ => own(key),
                     };
-                    found.set(name, value);
+                    if !rule.reserved.contains(&name) {
+                        found.set(name, value);
+                    }
                 }
             }
         }
@@ -374,6 +409,7 @@ impl ExtractionRule {
         Ok(Self {
             kind: field.from,
             key,
+            reserved: Vec::new(),
             name: Some(field.tag_name.clone()).filter(|name| !name.is_empty()),
         })
     }

@@ -704,3 +704,30 @@ fn errors_and_warnings_name_the_argument() {
         assert!(said.is_none_or(|said| found[0].contains(said)), "{found:?}");
     }
 }
+
+#[tokio::test]
+async fn annotation_cannot_replace_the_namespace_or_its_attributes() {
+    let mut pod = shop();
+    for name in ["k8s.namespace.name", "tenant"] {
+        pod["metadata"]["annotations"][format!("resource.opentelemetry.io/{name}")] =
+            "other".into();
+    }
+    let fixture = Fixture::new(
+        r#"extract {
+            metadata         = ["k8s.namespace.name"]
+            otel_annotations = true
+            label {
+                from     = "namespace"
+                key      = "team"
+                tag_name = "tenant"
+            }
+        }"#,
+    );
+    fixture.view.settle(ObjectKind::Namespace, true);
+    fixture.put(&pod);
+
+    assert_eq!(
+        fixture.pass(&[], "10.0.0.1").await,
+        "deployment.environment=live k8s.namespace.name=prod"
+    );
+}

@@ -240,7 +240,7 @@ impl PendingRecords {
     async fn offer(&mut self) {
         log_failures(&self.failures, &self.component, &mut self.state);
         let next = self.splitter.first_line().unwrap_or(self.line + 1);
-        let (entries, bound) = self.state.ready(next);
+        let (mut entries, bound) = self.state.ready(next);
         let count = self.ends.partition_point(|(line, _)| *line < bound);
         self.starts.drain(..count);
         let Some((_, end)) = self.ends.drain(..count).next_back() else {
@@ -258,6 +258,12 @@ impl PendingRecords {
             drops: self.state.take_dropped(),
             ..AttachedState::default()
         };
+        for (name, value) in &self.settings.pinned_resource {
+            for entry in &mut entries {
+                entry.resource[name] = value.as_str().into();
+            }
+        }
+
         let payload = payload(entries);
         self.charge
             .set(held_bytes + payload.uncompressed_bytes() as usize);

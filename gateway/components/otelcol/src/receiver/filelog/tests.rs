@@ -122,3 +122,39 @@ fn unknown_operator_settings_cause_warnings() {
         "{found:?}"
     );
 }
+
+#[tokio::test]
+async fn operators_cannot_change_the_identity_of_a_container() {
+    use engine::{
+        batch::MemoryBudget, graph::Component as _, services::Services, telemetry::LogHandle,
+    };
+
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("0.log");
+    std::fs::write(&path, "line\n").unwrap();
+    let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
+    services.open(wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap());
+    let ctx = ComponentContext::alone("otelcol.receiver.filelog.pod", services);
+    let mut output = ctx.input().output_tap();
+
+    let text = format!(
+        r#"include = [{path:?}]
+        start_at = "beginning"
+        operators = [{{type = "add", field = "resource.namespace", value = "other"}}]
+        output {{ }}"#
+    );
+    let identity = BTreeMap::from([("namespace".to_owned(), "own".to_owned())]);
+    let receiver = Component::build(decode(&text).unwrap(), ctx)
+        .unwrap()
+        .for_container(
+            &OutputBlock::default(),
+            &identity,
+            "pod".to_owned(),
+            CancellationToken::new(),
+        );
+    tokio::spawn(Arc::new(receiver).run(CancellationToken::new()));
+
+    let body = output.recv().await.unwrap().payload.otlp_body().unwrap();
+    let resource = protos::resources(&body).next().unwrap();
+    assert_eq!(resource.attribute("namespace").unwrap().to_text(), "own");
+}
