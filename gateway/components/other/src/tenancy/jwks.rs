@@ -3,7 +3,6 @@
 use std::{
     collections::HashMap,
     fs,
-    io::{self, Write},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -14,7 +13,7 @@ use common::blocks::http_client::{HttpClient, url};
 use engine::{
     batch::Refusal,
     graph::{ComponentError, ErrorContext},
-    tenancy::Principal,
+    tenancy::{Principal, state_file},
 };
 use http::HeaderMap;
 use jsonwebtoken::{
@@ -122,10 +121,7 @@ impl KeyCache {
             jwks_url.as_deref().unwrap_or_default()
         ));
         let file = storage.map(|directory| directory.join(format!("issuer-keys-{origin:x}.json")));
-        // The first fetch replaces a missing or corrupt file.
-        let saved = file
-            .as_ref()
-            .and_then(|file| serde_json::from_slice(&fs::read(file).ok()?).ok());
+        let saved = file.as_deref().map(state_file::load);
 
         Self {
             client,
@@ -187,10 +183,10 @@ impl KeyCache {
             return Err("the key set has no RSA, ECDSA or Ed25519 signing key".into());
         }
         if new.published != self.keys().published {
-            let content = serde_json::to_vec(&new.published)?;
+            let published = new.published.clone();
             self.keys.store(Arc::new(new));
             if let Some(file) = self.file.clone() {
-                tokio::task::spawn_blocking(move || save_keys(&file, &content)).await?;
+                tokio::task::spawn_blocking(move || save_keys(&file, &published)).await?;
             }
         }
         Ok(())
@@ -209,19 +205,14 @@ impl KeyCache {
     }
 }
 
-fn save_keys(path: &Path, content: &[u8]) {
-    let temporary = path.with_extension(format!("{:x}.new", rand::random::<u64>()));
-    let write = || -> io::Result<()> {
-        let mut file = fs::File::create(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
+fn save_keys(path: &Path, published: &[Value]) {
+    // Blocks with the same issuer share a file.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
 
-    if let Err(error) = write() {
+    if let Err(error) = state_file::replace(path, |file| serde_json::to_writer(file, published)) {
         tracing::warn!(path = %path.display(), "failed to save the signing keys of a JWT issuer: {error}");
         // A restart must not bring back keys that the issuer has withdrawn.
         fs::remove_file(path).ok();
-        fs::remove_file(temporary).ok();
     }
 }
