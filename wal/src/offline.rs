@@ -35,6 +35,7 @@ use crate::recovery::replay::{self, ReplayResult};
 use crate::recovery::salvage;
 use crate::store::high_watermark::{HighWatermark, WatermarkValue};
 use crate::store::lock::{self, DirectoryLock, LockError};
+use crate::store::manifest_watermark::ManifestWatermark;
 use crate::store::{RocksStore, StoreError};
 
 /// An error of an offline operation.
@@ -212,8 +213,17 @@ impl ReadOnlyWal {
             let reason = "a corrupt log file prevents RocksDB from opening the store";
             return Err(damaged(StoreError::other(reason)));
         }
-        let store =
-            RocksStore::open_to_read(&recovery::store_path(path), &options).map_err(damaged)?;
+
+        let store_path = recovery::store_path(path);
+        if let Some(truncation) = ManifestWatermark::find_truncation(&store_path) {
+            return Err(damaged(StoreError::other(&truncation.to_string())));
+        }
+        if let Some((file, _)) = recovery::foreign::find_files(&store_path, "log").first() {
+            let reason = format!("{} belongs to another WAL", file.display());
+            return Err(damaged(StoreError::other(&reason)));
+        }
+
+        let store = RocksStore::open_to_read(&store_path, &options).map_err(damaged)?;
         let refused = |error: StoreError| OpenError::Failed {
             path: path.to_owned(),
             reason: error.message,

@@ -11,6 +11,7 @@
 //! read.
 
 pub(crate) mod corruption;
+pub(crate) mod foreign;
 pub(crate) mod load;
 pub(crate) mod logfile;
 pub(crate) mod quarantine;
@@ -41,6 +42,7 @@ use crate::recovery::salvage::SalvagedData;
 use crate::store::disk::sync_directory;
 use crate::store::high_watermark::HighWatermark;
 use crate::store::lock::{DirectoryLock, LockError};
+use crate::store::manifest_watermark::ManifestWatermark;
 use crate::store::read_watermark::ReadWatermark;
 use crate::store::{RecoveryMode, RocksStore, StoreError};
 
@@ -127,9 +129,13 @@ pub(crate) fn open<A>(
     version::check(path)?;
     let mut mark = HighWatermark::open(&mark_path(path))
         .map_err(failed("cannot open the high watermark file"))?;
+    let mut recovery = Recovery::default();
+    foreign::ensure_id(&store_path(path));
+    foreign::move_files(&store_path(path), "log", &mut recovery.damage).map_err(failed(
+        "cannot move another WAL's log files out of the store",
+    ))?;
     let aside =
         quarantine::put_aside(path).map_err(failed("cannot hard-link RocksDB's log files"))?;
-    let mut recovery = Recovery::default();
     salvage::defuse(&store_path(path), &mut recovery.damage)
         .map_err(failed("cannot inspect the log files"))?;
     let store = open_store(options, &mark, &mut recovery)?;
@@ -307,8 +313,9 @@ fn open_store(
     let refused = |error| refused(options, error);
     // Without its CURRENT file, RocksDB treats the directory as empty and deletes its contents.
     let headless = !path.join("CURRENT").exists() && has_data(&path, mark);
+    let truncation = ManifestWatermark::find_truncation(&path);
     for care in [RecoveryMode::Strict, RecoveryMode::Tolerant] {
-        if headless {
+        if headless || truncation.is_some() {
             break;
         }
         match RocksStore::open(&path, options, care).and_then(probe) {
@@ -330,6 +337,13 @@ fn open_store(
         let file = Some("store/CURRENT".into());
         recovery.damage.push(Corruption::new(file, what));
     }
+    recovery.damage.extend(truncation);
+
+    // RocksDB checks each SST file's unique ID against the manifest, which a repair discards.
+    foreign::move_files(&path, "sst", &mut recovery.damage).map_err(|error| {
+        let message = format!("cannot move another WAL's SST files out of the store: {error}");
+        refused(StoreError::other(&message))
+    })?;
     recovery.repaired = true;
     repair(&path, options).map_err(|error| OpenError::Failed {
         path: options.path.clone(),

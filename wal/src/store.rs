@@ -1,4 +1,4 @@
-//! The RocksDB store. Only this file, `scan` and `tuning` use RocksDB directly. It holds
+//! The RocksDB store. Only this file, `identity`, `scan` and `tuning` use RocksDB directly. It holds
 //! checkpointed data; newer data is in the write buffer, which is consulted first.
 //!
 //! There are three column families. `default` holds the metadata and `records` the records. They
@@ -11,7 +11,9 @@ pub(crate) mod buffer;
 pub(crate) mod checkpoint;
 pub(crate) mod disk;
 pub(crate) mod high_watermark;
+pub(crate) mod identity;
 pub(crate) mod lock;
+pub(crate) mod manifest_watermark;
 pub(crate) mod metadata_backup;
 pub(crate) mod read_watermark;
 pub(crate) mod scan;
@@ -38,6 +40,8 @@ use crate::format::record::{RecordKey, StoredRecord};
 use crate::options::Options;
 use crate::recovery::corruption::Corruption;
 use crate::store::buffer::WriteBuffer;
+use crate::store::identity::{WalId, tag_files};
+use crate::store::manifest_watermark::ManifestWatermark;
 use crate::store::scan::RecordScan;
 use crate::store::tuning::StoreMemory;
 
@@ -102,6 +106,8 @@ impl From<rocksdb::Error> for StoreError {
 /// An open RocksDB.
 pub(crate) struct RocksStore {
     db: DB,
+    /// The ID to write into files. A read-only store has none.
+    id: Option<WalId>,
     /// Where bulk files are written before ingestion.
     outbox: PathBuf,
     /// Whether any bulk files exist.
@@ -119,7 +125,9 @@ impl RocksStore {
     ) -> Result<Self, StoreError> {
         let memory = StoreMemory::new(options);
         let families = families(options, &memory.cache);
-        let db = DB::open_cf_descriptors(&tuning::database(&memory, care), path, families)?;
+        let id = WalId::load(path);
+        let database = tag_files(tuning::database(&memory, care), id)?;
+        let db = DB::open_cf_descriptors(&database, path, families)?;
         let outbox = path.with_extension("outbox");
         // A bulk file that was not ingested was not acknowledged.
         let emptied = match fs::remove_dir_all(&outbox) {
@@ -127,7 +135,7 @@ impl RocksStore {
             _ => fs::DirBuilder::new().mode(0o700).create(&outbox),
         };
         emptied.map_err(|error| StoreError::other(&format!("{}: {error}", outbox.display())))?;
-        Self::new(db, outbox, memory)
+        Self::new(db, id, outbox, memory)
     }
 
     /// Opens a store read-only.
@@ -138,12 +146,18 @@ impl RocksStore {
         database.create_if_missing(false);
         database.create_missing_column_families(false);
         let db = DB::open_cf_descriptors_read_only(&database, path, families, false)?;
-        Self::new(db, path.with_extension("outbox"), memory)
+        Self::new(db, None, path.with_extension("outbox"), memory)
     }
 
-    fn new(db: DB, outbox: PathBuf, memory: StoreMemory) -> Result<Self, StoreError> {
+    fn new(
+        db: DB,
+        id: Option<WalId>,
+        outbox: PathBuf,
+        memory: StoreMemory,
+    ) -> Result<Self, StoreError> {
         let store = Self {
             db,
+            id,
             outbox,
             has_bulk: AtomicBool::new(true),
             memory,
@@ -152,14 +166,27 @@ impl RocksStore {
         };
         let found = store.bulk_ends()?;
         store.has_bulk.store(!found.is_empty(), Ordering::Release);
+        store.advance_manifest_watermark();
         Ok(store)
+    }
+
+    /// A failure leaves the previous watermark, which is still a valid lower bound.
+    fn advance_manifest_watermark(&self) {
+        if let Some(id) = self.id
+            && let Err(error) = ManifestWatermark::advance(self.db.path(), id)
+        {
+            tracing::debug!(%error, "failed to record the length of RocksDB's manifest");
+        }
     }
 
     /// Runs RocksDB's repair on a store that cannot be opened.
     pub(crate) fn repair(path: &Path, options: &Options) -> Result<(), StoreError> {
         let memory = StoreMemory::new(options);
         Ok(DB::repair(
-            &tuning::database(&memory, RecoveryMode::Tolerant),
+            &tag_files(
+                tuning::database(&memory, RecoveryMode::Tolerant),
+                WalId::load(path),
+            )?,
             path,
         )?)
     }
@@ -184,7 +211,11 @@ impl RocksStore {
                 Err(error) if error.kind() == ErrorKind::Incomplete && Instant::now() < end => {
                     std::thread::sleep(STALL_WAIT);
                 }
-                written => return Ok(written?),
+                written => {
+                    written?;
+                    self.advance_manifest_watermark();
+                    return Ok(());
+                }
             }
         }
     }
@@ -198,6 +229,9 @@ impl RocksStore {
             .sum();
         let notes: usize = changes.notes.iter().map(|(_, note)| note.len() + 32).sum();
         let mut batch = WriteBatch::with_capacity_bytes(payload + notes + 1024);
+        if let Some(id) = self.id {
+            batch.put_log_data(id.tag());
+        }
         for stored in &changes.records {
             batch.put_cf(records, stored.place.key(), stored.joined());
         }
@@ -230,7 +264,9 @@ impl RocksStore {
             .into_iter()
             .chain([self.records(), self.bulk()])
             .collect();
-        Ok(self.db.flush_cfs_opt(&all, &options)?)
+        self.db.flush_cfs_opt(&all, &options)?;
+        self.advance_manifest_watermark();
+        Ok(())
     }
 
     /// All metadata except deduplication keys and entries unknown to this version.
@@ -287,7 +323,7 @@ impl RocksStore {
     }
 
     fn ingest_as(&self, path: &Path, records: &[StoredRecord]) -> Result<(), StoreError> {
-        let options = tuning::bulk();
+        let options = tag_files(tuning::bulk(), self.id)?;
         let mut file = SstFileWriter::create(&options);
         file.open(path)?;
         for stored in records {
@@ -297,9 +333,10 @@ impl RocksStore {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         self.has_bulk.store(true, Ordering::Release);
-        Ok(self
-            .db
-            .ingest_external_file_cf_opts(self.bulk(), &options, vec![path])?)
+        self.db
+            .ingest_external_file_cf_opts(self.bulk(), &options, vec![path])?;
+        self.advance_manifest_watermark();
+        Ok(())
     }
 
     /// Ingests the bulk files among `files` again, after a repair has lost track of them.
@@ -563,6 +600,13 @@ impl RocksStore {
     fn families(&self) -> Vec<&ColumnFamily> {
         let bulk = self.has_bulk.load(Ordering::Acquire).then(|| self.bulk());
         [self.records()].into_iter().chain(bulk).collect()
+    }
+}
+
+impl Drop for RocksStore {
+    fn drop(&mut self) {
+        // Background flushes and compactions also extend the manifest.
+        self.advance_manifest_watermark();
     }
 }
 

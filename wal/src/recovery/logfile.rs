@@ -317,6 +317,11 @@ pub(crate) fn puts(batch: &[u8]) -> Option<Vec<PutOperation<'_>>> {
     Some(puts)
 }
 
+/// The log-only data at the start of a batch, if it has any.
+pub(crate) fn leading_log_data(batch: &[u8]) -> Option<&[u8]> {
+    slice(&mut batch.get(12..)?.strip_prefix(&[0x3])?)
+}
+
 fn varint(rest: &mut &[u8]) -> Option<u32> {
     let mut number: u32 = 0;
     for shift in [0, 7, 14, 21, 28] {

@@ -7,9 +7,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use super::corruption::flip;
-use super::{
-    FOLDERS, append, copy, drain, fill, folder, next, number, open, options, queue, store_files,
-};
+use super::{FOLDERS, append, copy, drain, fill, folder, next, open, options, queue, store_files};
 use crate::{Outcome, Wal};
 
 /// This WAL's records are numbered below this, and the foreign WAL's above.
@@ -69,34 +67,24 @@ fn files(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Opens a corrupted WAL and checks its guarantees. Returns the number of lost records.
-async fn live_on(path: &Path, what: &str, foreign: bool) -> usize {
+async fn live_on(path: &Path, what: &str) -> usize {
     let log = Wal::open(options(path)).unwrap_or_else(|error| panic!("{what}: {error}"));
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
     // `drain` verifies the contents of each record.
     let (in_a, in_b) = (drain(&a).await, drain(&b).await);
     let mut found: Vec<u64> = in_a.iter().chain(&in_b).copied().collect();
-    let known = |number: &u64| *number < OURS || foreign;
+    let known = |number: &u64| *number < OURS;
     assert!(
         found.iter().all(known),
         "{what}: unknown records: {found:?}"
     );
     for queue in [&a, &b] {
         let stats = queue.stats().unwrap();
-        assert!(stats.balances() || foreign, "{what}: {stats:?}");
+        assert!(stats.balances(), "{what}: {stats:?}");
     }
     fill(&log, &[&a, &b], 500..502, 12_000).await;
     for queue in [&a, &b] {
-        if !foreign {
-            assert_eq!(drain(queue).await, [500, 501], "{what}");
-            continue;
-        }
-        // With foreign records mixed in, a queue's pending count may be wrong.
-        let (mut reader, mut read) = (queue.reader().unwrap(), Vec::new());
-        while !read.ends_with(&[500, 501]) {
-            let entry = next(&mut reader).await;
-            read.push(number(&entry));
-            queue.ack(entry.position, Outcome::Delivered);
-        }
+        assert_eq!(drain(queue).await, [500, 501], "{what}");
     }
     found.sort_unstable();
     found.dedup();
@@ -107,7 +95,7 @@ async fn live_on(path: &Path, what: &str, foreign: bool) -> usize {
     let counted = [&a, &b].map(|queue| queue.stats().unwrap().dropped.contains_key("damaged"));
     let reported = log.recovery().is_damaged() || counted.contains(&true);
     assert!(
-        lost == 0 || reported || foreign,
+        lost == 0 || reported,
         "{what}: {lost} records were lost silently"
     );
     log.close();
@@ -139,11 +127,6 @@ async fn wal_survives_corruption_of_any_file() {
     for name in &names {
         for harm in ["gone", "empty", "half", "noise", "foreign"] {
             let what = format!("{} {harm}", name.display());
-            if harm == "half" && what.contains("MANIFEST") {
-                // RocksDB treats it as an older state of the store; see
-                // docs/troubleshoot/wal-repair.md.
-                continue;
-            }
             let path = folder.path().join("harmed");
             copy(&base, &path);
             let file = path.join(name);
@@ -175,13 +158,67 @@ async fn wal_survives_corruption_of_any_file() {
                     fs::write(&file, bytes).unwrap();
                 }
             }
-            // Records do not identify their WAL.
-            let with_records = ["log", "sst"].map(std::ffi::OsStr::new).map(Some);
-            let foreign = harm == "foreign" && with_records.contains(&name.extension());
-            live_on(&path, &what, foreign).await;
+            let lost = live_on(&path, &what).await;
+            if ["identity", "manifest-watermark"]
+                .iter()
+                .any(|name| what.contains(name))
+            {
+                assert_eq!(lost, 0, "{what}");
+            }
             fs::remove_dir_all(path).unwrap();
         }
     }
+}
+
+#[tokio::test]
+async fn manifest_that_is_truncated_after_any_entry_loses_nothing() {
+    let folder = folder();
+    let base = folder.path().join("base");
+    filled(&base, 0).await;
+
+    let current = fs::read_to_string(base.join("store/CURRENT")).unwrap();
+    let manifest = Path::new("store").join(current.trim_end());
+    let mut lengths = Vec::new();
+    crate::recovery::logfile::read(&base.join(&manifest), |offset, _| lengths.push(offset))
+        .unwrap();
+    assert!(lengths.len() > 10, "{lengths:?}");
+
+    for length in lengths {
+        let path = folder.path().join("truncated");
+        copy(&base, &path);
+        let file = File::options()
+            .write(true)
+            .open(path.join(&manifest))
+            .unwrap();
+        file.set_len(length).unwrap();
+
+        let what = format!("manifest of {length} bytes");
+        assert_eq!(live_on(&path, &what).await, 0, "{what}");
+        fs::remove_dir_all(path).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn repair_does_not_adopt_the_files_of_another_wal() {
+    let folder = folder();
+    let own = folder.path().join("own");
+    let other = folder.path().join("other");
+    filled(&own, 0).await;
+    filled(&other, 1000).await;
+
+    for extension in ["log", "sst"] {
+        for (index, file) in store_files(&other, extension).iter().enumerate() {
+            fs::copy(
+                file,
+                own.join(format!("store/{:06}.{extension}", 900 + index)),
+            )
+            .unwrap();
+        }
+    }
+    fs::remove_file(own.join("store/CURRENT")).unwrap();
+
+    assert_eq!(live_on(&own, "mixed files").await, 0);
+    assert!(own.join("foreign").is_dir());
 }
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -217,7 +254,7 @@ async fn bit_flip_in_any_file_is_never_delivered() {
             flip(&file, at);
             let what = format!("flip {flipped}, {} at {at}", name.display());
             println!("{what}");
-            lost += live_on(&path, &what, false).await;
+            lost += live_on(&path, &what).await;
         }
         fs::remove_dir_all(path).unwrap();
     }
