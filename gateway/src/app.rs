@@ -402,8 +402,11 @@ fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
         let (engine, follows) = (engine.clone(), follows.clone());
         Box::pin(async move {
             if !follows.swap(true, Ordering::Relaxed) {
-                let engine = engine.clone();
-                tokio::spawn(async move { engine.follow().await });
+                tokio::spawn(crate::graph::restart_on_panic(
+                    "remote graph updates",
+                    engine.clone(),
+                    |engine| async move { engine.follow().await },
+                ));
             }
             let files = if text.is_empty() {
                 Vec::new()

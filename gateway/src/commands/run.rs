@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use engine::graph::ComponentError;
+use engine::graph::{ComponentError, restart_on_panic};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -252,29 +252,49 @@ async fn start_background_tasks(
     storage: &std::path::Path,
     prefix: &str,
 ) {
-    tokio::spawn({
-        let app = app.clone();
-        async move { app.engine().follow().await }
-    });
-    tokio::spawn({
-        let app = app.clone();
-        async move { app.observe().await }
-    });
-    tokio::spawn({
-        let app = app.clone();
-        async move { app.measure().await }
-    });
-    tokio::spawn({
-        let app = app.clone();
-        async move { app.measure_utilization().await }
-    });
-    let (tenants, directory) = (app.services().tenants().clone(), storage.to_owned());
-    tokio::spawn(async move { tenants.maintain(&directory).await });
+    tokio::spawn(restart_on_panic(
+        "graph updates",
+        app.clone(),
+        |app| async move { app.engine().follow().await },
+    ));
+    tokio::spawn(restart_on_panic(
+        "ledger history",
+        app.clone(),
+        |app| async move { app.observe().await },
+    ));
+    tokio::spawn(restart_on_panic(
+        "cost sampling",
+        app.clone(),
+        |app| async move { app.measure().await },
+    ));
+    tokio::spawn(restart_on_panic(
+        "utilization",
+        app.clone(),
+        |app| async move { app.measure_utilization().await },
+    ));
+    tokio::spawn(restart_on_panic(
+        "tenant maintenance",
+        (app.clone(), storage.to_owned()),
+        |(app, directory)| async move { app.services().tenants().maintain(&directory).await },
+    ));
     if app.services().cluster().is_clustered() {
-        let (app, services) = (app.clone(), app.services().clone());
-        tokio::spawn(async move { services.tenants().share_limits(services.cluster()).await });
-        tokio::spawn(async move { app.report_load().await });
+        tokio::spawn(restart_on_panic(
+            "shared tenant limits",
+            app.clone(),
+            |app| async move {
+                app.services()
+                    .tenants()
+                    .share_limits(app.services().cluster())
+                    .await
+            },
+        ));
+        tokio::spawn(restart_on_panic(
+            "load reports",
+            app.clone(),
+            |app| async move { app.report_load().await },
+        ));
     }
+
     match app.readiness().await {
         Ok(()) => {
             let (storage, window) = (storage.display(), admin::window(app, address, prefix));

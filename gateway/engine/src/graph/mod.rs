@@ -43,5 +43,6 @@ pub use import::{ModuleContent, ModuleSource};
 pub use port::{ComponentPort, ConsumerHandle, Tap};
 pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
+pub use supervise::{catch_panic, restart_on_panic};
 pub use tenant_flow::TenantRole;
 pub use test_mode::{TestMode, TestRole};

@@ -257,6 +257,8 @@ impl<S: TailSource> TailedFiles<S> {
                         }
                         self.count();
                     }
+                    // The file's state is gone, so the component must restart from its saved positions.
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                     Err(error) => tracing::error!("file reader task failed: {error}"),
                 }
             }

@@ -236,17 +236,27 @@ impl ReferenceCache {
 
     fn follow(&self, reference: &ObjectReference) -> WatchedReference {
         let known: Arc<Mutex<LastObjectRead>> = Arc::default();
-        let (client, board) = (self.client.clone(), self.board.clone());
-        let (reference, kept) = (reference.clone(), known.clone());
+        let state = (
+            self.client.clone(),
+            self.board.clone(),
+            reference.clone(),
+            known.clone(),
+        );
         let mut task = JoinSet::new();
-        match reference.kind {
-            ReferenceKind::ConfigMap => {
-                task.spawn(follow::<ConfigMap>(client, board, reference, kept))
-            }
-            ReferenceKind::Secret => {
-                task.spawn(follow::<SecretObject>(client, board, reference, kept))
-            }
-        };
+        task.spawn(engine::graph::restart_on_panic(
+            "Kubernetes reference watch",
+            state,
+            |(client, status, reference, last)| async move {
+                match reference.kind {
+                    ReferenceKind::ConfigMap => {
+                        follow::<ConfigMap>(client, status, reference, last).await
+                    }
+                    ReferenceKind::Secret => {
+                        follow::<SecretObject>(client, status, reference, last).await
+                    }
+                }
+            },
+        ));
         WatchedReference { known, _task: task }
     }
 }

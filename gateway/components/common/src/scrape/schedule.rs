@@ -9,7 +9,7 @@ use std::{
 
 use engine::{
     cluster::{LoadMeter, OwnershipLease, PeerRequest, RingKey, Workload},
-    graph::{ComponentContext, ComponentError, Health},
+    graph::{ComponentContext, ComponentError, Health, catch_panic},
 };
 use tokio::{
     sync::watch,
@@ -268,7 +268,7 @@ impl<W: Scraper> ScrapeLoops<W> {
         let (owned, lease) = self.share.take_with_lease(&keys).await;
         let previous = std::mem::replace(&mut self.lease, lease);
         for (wanted, is_owned) in self.wanted.values_mut().zip(owned) {
-            wanted.is_owned = is_owned;
+            wanted.is_owned = is_owned || wanted.target.is_host_local();
         }
         let others = self.wanted.iter().filter(|(_, wanted)| !wanted.is_owned);
         let others = others.filter_map(|(hash, it)| Some((*hash, self.share.other(it.key)?)));
@@ -292,7 +292,7 @@ impl<W: Scraper> ScrapeLoops<W> {
     }
 
     /// Handles a finished loop. It is restarted if its target was re-added during the last scrape
-    /// or its settings changed.
+    /// or its settings changed, or if it panicked.
     fn restart(&mut self, ended: Result<(u64, W::Memory), JoinError>) -> Vec<W::Memory> {
         let gone = match self.ended(ended) {
             Some((hash, memory)) if self.wanted.contains_key(&hash) => {
@@ -329,8 +329,11 @@ impl<W: Scraper> ScrapeLoops<W> {
         self.running.insert(hash, running);
         let agreed = self.share.agreed();
         self.tasks.spawn(async move {
-            let memory = watched.follow(memory, agreed, &stop, &released).await;
-            (hash, memory)
+            let result = catch_panic(watched.follow(memory, agreed, &stop, &released)).await;
+            (
+                hash,
+                result.unwrap_or_else(|error| watched.recover_from_panic(&error)),
+            )
         });
         gone
     }
@@ -466,6 +469,18 @@ impl<W: Scraper> ScrapeLoop<W> {
         }
     }
 
+    /// Reports the target as down, and returns new state for the loop that replaces this one.
+    fn recover_from_panic(&self, error: &ComponentError) -> W::Memory {
+        tracing::error!(component = %self.ctx.id(), "restarting the scrape loop of {}: {error}", self.target.url);
+        let failure = LastScrape {
+            at: SystemTime::now(),
+            took: Duration::ZERO,
+            error: Some(error.to_string()),
+        };
+        self.statuses.record(self.hash, failure);
+        self.work.begin(&self.target, None).0
+    }
+
     /// Delay before the first scrape. A target's offset is stable across restarts, and differs
     /// between nodes unless they form a cluster.
     fn offset(&self) -> Duration {
@@ -500,7 +515,68 @@ fn aligned(now: i64, base: i64, interval: Duration) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+
     use super::*;
+
+    /// Panics in its first scrape, and stops the component after the next.
+    struct PanickingScraper(AtomicU32);
+
+    impl Scraper for PanickingScraper {
+        type Memory = ();
+
+        fn begin(&self, _: &ResolvedTarget, _: Option<()>) -> ((), Option<()>) {
+            ((), None)
+        }
+
+        async fn scrape(
+            &self,
+            _: &ResolvedTarget,
+            (): &mut (),
+            _: i64,
+        ) -> Result<(), ComponentError> {
+            assert!(self.0.fetch_add(1, Ordering::Relaxed) > 0, "injected panic");
+            Ok(())
+        }
+
+        async fn forward(&self, _: &ResolvedTarget, (): &mut (), stop: &CancellationToken) -> u64 {
+            stop.cancel();
+            0
+        }
+
+        async fn end(&self, _: Vec<()>, _: &CancellationToken) {}
+
+        fn count(&self, _: i64) {}
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn target_is_scraped_again_after_a_panic() {
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+        let ctx = ComponentContext::alone("prometheus.scrape.test", services);
+        let interval = Duration::from_secs(60);
+        let statuses = Arc::new(TargetStatuses::new(vec![ResolvedTarget {
+            job: None,
+            url: http::Uri::from_static("http://127.0.0.1/metrics"),
+            interval,
+            timeout: interval,
+            labels: Arc::default(),
+            discovered: Arc::default(),
+        }]));
+
+        let scraper = Arc::new(PanickingScraper(AtomicU32::new(0)));
+        let scraping = run(
+            scraper.clone(),
+            &ctx,
+            statuses,
+            Arc::default(),
+            None,
+            CancellationToken::new(),
+        );
+        tokio::time::timeout(3 * interval, scraping).await.unwrap();
+        assert_eq!(scraper.0.load(Ordering::Relaxed), 2);
+    }
 
     #[test]
     fn aligns_timestamps_within_tolerance() {

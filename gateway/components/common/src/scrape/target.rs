@@ -37,6 +37,9 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
+/// The exporters whose metrics differ from node to node. The others query a shared service.
+const HOST_EXPORTERS: [&str; 5] = ["cadvisor", "process", "self", "statsd", "unix"];
+
 /// A target that is ready to scrape.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedTarget {
@@ -57,6 +60,14 @@ impl ResolvedTarget {
     pub fn is_in_process(&self) -> bool {
         let authority = self.url.authority();
         authority.is_some_and(|authority| authority.as_str() == IN_PROCESS_ADDRESS)
+    }
+
+    /// Whether the target describes this process or host, so that no other node can scrape it.
+    pub(super) fn is_host_local(&self) -> bool {
+        let segments = self.url.path().split('/');
+        let mut exporters =
+            segments.filter_map(|id| id.strip_prefix("prometheus.exporter.")?.split('.').next());
+        self.is_in_process() && exporters.any(|exporter| HOST_EXPORTERS.contains(&exporter))
     }
 
     /// A hash of the labels, URL and job that is the same on every node.

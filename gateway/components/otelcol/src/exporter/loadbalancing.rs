@@ -508,15 +508,17 @@ impl Consumer for Component {
 impl RunningSender {
     fn start(sender: Arc<QueueSender>) -> Self {
         let stop = CancellationToken::new();
-        let task = tokio::spawn({
-            let stop = stop.clone();
-            async move {
-                while let Err(error) = sender.run(stop.clone()).await {
-                    tracing::error!("failed to deliver to a backend: {error}");
-                    sleep(RESTART_DELAY).await;
-                }
+        let deliver = |(sender, stop): (Arc<QueueSender>, CancellationToken)| async move {
+            while let Err(error) = sender.run(stop.clone()).await {
+                tracing::error!("failed to deliver to a backend: {error}");
+                sleep(RESTART_DELAY).await;
             }
-        });
+        };
+        let task = tokio::spawn(graph::restart_on_panic(
+            "load balancer backend",
+            (sender, stop.clone()),
+            deliver,
+        ));
         Self {
             stop,
             task: AbortOnDropHandle::new(task),

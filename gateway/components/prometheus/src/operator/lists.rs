@@ -76,7 +76,11 @@ impl DiscoveryTasks {
                     board: self.board.clone(),
                     memory: self.memory.clone(),
                 };
-                task.spawn(follow(list.clone(), said));
+                task.spawn(engine::graph::restart_on_panic(
+                    "ScrapeConfig discovery",
+                    (list.clone(), said),
+                    |(list, sink)| follow(list, sink),
+                ));
                 self.followed.push(RunningDiscovery {
                     list,
                     last,
@@ -115,6 +119,7 @@ impl RunningDiscovery {
 }
 
 /// Stores discovery results and signals changes.
+#[derive(Clone)]
 struct DiscoverySink {
     last: Arc<Mutex<DiscoveryResult>>,
     board: Arc<WatchStatus>,

@@ -276,7 +276,10 @@ fn decode<A: syntax::Arguments>(request: &ReceiverRequest) -> Result<A, Componen
 }
 
 async fn supervise(run: RunReceiver, name: String, ctx: ComponentContext, stop: CancellationToken) {
-    while let Err(error) = run(stop.clone()).await {
+    while let Err(error) = engine::graph::catch_panic(run(stop.clone()))
+        .await
+        .flatten()
+    {
         report_failure(&ctx, &name, &error);
         if stop
             .run_until_cancelled(sleep(RESTART_DELAY))
