@@ -10,7 +10,7 @@ use protos::{
 
 use crate::{
     SpanAggregator,
-    labels::attribute,
+    labels::{INSTANCE, attribute},
     series::{SERIES_BYTES, SERIES_MAX, request},
 };
 
@@ -20,21 +20,29 @@ const HOST: &str = "grafana.host.id";
 /// The instrumentation scope that Alloy uses.
 const SCOPE: &str = "hostinfoconnector";
 
-/// The hosts seen since the last flush. The settings list the resource attributes that identify a
-/// host.
+/// The settings of [`HostInfo`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostInfoSettings {
+    /// The resource attributes that identify a host.
+    pub identifiers: Vec<String>,
+    /// The cluster node, which labels every data point so that each series has one writer.
+    pub instance: Option<String>,
+}
+
+/// The hosts seen since the last flush.
 #[derive(Debug)]
 pub struct HostInfo {
-    identifiers: Arc<Vec<String>>,
+    settings: Arc<HostInfoSettings>,
     hosts: BTreeSet<String>,
     charge: StateCharge,
 }
 
 impl SpanAggregator for HostInfo {
-    type Settings = Vec<String>;
+    type Settings = HostInfoSettings;
 
-    fn new(identifiers: Arc<Vec<String>>, _now: u64) -> Self {
+    fn new(settings: Arc<HostInfoSettings>, _now: u64) -> Self {
         Self {
-            identifiers,
+            settings,
             hosts: BTreeSet::new(),
             charge: StateCharge::default(),
         }
@@ -48,7 +56,11 @@ impl SpanAggregator for HostInfo {
         for resource in resources(body).filter(|it| it.scopes().next().is_some()) {
             for attribute in resource.attributes() {
                 let host = attribute.value.to_text();
-                let names_host = self.identifiers.iter().any(|name| name == attribute.key);
+                let names_host = self
+                    .settings
+                    .identifiers
+                    .iter()
+                    .any(|name| name == attribute.key);
                 if names_host
                     && self.hosts.len() < SERIES_MAX
                     && !self.hosts.contains(&*host)
@@ -66,8 +78,17 @@ impl SpanAggregator for HostInfo {
         if hosts.is_empty() {
             return Vec::new();
         }
+        let instance = self
+            .settings
+            .instance
+            .as_ref()
+            .map(|name| attribute(INSTANCE, &AttributeValue::Text(name)));
         let data_points = hosts.iter().map(|host| NumberDataPoint {
-            attributes: vec![attribute(HOST, &AttributeValue::Text(host))],
+            attributes: instance
+                .iter()
+                .cloned()
+                .chain([attribute(HOST, &AttributeValue::Text(host))])
+                .collect(),
             start_time_unix_nano: now,
             time_unix_nano: now,
             value: Some(number_data_point::Value::AsInt(1)),
@@ -91,8 +112,11 @@ mod tests {
 
     #[test]
     fn each_host_is_reported_once_per_interval() {
-        let identifiers = Arc::new(vec!["host.id".to_owned()]);
-        let mut hosts = HostInfo::new(identifiers, 0);
+        let settings = Arc::new(HostInfoSettings {
+            identifiers: vec!["host.id".to_owned()],
+            instance: None,
+        });
+        let mut hosts = HostInfo::new(settings, 0);
         for resource in [
             [("host.id", "a"), ("host.name", "x")],
             [("host.id", "a"), ("host.name", "y")],

@@ -23,7 +23,7 @@ use protos::{
 use crate::{
     BucketLayout,
     histogram::{self, Histogram},
-    labels::UniqueLabels,
+    labels::{INSTANCE, UniqueLabels},
     series::{FlushInterval, SeriesState},
 };
 
@@ -107,6 +107,8 @@ pub struct MeasureSettings {
     pub keeps_times: bool,
     /// Attributes added to every resource.
     pub added: Vec<(String, String)>,
+    /// The cluster node, which labels every data point so that each series has one writer.
+    pub instance: Option<String>,
     /// How expression errors are handled.
     pub mode: ErrorMode,
 }
@@ -162,9 +164,12 @@ pub fn derive(
             return;
         }
         let definition = &settings.definitions[place];
-        let Some(labels) = labels(&definition.attributes, item, settings.looks_around) else {
+        let Some(mut labels) = labels(&definition.attributes, item, settings.looks_around) else {
             return;
         };
+        if let Some(instance) = &settings.instance {
+            labels.add_text(INSTANCE, instance);
+        }
         let resource = resource(settings, definition, item);
         resource.write_typed_key(&mut key);
         let group = *groups.entry_ref(key.as_slice()).or_insert_with(|| {

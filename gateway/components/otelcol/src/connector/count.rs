@@ -200,6 +200,7 @@ impl MeasuredArguments for Arguments {
             scope: "countconnector",
             looks_around: true,
             keeps_times: true,
+            instance: None,
             added: Vec::new(),
             mode: ottl::ErrorMode::Propagate,
         })

@@ -21,7 +21,7 @@
 use std::time::Duration;
 
 use common::ArgumentError;
-use connectors::host_info::HostInfo;
+use connectors::host_info::{HostInfo, HostInfoSettings};
 use engine::graph::ComponentContext;
 
 use super::{
@@ -66,8 +66,11 @@ impl Arguments {
 impl AggregationArguments for Arguments {
     type Aggregate = HostInfo;
 
-    fn settings(&self, _site: &ComponentContext) -> Vec<String> {
-        self.host_identifiers.clone()
+    fn settings(&self, ctx: &ComponentContext) -> HostInfoSettings {
+        HostInfoSettings {
+            identifiers: self.host_identifiers.clone(),
+            instance: ctx.services().cluster().member(),
+        }
     }
 
     fn interval(&self) -> Duration {

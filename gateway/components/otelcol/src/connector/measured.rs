@@ -88,7 +88,12 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let instance = ctx.reload_state::<InstanceId>();
         let settings = Signal::ALL.iter();
-        let settings = settings.map(|signal| arguments.settings(*signal, &instance));
+        let settings = settings.map(|signal| {
+            Ok(MeasureSettings {
+                instance: ctx.services().cluster().member(),
+                ..arguments.settings(*signal, &instance)?
+            })
+        });
         let settings: Result<_, Vec<StatementError>> = settings.collect();
         let output = arguments.output().outputs(&ctx).of(Signal::Metrics).clone();
         Ok(Self {

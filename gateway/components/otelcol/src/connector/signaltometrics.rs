@@ -328,6 +328,7 @@ impl MeasuredArguments for Arguments {
             looks_around: false,
             keeps_times: false,
             // Distinguishes the series of gateways that generate the same metrics.
+            instance: None,
             added: vec![(
                 "signaltometrics.service.instance.id".to_owned(),
                 instance.0.clone(),

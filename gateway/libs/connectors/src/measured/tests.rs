@@ -94,6 +94,7 @@ fn made_of(request: &[u8], definition: MetricDefinition, looks_around: bool) -> 
         scope: "test",
         looks_around,
         keeps_times: true,
+        instance: None,
         added: vec![("by".to_owned(), "c".to_owned())],
         mode: ErrorMode::Propagate,
     };
