@@ -53,7 +53,7 @@ impl ScenarioAction {
                 BackendFault::RefuseConnections => counts.connections_refused,
                 BackendFault::Hang => counts.hung,
                 BackendFault::Slow(_) => counts.slowed,
-                BackendFault::Refuse(_) => counts.refused,
+                BackendFault::Refuse(_) | BackendFault::RateLimit(_) => counts.refused,
                 BackendFault::LoseResponse | BackendFault::ResetMidResponse => {
                     counts.responses_lost
                 }

@@ -339,8 +339,10 @@ impl TestBed {
             }
             ScenarioAction::Fault(protocol, fault) => {
                 self.backend(*protocol)?.inject(fault.clone()).await?;
-                self.outage
-                    .record(*protocol, *fault == BackendFault::Healthy);
+                self.outage.record(
+                    *protocol,
+                    matches!(fault, BackendFault::Healthy | BackendFault::RateLimit(_)),
+                );
                 format!("the {protocol} backend {fault}")
             }
         })

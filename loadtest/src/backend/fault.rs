@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    num::NonZeroU32,
     str::FromStr,
     time::{Duration, SystemTime},
 };
@@ -23,6 +24,9 @@ pub enum BackendFault {
     Slow(Duration),
     /// Returns an error status and stores nothing.
     Refuse(ErrorStatus),
+    /// Rejects a tenant's metrics above this many samples per second with a retry delay, as Mimir
+    /// does.
+    RateLimit(NonZeroU32),
     /// Resets the connection without storing the request.
     Reset,
     /// Stores the request, then resets the connection instead of responding.
@@ -149,6 +153,9 @@ impl fmt::Display for BackendFault {
                 "rejects everything (http {}, grpc {})",
                 refusal.http, refusal.grpc
             ),
+            Self::RateLimit(rate) => {
+                write!(out, "is up, and limits each tenant to {rate} samples/s")
+            }
             Self::Reset => out.write_str("resets connections instead of responding"),
             Self::LoseResponse => out.write_str("accepts requests and loses the responses"),
             Self::ResetMidResponse => out.write_str("accepts requests and truncates the responses"),
@@ -172,7 +179,8 @@ impl FromStr for BackendFault {
         let unknown = || {
             Error::new(format!(
                 "unknown fault {text:?}, expected healthy, down, refuse-connections, hang, \
-                 slow:<time>, reset, lose-response, reset-mid-response, partial:<items> or an \
+                 slow:<time>, reset, lose-response, reset-mid-response, partial:<items>, \
+                 rate-limit:<samples per second> or an \
                  HTTP status from 400 to 599 with an optional delay as in 429:2s"
             ))
         };
@@ -182,6 +190,7 @@ impl FromStr for BackendFault {
             ("refuse-connections", None) => Ok(Self::RefuseConnections),
             ("hang", None) => Ok(Self::Hang),
             ("slow", Some(delay)) => Ok(Self::Slow(units::duration(delay)?)),
+            ("rate-limit", Some(rate)) => rate.parse().map(Self::RateLimit).map_err(|_| unknown()),
             ("reset", None) => Ok(Self::Reset),
             ("lose-response", None) => Ok(Self::LoseResponse),
             ("reset-mid-response", None) => Ok(Self::ResetMidResponse),

@@ -5,6 +5,7 @@
 
 mod counts;
 mod fault;
+mod rate_limit;
 mod serve;
 mod storage;
 
@@ -32,6 +33,7 @@ use crate::{
     oracle::DestinationHandle,
 };
 use counts::Counters;
+use rate_limit::IngestionLimiter;
 use storage::Storage;
 
 /// HTTP/2 window size, large enough never to block a sender.
@@ -70,6 +72,7 @@ struct BackendState {
     plan: Mutex<FaultPlan>,
     counters: Counters,
     storage: Mutex<Storage>,
+    limiter: Mutex<IngestionLimiter>,
     /// The arrival times of recent requests.
     recent: Mutex<VecDeque<Instant>>,
     /// Notified to reset all connections.
@@ -98,6 +101,7 @@ impl MockBackend {
                 remaining: None,
             }),
             counters: Counters::default(),
+            limiter: Mutex::default(),
             recent: Mutex::default(),
             reset: watch::Sender::new(()),
             hung_tenant: watch::Sender::new(None),
@@ -199,6 +203,10 @@ impl BackendState {
 
     fn storage(&self) -> MutexGuard<'_, Storage> {
         self.storage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn limiter(&self) -> MutexGuard<'_, IngestionLimiter> {
+        self.limiter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn plan(&self) -> MutexGuard<'_, FaultPlan> {

@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use prost::Message;
 use tokio::{sync::Notify, time::sleep};
 
-use super::{BackendFault, BackendState, ErrorStatus, RetryHint};
+use super::{BackendFault, BackendState, ErrorStatus, RetryHint, rate_limit};
 use crate::{
     BodyEncoding, Signal,
     client::{OtlpProtocol, TENANT_HEADER},
@@ -96,6 +96,15 @@ pub(super) async fn serve(
                 destination.refuse(signal, &delivery);
             }
             refusal(protocol, &refused)
+        }
+        BackendFault::RateLimit(rate) => {
+            let name = tenant.as_deref().unwrap_or_default();
+            if signal != Signal::Metrics || shared.limiter().admit(name, delivery.items, rate) {
+                return accept(&shared, signal, tenant.as_deref(), delivery, 0);
+            }
+            counters.refused.add(1);
+            let status = ErrorStatus::throttled(RetryHint::Seconds(1.0));
+            refusal_with(protocol, &status, &rate_limit::error_message(rate))
         }
         BackendFault::LoseResponse => {
             counters.responses_lost.add(1);

@@ -1,5 +1,6 @@
 //! The demo: a gateway cluster between a load generator and two backends. Two nodes are killed, one
-//! joins and one backend has an outage. At the end, all items are counted.
+//! joins and one backend has an outage, after which it rate-limits the backlog. At the end, all
+//! items are counted.
 //!
 //! The traffic has all three signals from two tenants, over gRPC and HTTP, uncompressed and with
 //! gzip and zstd. Both backends must store every acknowledged item. One client sends through an
@@ -8,7 +9,7 @@
 pub(crate) mod config;
 mod edge;
 
-use std::{io::Write, path::PathBuf, time::Duration};
+use std::{io::Write, num::NonZeroU32, path::PathBuf, time::Duration};
 
 use crate::{
     BodyEncoding, CheckLevel, Error, Signal,
@@ -45,7 +46,7 @@ pub(crate) const SENDERS: [(OtlpProtocol, &str, BodyEncoding); 4] = [
 /// The actions, each at a fraction of the duration. The kills and the join happen during the
 /// outage, so that the backlog must survive them. The backend soon switches from a closed port to
 /// resetting connections, because it can count those.
-const SCRIPT: [(f64, ScenarioAction); 6] = [
+const SCRIPT: [(f64, ScenarioAction); 5] = [
     (
         0.08,
         ScenarioAction::Fault(OtlpProtocol::Http, BackendFault::Down),
@@ -57,11 +58,10 @@ const SCRIPT: [(f64, ScenarioAction); 6] = [
     (0.25, ScenarioAction::KillPeer),
     (0.45, ScenarioAction::Kill),
     (0.55, ScenarioAction::Join),
-    (
-        0.68,
-        ScenarioAction::Fault(OtlpProtocol::Http, BackendFault::Healthy),
-    ),
 ];
+
+/// The fraction of the duration at which the outage ends and the rate limit starts.
+const RECOVERY_SHARE: f64 = 0.68;
 
 /// Nodes at the start. One more joins later.
 const NODES: usize = 3;
@@ -165,10 +165,17 @@ fn scenario(options: &DemoOptions) -> Scenario {
         tenant: Some(tenant.into()),
         encoding,
     });
-    let script = SCRIPT.map(|(share, act)| ScheduledAction {
-        at: options.duration.mul_f64(share),
-        act,
-    });
+
+    // Each of the two tenants may send at four times its usual rate.
+    let limit = NonZeroU32::new((2.0 * options.rate) as u32).unwrap_or(NonZeroU32::MIN);
+    let recovery = ScenarioAction::Fault(OtlpProtocol::Http, BackendFault::RateLimit(limit));
+    let script = SCRIPT
+        .into_iter()
+        .chain([(RECOVERY_SHARE, recovery)])
+        .map(|(share, act)| ScheduledAction {
+            at: options.duration.mul_f64(share),
+            act,
+        });
     Scenario {
         traffic: TrafficMix {
             signals: Signal::ALL.into(),
@@ -180,7 +187,7 @@ fn scenario(options: &DemoOptions) -> Scenario {
         },
         duration: options.duration.mul_f64(LOAD_SHARE),
         acked_min: crate::ACKED_MIN,
-        script: script.into(),
+        script: script.collect(),
         drain: options.duration.mul_f64(1.0 - LOAD_SHARE).max(DRAIN_MIN),
         ledger: vec![
             (OtlpProtocol::Grpc, GRPC_EXPORTER.into()),

@@ -270,6 +270,32 @@ impl FaultHarness {
         self.test_bed.system().hang_up()
     }
 
+    /// Reloads, and waits until the new configuration is running.
+    pub(super) async fn reload_and_wait(&mut self) -> Result<(), Error> {
+        let before = self.configuration_hash().await?;
+        self.reload()?;
+
+        let deadline = Instant::now() + READY_LIMIT;
+        while self.configuration_hash().await? == before {
+            if Instant::now() >= deadline {
+                return Err(Error::new(format!(
+                    "a reload took more than {READY_LIMIT:?}"
+                )));
+            }
+            self.wait(POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    async fn configuration_hash(&mut self) -> Result<String, Error> {
+        let admin = self.test_bed.wiring().admin.to_string();
+        let (_, metrics) = crate::fetch::get_within(&admin, "/metrics", READY_LIMIT).await?;
+        Ok(metrics
+            .lines()
+            .filter(|line| line.starts_with("corten_config_hash"))
+            .collect())
+    }
+
     /// Injects a fault into the backend for a protocol.
     pub(super) async fn inject(
         &mut self,

@@ -121,7 +121,33 @@ async fn play(
         resident,
         (queued, bytes, disk_before),
     );
+    check_isolation(rig, outcome).await?;
     catch_up(options, rig, outcome).await
+}
+
+/// Checks that, while one backend is still down, new data is accepted and the other backend stores
+/// as many items as were acknowledged. It compares counts, so it also holds on a busy host.
+async fn check_isolation(
+    rig: &mut FaultHarness,
+    outcome: &mut ScenarioOutcome,
+) -> Result<(), Error> {
+    rig.wait_for_accepted(1).await?;
+
+    let goal = rig.acked();
+    let stored = |test_bed: &TestBed| {
+        let acknowledged = test_bed.sent().acked;
+        acknowledged.saturating_sub(test_bed.oracle().outstanding(OtlpProtocol::Grpc.as_str()))
+    };
+    let is_isolated = rig
+        .wait_until(READY_LIMIT, |test_bed| stored(test_bed) >= goal)
+        .await?;
+    outcome.require(is_isolated, || {
+        format!(
+            "the other backend stored {} of {goal} items during the outage",
+            stored(&rig.test_bed)
+        )
+    });
+    Ok(())
 }
 
 /// Samples memory, lag and disk usage for part of the outage.

@@ -30,6 +30,13 @@ const PEACE: Duration = Duration::from_secs(3);
 /// The allowed increase in files and threads, because the number of backend connections varies.
 const HOLDINGS_SLACK: u64 = 32;
 
+/// The reloads and connection resets after the random faults. A leak of one file or thread in each
+/// exceeds the slack several times, however short the run is.
+const LEAK_ROUNDS: u64 = 4 * HOLDINGS_SLACK;
+
+/// The maximum memory growth during those rounds: 256 KiB for each.
+const LEAK_BYTES_MAX: u64 = LEAK_ROUNDS << 18;
+
 /// The minimum run length for checking the memory slope.
 const SLOPE_TIME_MIN: Duration = Duration::from_secs(30 * 60);
 
@@ -107,7 +114,27 @@ async fn play(
     }
     let drained = |test_bed: &crate::test_bed::TestBed| test_bed.outstanding() < 5000;
     rig.wait_until(Duration::from_secs(60), drained).await?;
+
+    let resident = rig.test_bed.usage().resident;
+    for _ in 0..LEAK_ROUNDS {
+        for protocol in DESTINATIONS {
+            rig.inject(protocol, BackendFault::RefuseConnections)
+                .await?;
+            rig.inject(protocol, BackendFault::Healthy).await?;
+        }
+        rig.crashed();
+        rig.reload_and_wait().await?;
+    }
     rig.wait(PEACE).await?;
+
+    let growth = rig.test_bed.usage().resident.saturating_sub(resident);
+    let summary = format!(
+        "memory grew by {} KiB in {LEAK_ROUNDS} further reloads",
+        growth >> 10
+    );
+    outcome.figure(summary.clone());
+    outcome.require(growth <= LEAK_BYTES_MAX, || summary);
+
     let after = HandleCounts::of(rig.test_bed.system().id());
     outcome.figure(format!(
         "{spells} fault periods, {reloads} reloads; files {} then {}, threads {} then {}",
