@@ -161,7 +161,7 @@ pub struct RunOptions {
     /// Configuration file, directory of *.alloy files, or - for standard input. Standard input is
     /// read once and reused on reload. If omitted, Corten receives OTLP on ports 4317 and 4318 and
     /// forwards each signal to $CORTEN_LOGS_ENDPOINT, $CORTEN_METRICS_ENDPOINT or
-    /// $CORTEN_TRACES_ENDPOINT, or to its own log if that variable is unset
+    /// $CORTEN_TRACES_ENDPOINT. A signal whose variable is unset is refused
     pub path: Option<PathBuf>,
 
     #[command(flatten)]

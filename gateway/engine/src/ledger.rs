@@ -12,8 +12,10 @@ mod history;
 mod parked;
 mod pause;
 mod rates;
+mod recent;
 mod retryable_failure;
 mod tenant_labels;
+mod tolerance;
 
 use std::{
     collections::{BTreeMap, HashMap, btree_map::Entry},
@@ -33,7 +35,9 @@ pub use self::{
     history::{HistorySample, INTERVAL, SignalTotals},
     pause::{ManualPause, PauseError, PausedQueues},
     rates::DeliveryRate,
+    recent::{Incident, RecentIncidents, is_transfer},
     retryable_failure::RetryableFailure,
+    tolerance::{OutageTolerance, outage_tolerance},
 };
 use self::{
     history::LedgerHistory, pause::PauseStore, rates::DeliveryRates,
@@ -92,6 +96,7 @@ struct LedgerState {
     /// The growth of each queue, and of the whole WAL under the key `None`.
     outlook: FillForecast<Option<QueueLabels>>,
     history: LedgerHistory,
+    incidents: Mutex<recent::IncidentLog>,
     setbacks: RetryableFailures,
     speeds: DeliveryRates,
     halts: PauseStore,

@@ -15,7 +15,7 @@ use std::{
 };
 
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
-pub use queue_registry::{QueueGuard, QueueLock, QueueLockRegistry};
+pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
 pub use shared_log::{SharedLog, SharedLogSlot};

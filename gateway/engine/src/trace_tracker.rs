@@ -28,7 +28,10 @@ use tokio::{
 
 pub use self::memory::SpanObservation;
 use self::memory::TraceIndex;
-use crate::batch::{Batch, Payload, Refusal};
+use crate::{
+    batch::{Batch, Payload, Refusal, Signal, component_of},
+    ledger::is_transfer,
+};
 
 /// A 16-byte trace ID. Shorter IDs are padded with zeros.
 pub type TraceId = [u8; 16];
@@ -93,6 +96,12 @@ enum BatchOutcome {
     Taken,
     Refused(String),
     HandedOn,
+    /// The backend accepted all spans.
+    Delivered,
+    /// A destination dropped all spans, for this reason.
+    Dropped(String),
+    /// A destination dropped some spans, which may belong to any trace of the batch.
+    PartlyDropped(String),
 }
 
 /// A batch that is entering a component.
@@ -229,6 +238,34 @@ impl TraceTracker {
         if let Some(watched) = self.watch(batch) {
             self.pass(component, watched, BatchOutcome::HandedOn);
         }
+    }
+
+    /// Whether outcomes of this signal are being recorded.
+    pub(crate) fn is_tracking(&self, signal: Signal) -> bool {
+        signal == Signal::Traces && self.shared.is_on.load(Ordering::Relaxed)
+    }
+
+    /// Records that a destination delivered a batch, except for the items in `dropped`, which are
+    /// counted by ledger reason.
+    pub fn record_outcome(&self, destination: &str, batch: &Batch, dropped: &[(&str, u64)]) {
+        let Some(tracked) = self.watch(batch) else {
+            return;
+        };
+
+        let losses = dropped.iter().filter(|(reason, _)| !is_transfer(reason));
+        let lost: u64 = losses.clone().map(|(_, items)| items).sum();
+        let reasons = losses
+            .map(|(reason, _)| *reason)
+            .collect::<Vec<_>>()
+            .join(", ");
+        let outcome = match lost {
+            0 if dropped.is_empty() => BatchOutcome::Delivered,
+            // The queue that has the items now records their outcome.
+            0 => return,
+            lost if lost >= batch.items() => BatchOutcome::Dropped(reasons),
+            _ => BatchOutcome::PartlyDropped(reasons),
+        };
+        self.pass(&component_of(destination).into(), tracked, outcome);
     }
 
     fn pass(&self, component: &Arc<str>, watched: TrackedBatch, outcome: BatchOutcome) {

@@ -287,11 +287,13 @@ prometheus.exporter.kafka "lag" {{
     def login_configuration(self, name: str, host: str, password: str, tls: list[str]) -> str:
         arguments = "\n".join(tls)
         return f"""
+loki.echo "{name}" {{ }}
+
 loki.source.kafka "{name}" {{
 	brokers    = ["{host}:{self.safe}"]
 	topics     = ["faults"]
 	group_id   = "{name}"
-	forward_to = []
+	forward_to = [loki.echo.{name}.receiver]
 
 	authentication {{
 		type = "sasl"

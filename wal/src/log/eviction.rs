@@ -120,12 +120,14 @@ impl WalWriter {
             match refusal {
                 CommitRefusal::Final(error) => return Err(error),
                 CommitRefusal::Removed { id } => return Err(submission.removed(id)),
-                CommitRefusal::Queue { id, over } => self.evict_for_limits(id, over)?,
+                CommitRefusal::Queue { id, over } => {
+                    self.evict_for_limits(id, over, submission.may_evict())?
+                }
                 CommitRefusal::Log { over } => self.evict_for_budget(over)?,
                 // The file system reports freed space late, so the commit replaces the dropped
                 // records instead of being checked again, which would drop far too much.
                 CommitRefusal::Share { id } => {
-                    self.evict_for_share(id, bytes, group)?;
+                    self.evict_for_share(id, bytes, group, submission.may_evict())?;
                     compensated.push(id);
                 }
             }
@@ -134,7 +136,7 @@ impl WalWriter {
     }
 
     /// Makes space in a queue that is over its configured limits, if its policy allows that.
-    fn evict_for_limits(&self, id: u32, over: Counts) -> Result<(), CommitError> {
+    fn evict_for_limits(&self, id: u32, over: Counts, may_evict: bool) -> Result<(), CommitError> {
         let index = self.shared.index();
         let Some(queue) = index.queue(id) else {
             return Ok(());
@@ -145,7 +147,7 @@ impl WalWriter {
         );
         let victims = index.victims(id);
         drop(index);
-        if victims.into_iter().any(|id| self.drop_oldest(id, room)) {
+        if may_evict && victims.into_iter().any(|id| self.drop_oldest(id, room)) {
             Ok(())
         } else {
             Err(CommitError::QueueFull { queue: name })
@@ -173,6 +175,7 @@ impl WalWriter {
         id: u32,
         bytes: u64,
         group: &CommitGroup,
+        may_evict: bool,
     ) -> Result<(), CommitError> {
         let index = self.shared.index();
         let Some(queue) = index.queue(id) else {
@@ -199,7 +202,7 @@ impl WalWriter {
         drop(index);
         let mut room = EvictionPlan::of_log(bytes);
         room.wanted.bytes = bytes.max(DROP_BYTES.min(held / DROP_PART));
-        if victims.into_iter().any(|id| self.drop_oldest(id, room)) {
+        if may_evict && victims.into_iter().any(|id| self.drop_oldest(id, room)) {
             Ok(())
         } else {
             Err(CommitError::LogFull)

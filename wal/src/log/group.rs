@@ -43,6 +43,12 @@ impl CommitSubmission {
         drafts.map(|(_, draft)| draft.counts().bytes).sum()
     }
 
+    /// Whether a queue's older records may be dropped to make space for this commit.
+    pub(crate) fn may_evict(&self) -> bool {
+        let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
+        queues.all(|queue| queue.admission != AdmissionMode::Move)
+    }
+
     /// The error for a commit to a removed queue.
     pub(crate) fn removed(&self, id: u32) -> CommitError {
         let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
@@ -196,9 +202,8 @@ impl WalIndex {
         }
         for &Queue { id, admission, .. } in appends.iter().flat_map(|(set, _)| set.queues()) {
             let is_exempt = admission == AdmissionMode::Unlimited || compensated.contains(&id);
-            if !is_exempt
-                && !self.fits_share(id, bytes, admission == AdmissionMode::Transfer, group)
-            {
+            let is_transfer = matches!(admission, AdmissionMode::Transfer | AdmissionMode::Move);
+            if !is_exempt && !self.fits_share(id, bytes, is_transfer, group) {
                 return Err(CommitRefusal::Share { id });
             }
         }

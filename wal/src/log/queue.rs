@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 
 use crate::error::Error;
 use crate::format::record::{Record, RecordKey, StoredRecord, from_millis};
+use crate::index::counts::Counts;
 use crate::index::dispatch::ReadRange;
 use crate::index::ledger::Outcome;
 use crate::index::pool::Pool;
@@ -54,6 +55,8 @@ pub(crate) enum AdmissionMode {
     Normal,
     /// See [`Queue::for_transfer`].
     Transfer,
+    /// See [`Queue::for_move`].
+    Move,
     /// See [`Queue::unlimited`].
     Unlimited,
 }
@@ -82,6 +85,28 @@ impl Queue {
             self.admission = AdmissionMode::Transfer;
         }
         self
+    }
+
+    /// Like [`Queue::for_transfer`], for records that can stay in their source. If this queue is
+    /// full, a commit fails instead of dropping older records, whatever the queue's policy.
+    #[must_use]
+    pub fn for_move(mut self) -> Self {
+        self.admission = AdmissionMode::Move;
+        self
+    }
+
+    /// The totals of a sample of the queue's records, including acknowledged ones. Their ratios are
+    /// the average size of a record.
+    pub fn size_sample(&self) -> Counts {
+        let index = self.shared.index();
+        let streams = index
+            .queues
+            .get(&self.id)
+            .into_iter()
+            .flat_map(|queue| queue.below.keys());
+        streams
+            .filter_map(|id| index.streams.get(id))
+            .fold(Counts::default(), |sum, stream| sum + stream.head.total)
     }
 
     /// Limits the queue to a fair share of the WAL, until the WAL is closed.

@@ -130,6 +130,10 @@ impl graph::Component for Component {
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
+            if self.endpoints.is_empty() {
+                return self.ctx.input().handle_dead_end(&batch, "endpoint");
+            }
+
             let loki = batch.payload.loki()?;
             let mut staged = StagedWrites::nothing();
             let reservation = batch.context.reservation.clone();

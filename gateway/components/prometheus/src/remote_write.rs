@@ -213,8 +213,13 @@ impl Component {
     async fn stage_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let received = batch.payload.prometheus()?.clone();
         let (latest, made) = self.make(&received).await?;
-        let mut staged = StagedWrites::nothing();
+        let mut staged = if self.routes.is_empty() {
+            self.ctx.input().handle_dead_end(&batch, "endpoint")?
+        } else {
+            StagedWrites::nothing()
+        };
         for (route, made) in self.routes.iter().zip(&made) {
+            let mut writes = StagedWrites::nothing();
             for endpoint in &route.endpoints {
                 for (replica, piece) in &made.pieces {
                     let mut batch = Batch {
@@ -222,9 +227,15 @@ impl Component {
                         ..batch.clone()
                     };
                     batch.context.metadata = endpoint.build_metadata(replica);
-                    staged.merge(endpoint.sender.consume(batch).await?);
+                    writes.merge(endpoint.sender.consume(batch).await?);
                 }
             }
+
+            let kept: u64 = made.pieces.iter().map(|(_, piece)| piece.items()).sum();
+            if kept < batch.items() {
+                writes.mark_as_subset();
+            }
+            staged.merge(writes);
         }
         // Counted after staging, so that a refused batch is not counted twice.
         for (route, made) in self.routes.iter().zip(made) {
@@ -280,7 +291,7 @@ impl Component {
     fn warn(&self) {
         let component = self.ctx.id();
         if self.arguments.endpoints.is_empty() {
-            tracing::warn!(%component, "no endpoint is configured; all samples are dropped");
+            tracing::warn!(%component, "no endpoint is configured; scraped samples are dropped, and pushed samples are refused");
         }
     }
 

@@ -143,6 +143,10 @@ impl graph::Component for Component {
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
+            if self.senders.is_empty() {
+                return self.ctx.input().handle_dead_end(&batch, "endpoint");
+            }
+
             let key = QueueKey {
                 signal: Signal::Profiles,
                 tenant: batch.context.tenant.clone(),

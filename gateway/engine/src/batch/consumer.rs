@@ -5,9 +5,10 @@
 //! fan-out is therefore all or nothing, and a client that must retry leaves no partial batch
 //! behind.
 
-use std::{borrow::Cow, fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{borrow::Cow, fmt, future::Future, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
 use super::{Batch, CommitEffects, MemoryReservation, QueueKey};
+use crate::delivery::OnFull;
 
 /// The future that [`Consumer::consume`] returns.
 pub type ConsumeFuture<'a> =
@@ -39,6 +40,10 @@ pub struct StagedWrites {
     pub effects: CommitEffects,
     /// The roles of queues that are not destinations themselves. The last entry for a queue wins.
     pub roles: Vec<(wal::Queue, QueueRole)>,
+    /// The queues whose policy is [`OnFull::Block`] or [`OnFull::DropNewest`].
+    pub policies: Vec<(wal::Queue, OnFull)>,
+    /// The ranges of `appends` that hold only part of the batch, or data derived from it.
+    pub subsets: Vec<Range<usize>>,
     /// Guards by which components know that a commit for them is still in flight.
     pub under_way: Vec<Arc<()>>,
     /// The memory of the records, which stays reserved until they are committed.
@@ -51,12 +56,9 @@ pub enum QueueRole {
     /// One of the queues over which this component shards a batch. Together they are one
     /// destination.
     Share(Arc<str>),
-    /// A queue in which a component stores a batch for later processing. It has no configured
-    /// limit, so it is never skipped.
+    /// A queue in which a component stores a batch for later processing. The component may
+    /// drop or aggregate the items, so this is not a copy of them.
     Backlog,
-    /// Like `Backlog`, but for only part of a batch, so it does not count as a destination of the
-    /// batch.
-    Rest,
 }
 
 impl StagedWrites {
@@ -83,6 +85,10 @@ impl StagedWrites {
 
     /// Adds the writes of another branch of a fan-out.
     pub fn merge(&mut self, other: Self) {
+        let offset = self.appends.len();
+        let shift = |subset: Range<usize>| subset.start + offset..subset.end + offset;
+        self.subsets.extend(other.subsets.into_iter().map(shift));
+        self.policies.extend(other.policies);
         self.appends.extend(other.appends);
         self.waits_for_room |= other.waits_for_room;
         self.rejected = self.rejected.max(other.rejected);
@@ -96,7 +102,8 @@ impl StagedWrites {
     }
 
     /// Adds the writes for other items of the same batch, so rejections add up.
-    pub fn add_part(&mut self, other: Self) {
+    pub fn add_part(&mut self, mut other: Self) {
+        other.mark_as_subset();
         let rejected = self.rejected + other.rejected;
         self.merge(other);
         self.rejected = rejected;
@@ -110,14 +117,69 @@ impl StagedWrites {
         self
     }
 
-    /// Whether the named queue may be skipped when it is full, because another destination receives
-    /// the batch.
-    pub fn may_miss(&self, full: &str) -> bool {
-        let is_backlog = self.role(full) == Some(&QueueRole::Backlog);
-        let names = self.appends.iter().map(|(queue, _)| queue.name());
-        let mut others = names.filter_map(|name| self.destination(name));
-        let own = self.destination(full).filter(|_| !is_backlog);
-        own.is_some_and(|own| others.any(|other| other != own))
+    /// Declares that these writes lack items of the batch, or hold derived data. They are still
+    /// copies of each other, but not of the writes of other branches.
+    pub fn mark_as_subset(&mut self) {
+        if !self.appends.is_empty() {
+            self.subsets.push(0..self.appends.len());
+        }
+    }
+
+    /// Declares that no record is a copy of another. Call it after removing from `appends`.
+    pub fn forget_copies(&mut self) {
+        self.subsets = (0..self.appends.len())
+            .map(|index| index..index + 1)
+            .collect();
+    }
+
+    /// Whether the batch may be acknowledged without the queue `full`, in addition to the queues
+    /// that are `skipped` already. Its policy must allow that, or other destinations must store all
+    /// of its items.
+    pub fn may_miss(&self, full: &str, skipped: &[String]) -> bool {
+        if let Some(policy) = self.policy(full) {
+            return policy == OnFull::DropNewest;
+        }
+        let Some(own) = self.destination(full) else {
+            return false;
+        };
+
+        let names = self
+            .appends
+            .iter()
+            .map(|(queue, _)| queue.name())
+            .enumerate();
+        let incomplete: Vec<_> = skipped
+            .iter()
+            .filter_map(|name| self.destination(name))
+            .chain([own])
+            .collect();
+        let candidates = names.clone().filter(|(_, name)| {
+            self.policy(name) != Some(OnFull::DropNewest)
+                && self
+                    .destination(name)
+                    .is_some_and(|destination| !incomplete.contains(&destination))
+        });
+
+        names
+            .filter(|(_, name)| *name == full)
+            .all(|(original, _)| {
+                candidates
+                    .clone()
+                    .any(|(copy, _)| self.is_copy(copy, original))
+            })
+    }
+
+    /// Whether one append has passed no filter, route or connector that the other has not.
+    fn is_copy(&self, copy: usize, original: usize) -> bool {
+        self.subsets
+            .iter()
+            .all(|subset| !subset.contains(&copy) || subset.contains(&original))
+    }
+
+    /// The entry of a queue in `policies`.
+    pub fn policy(&self, name: &str) -> Option<OnFull> {
+        let entry = self.policies.iter().find(|(queue, _)| queue.name() == name);
+        entry.map(|(_, policy)| *policy)
     }
 
     fn role(&self, name: &str) -> Option<&QueueRole> {
@@ -125,12 +187,12 @@ impl StagedWrites {
         found.map(|(_, role)| role)
     }
 
-    /// Returns the destination to which a queue belongs. Journals have none.
+    /// Returns the destination to which a queue belongs. Backlogs and journals have none.
     fn destination<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         match self.role(name) {
             Some(QueueRole::Share(component)) => Some(component),
-            Some(QueueRole::Rest) => None,
-            Some(QueueRole::Backlog) | None => QueueKey::parse(name).map(|(owner, _)| owner),
+            Some(QueueRole::Backlog) => None,
+            None => QueueKey::parse(name).map(|(owner, _)| owner),
         }
     }
 }
@@ -167,6 +229,9 @@ impl Refusal {
     /// The default retry delay: long enough for a queue to drain a little, and short enough that
     /// the client's own queue does not overflow.
     pub const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+    /// The reason for data that reaches no destination.
+    pub const NO_CONSUMER: &str = "no_consumer";
 
     /// Creates a retryable refusal.
     pub fn unavailable(reason: &'static str, message: impl Into<Cow<'static, str>>) -> Self {

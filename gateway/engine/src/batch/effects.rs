@@ -123,7 +123,7 @@ impl<C: Consumer> Consumer for CommitEffectsConsumer<C> {
                 appends: self.appends.clone(),
                 ..StagedWrites::default()
             };
-            staged.merge(beside.with_role(&QueueRole::Rest));
+            staged.merge(beside.with_role(&QueueRole::Backlog));
             staged.effects.merge(self.effects.clone());
             Ok(staged)
         })

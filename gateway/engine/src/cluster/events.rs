@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use ring::{Member, View};
@@ -16,6 +19,8 @@ pub(super) struct MembershipEvents {
     pub(super) left: AtomicU64,
     pub(super) updated: AtomicU64,
     pub(super) conflicts: AtomicU64,
+    /// The queued bytes that each live or missing member last reported.
+    backlogs: Mutex<BTreeMap<String, u64>>,
 }
 
 // === impl Events ===
@@ -40,6 +45,23 @@ impl MembershipEvents {
         let conflicts = after.conflicts().iter();
         let conflicts = conflicts.filter(|name| !before.conflicts().contains(name));
         add(&self.conflicts, conflicts.count());
+
+        let mut backlogs = self.backlogs.lock().unwrap_or_else(PoisonError::into_inner);
+        backlogs.retain(|name, _| after.missing().contains(name));
+        backlogs.extend(
+            after
+                .members()
+                .map(|member| (member.name.clone(), member.load.owed_bytes)),
+        );
+    }
+
+    /// The last reported backlogs of the members that are missing from `view`.
+    pub(super) fn missing_backlogs(&self, view: &View) -> BTreeMap<String, u64> {
+        let backlogs = self.backlogs.lock().unwrap_or_else(PoisonError::into_inner);
+        view.missing()
+            .iter()
+            .filter_map(|name| Some((name.clone(), *backlogs.get(name)?)))
+            .collect()
     }
 }
 

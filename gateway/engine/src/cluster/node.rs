@@ -40,6 +40,7 @@ use crate::{
     batch::{MemoryBudget, SeriesTakeover},
     boxed,
     error::{ComponentError, ErrorContext},
+    graph::restart_on_panic,
     net::{ListenAddress, ListenerRegistry, pinned::NodeIdentity},
     telemetry::MetricsRegistry,
 };
@@ -204,7 +205,11 @@ impl ClusterNode {
         });
         metrics.collect(Box::new(ClusterMetrics(Arc::downgrade(&shared))));
         let mut tasks = JoinSet::new();
-        tasks.spawn(follow(shared.clone()));
+        tasks.spawn(restart_on_panic(
+            "cluster membership",
+            shared.clone(),
+            follow,
+        ));
         tasks.spawn(renew_keys(options.keys, shared.clone()));
         tasks.spawn({
             let cluster = cluster.clone();
@@ -542,6 +547,7 @@ impl ClusterNode {
             shared.admission(),
             &shared.view(),
             &shared.gossip(),
+            &shared.events,
         ))
     }
 }

@@ -1,9 +1,11 @@
 //! The cluster status shown by the API and the CLI.
 
+use std::collections::BTreeMap;
+
 use ring::{Health, Member, State, View};
 use serde::Serialize;
 
-use super::admission::ClusterAdmission;
+use super::{admission::ClusterAdmission, events::MembershipEvents};
 
 /// A member, in the format of Alloy's API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -48,6 +50,8 @@ pub struct ClusterStatus {
     pub superseded: bool,
     /// Members that became unreachable without leaving.
     pub missing: Vec<String>,
+    /// The bytes that each of them had queued at its last report, if this node received one.
+    pub missing_pending_bytes: BTreeMap<String, u64>,
     /// Names used by more than one live member.
     pub conflicts: Vec<String>,
     /// Number of live members above the size limit, which own nothing.
@@ -89,6 +93,7 @@ impl ClusterStatus {
         admission: ClusterAdmission,
         view: &View,
         gossip: &Health,
+        events: &MembershipEvents,
     ) -> Self {
         Self {
             cluster: cluster.to_owned(),
@@ -96,6 +101,7 @@ impl ClusterStatus {
             minority: view.is_minority(),
             superseded: view.is_superseded(),
             missing: view.missing().to_vec(),
+            missing_pending_bytes: events.missing_backlogs(view),
             conflicts: view.conflicts().to_vec(),
             left_out: view.left_out(),
             configurations: view

@@ -1,7 +1,7 @@
 //! The start of every pipeline: a source submits a batch and learns when it is durable.
 
 use std::{
-    collections::BTreeMap,
+    collections::BTreeSet,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -9,7 +9,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use tracing::{Instrument, Span, debug_span};
 
-use super::dedup;
+use super::{OnFull, batch_of, dedup};
 use crate::{
     batch::{
         Batch, CommitEffects, Consumer, DroppedItems, Payload, QueueKey, Refusal, RefusalKind,
@@ -224,6 +224,7 @@ impl Intake {
             Payload::Otlp(otlp) if self.has_own_buffers => Some(otlp.frame().bytes.clone()),
             _ => None,
         };
+        let tracked = self.services.trail().watch(&batch).map(Box::new);
         let result = match to.consume(batch).await {
             Ok(mut staged) => {
                 let effects = std::mem::take(&mut staged.effects);
@@ -261,7 +262,16 @@ impl Intake {
                         }
                         Ok(taken)
                     }
-                    Err(refusal) => Err(refusal),
+                    Err(refusal) => {
+                        if let Some(tracked) =
+                            tracked.filter(|_| self.backpressure != Backpressure::Transfer)
+                        {
+                            self.services
+                                .trail()
+                                .took(&self.component, *tracked, Some(&refusal));
+                        }
+                        Err(refusal)
+                    }
                 }
             }
             Err(refusal) => Err(refusal),
@@ -335,31 +345,45 @@ impl Intake {
             is_over_limit: staged.is_over_limit,
         };
         if let Some(log) = self.services.shared_log().get() {
+            let appends = staged.appends.len();
             log.store(&mut staged).await?;
-        }
-        if staged.appends.is_empty() {
-            for (tally, items) in counts {
-                tally.add(items);
+            if staged.appends.len() != appends {
+                staged.forget_copies();
             }
-            return Ok((accepted, wal::Committed::Appended));
         }
         if self.backpressure == Backpressure::Transfer {
             for (queue, _) in &mut staged.appends {
                 *queue = queue.clone().for_transfer();
             }
         }
-        // Full queues, with the number of items that each misses.
-        let mut missing: Vec<(String, u64)> = Vec::new();
+
+        let mut skipped: Vec<String> = Vec::new();
+        // The WAL does not report whose share is full, so droppable records are then written last.
+        let mut defers_droppable = false;
+        let is_droppable = |queue: &str| staged.policy(queue) == Some(OnFull::DropNewest);
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
         loop {
-            let appends = combine(&staged.appends);
+            let is_remaining = |queue: &str| skipped.iter().all(|name| name != queue);
+            let appends = combine(&staged, |queue| {
+                is_remaining(queue) && !(defers_droppable && is_droppable(queue))
+            });
+            let remaining_queues = || -> BTreeSet<&str> {
+                let names = staged.appends.iter().map(|(queue, _)| queue.name());
+                names.filter(|queue| is_remaining(queue)).collect()
+            };
+
             match self.write(key, appends, counts.clone(), shares).await {
-                // A destination at its configured limit must not block the other destinations.
-                Err(wal::CommitError::QueueFull { queue }) if staged.may_miss(&queue) => {
-                    let is_full = |(of, _): &mut (wal::Queue, wal::Record)| of.name() == queue;
-                    let out = staged.appends.extract_if(.., is_full);
-                    let items = out.map(|(_, record)| record.items).sum();
-                    missing.push((queue, items));
+                // Refusing a source that cannot wait would lose its data for all destinations.
+                Err(wal::CommitError::QueueFull { queue })
+                    if staged.may_miss(&queue, &skipped)
+                        || self.backpressure == Backpressure::Skip
+                            && remaining_queues()
+                                .into_iter()
+                                .filter_map(QueueKey::parse)
+                                .count()
+                                > 1 =>
+                {
+                    skipped.push(queue);
                 }
                 Err(wal::CommitError::QueueFull { .. })
                     if staged.waits_for_room && tokio::time::Instant::now() < deadline =>
@@ -367,65 +391,87 @@ impl Intake {
                     tokio::time::sleep(FULL_QUEUE_POLL).await;
                 }
                 Err(wal::CommitError::LogFull) if self.backpressure == Backpressure::Skip => {
-                    self.commit_separately(&staged.appends, counts)
-                        .await
-                        .map_err(refusal)?;
+                    let queues = remaining_queues();
+                    let missed = self.commit_separately(&staged, &queues, counts).await;
+                    if missed.len() == queues.len() {
+                        return Err(refusal(wal::CommitError::LogFull));
+                    }
+                    for (queue, reason) in missed {
+                        self.miss(&staged, queue, reason);
+                    }
+                    break;
+                }
+                Err(wal::CommitError::LogFull)
+                    if !defers_droppable && remaining_queues().into_iter().any(is_droppable) =>
+                {
+                    defers_droppable = true;
+                }
+                Ok(wal::Committed::Appended) if defers_droppable => {
+                    let mut queues = remaining_queues();
+                    queues.retain(|queue| is_droppable(queue));
+                    for (queue, reason) in
+                        self.commit_separately(&staged, &queues, Vec::new()).await
+                    {
+                        self.miss(&staged, queue, reason);
+                    }
                     break;
                 }
                 Ok(wal::Committed::Appended) => break,
                 result => return result.map(|how| (accepted, how)).map_err(refusal),
             }
         }
-        for (queue, items) in missing {
-            self.miss(&queue, "queue_full", items);
+
+        for queue in skipped {
+            self.miss(&staged, &queue, "queue_full");
         }
         Ok((accepted, wal::Committed::Appended))
     }
 
-    /// Commits the records of each queue on their own, and counts those that are refused as missed.
-    /// Fails if no queue admits its records.
-    async fn commit_separately(
+    /// Commits the records of each queue on their own. Returns the queues that refused them, each
+    /// with the reason.
+    async fn commit_separately<'a>(
         &self,
-        staged: &[(wal::Queue, wal::Record)],
+        staged: &StagedWrites,
+        queues: &BTreeSet<&'a str>,
         mut counts: Vec<(wal::PersistentCounter, u64)>,
-    ) -> Result<(), wal::CommitError> {
-        let mut by_queue: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for append in staged {
-            by_queue
-                .entry(append.0.name())
-                .or_default()
-                .push(append.clone());
-        }
-        let (queues, mut missed) = (by_queue.len(), Vec::new());
-        for (queue, appends) in by_queue {
-            match self
-                .write(None, combine(&appends), counts.clone(), false)
-                .await
-            {
+    ) -> Vec<(&'a str, &'static str)> {
+        let mut missed = Vec::new();
+        for &queue in queues {
+            let appends = combine(staged, |name| name == queue);
+            match self.write(None, appends, counts.clone(), false).await {
                 // The source's counts go with the first commit that succeeds.
                 Ok(_) => counts.clear(),
-                Err(error) => {
-                    let items = appends.iter().map(|(_, record)| record.items).sum();
-                    missed.push((queue, refusal(error).reason, items));
-                }
+                Err(error) => missed.push((queue, refusal(error).reason)),
             }
         }
-        if missed.len() == queues {
-            return Err(wal::CommitError::LogFull);
-        }
-        for (queue, reason, items) in missed {
-            self.miss(queue, reason, items);
-        }
-        Ok(())
+        missed
     }
 
     /// Counts and logs the items that a full queue misses.
-    fn miss(&self, queue: &str, reason: &'static str, items: u64) {
+    fn miss(&self, staged: &StagedWrites, queue: &str, reason: &'static str) {
         let Some((owner, key)) = QueueKey::parse(queue) else {
             return;
         };
-        let (owner, ledger) = (owner.into(), self.services.ledger());
-        ledger.give_up(&owner, key.signal, &key.tenant, reason, items);
+
+        let tracker = self.services.trail();
+        let mut items = 0;
+        for (_, record) in staged
+            .appends
+            .iter()
+            .filter(|(target, _)| target.name() == queue)
+        {
+            items += record.items;
+            if tracker.is_tracking(key.signal)
+                && let Ok(batch) = batch_of(&key, record)
+            {
+                tracker.record_outcome(owner, &batch, &[(reason, record.items)]);
+            }
+        }
+
+        let owner = owner.into();
+        self.services
+            .ledger()
+            .give_up(&owner, key.signal, &key.tenant, reason, items);
         let now = tokio::time::Instant::now();
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
         if warned.is_none_or(|last| now - last >= WARN_INTERVAL) {
@@ -444,6 +490,13 @@ impl Intake {
         counts: Vec<(wal::PersistentCounter, u64)>,
         shares: bool,
     ) -> Result<wal::Committed, wal::CommitError> {
+        if appends.is_empty() {
+            for (counter, items) in counts {
+                counter.add(items);
+            }
+            return Ok(wal::Committed::Appended);
+        }
+
         let log = self.services.wal();
         match key {
             key if shares => log.commit_sharing(key, appends, counts).await,
@@ -486,10 +539,14 @@ fn fills_own_buffer(body: &mut Bytes) -> bool {
     is_full
 }
 
-/// Merges the appends that share a payload, so that a fan-out stores it once.
-fn combine(staged: &[(wal::Queue, wal::Record)]) -> Vec<wal::Append> {
-    let mut combined: Vec<wal::Append> = Vec::with_capacity(staged.len());
-    for (queue, record) in staged {
+/// Merges the appends to the selected queues that share a payload, so that a fan-out stores it once.
+fn combine(staged: &StagedWrites, is_selected: impl Fn(&str) -> bool) -> Vec<wal::Append> {
+    let mut combined: Vec<wal::Append> = Vec::with_capacity(staged.appends.len());
+    for (queue, record) in staged
+        .appends
+        .iter()
+        .filter(|(queue, _)| is_selected(queue.name()))
+    {
         let same = |wal::Append { record: other, .. }: &&mut wal::Append| {
             other.payload.as_ptr_range() == record.payload.as_ptr_range()
                 && other.attributes == record.attributes

@@ -1,5 +1,7 @@
 //! Commands that an operator runs on the queues of a running gateway.
 
+mod pacing;
+
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
@@ -92,6 +94,11 @@ pub enum QueueOperationError {
     /// The data would stay where it is.
     #[error("the source and the target are the same queue: {0}")]
     SameQueue(String),
+    /// The target would drop the oldest data on arrival.
+    #[error(
+        "{0} would drop some of the data for its age; raise its age limit, or skip the oldest records"
+    )]
+    TooOldForTarget(String),
     /// A record was written by a newer version.
     #[error("cannot change the tenant of a record: {0}")]
     UnreadableRecord(#[source] RecordError),
@@ -250,6 +257,9 @@ impl QueueAdmin {
         let mut sources = self.plan(selector, operation).await?;
         for source in &mut sources {
             let target = match operation.target(source) {
+                Some((destination, key)) if destination != source.destination => {
+                    Some(self.open(&destination, &key).await?.for_move())
+                }
                 Some((destination, key)) => Some(self.open(&destination, &key).await?),
                 None => None,
             };
@@ -286,14 +296,21 @@ impl QueueAdmin {
             let Ok(first) = tokio::time::timeout(READ_TIMEOUT, reader.next()).await else {
                 continue;
             };
+            let mut allowance = match (operation, target) {
+                (QueueOperation::Move { to }, Some(target)) => {
+                    self.wait_for_space(to, target).await?
+                }
+                _ => pacing::StepAllowance::UNLIMITED,
+            };
             let (mut step, mut bytes, mut next) = (Vec::new(), 0, Some(first?));
             while let Some(entry) =
                 next.take_if(|entry| entry.position < done.end && records_left > 0)
             {
                 records_left -= 1;
                 bytes += entry.record.payload.len();
+                let has_space = allowance.consume(&entry.record);
                 step.push(entry);
-                if step.len() < STEP_RECORDS && bytes < STEP_BYTES {
+                if has_space && step.len() < STEP_RECORDS && bytes < STEP_BYTES {
                     next = reader.try_next()?;
                 }
             }
@@ -362,6 +379,9 @@ impl QueueAdmin {
         }
         if exporter_type(&from) != exporter_type(&to) {
             return Err(QueueOperationError::IncompatibleTarget { from, to });
+        }
+        if self.would_expire(source, &to) {
+            return Err(QueueOperationError::TooOldForTarget(to));
         }
         Ok(())
     }

@@ -2,9 +2,9 @@
 
 use std::time::SystemTime;
 
-use super::{DeadLetterSelection, DeadLetters, batch_of};
+use super::{DeadLetterSelection, DeadLetters, batch_of, record::StoredRecord};
 use crate::{
-    batch::{QueueKey, Signal},
+    batch::{Batch, BatchContext, OtlpPayload, Payload, QueueKey, Signal},
     trace_tracker::{TraceId, trace_id},
 };
 
@@ -136,6 +136,17 @@ pub async fn dead_lettered(
         }
     }
     Ok(found)
+}
+
+impl StoredRecord {
+    /// A record of traces as a batch for the trace tracker.
+    pub(super) fn to_spans(&self) -> Batch {
+        let spans = OtlpPayload::new(protos::Signal::Traces, self.items, self.frame.clone(), None);
+        Batch {
+            context: BatchContext::default(),
+            payload: Payload::Otlp(spans),
+        }
+    }
 }
 
 /// Counts the spans of a trace in an OTLP request.

@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use self::supervisor::ConsumerSupervisor;
 pub(super) use self::supervisor::{CROWDED_QUEUES, OpenedQueues};
 use super::{
-    DeliverySettings, DeliveryVerdict, Destination, ExportRequest, PayloadFamily, QueueSettings,
-    Rejection,
+    DeliverySettings, DeliveryVerdict, Destination, ExportRequest, OnFull, PayloadFamily,
+    QueueSettings, Rejection,
     arrivals::DeliveryCounter,
     bisect::rate_limiter::BisectionRateLimiter,
     consumer::{
@@ -37,7 +37,7 @@ use crate::{
     },
     boxed,
     graph::ComponentContext,
-    services::QueueCharge,
+    services::{DestinationLimits, QueueCharge},
 };
 
 /// The most queues that one component may have. Each costs memory, and clients choose the
@@ -114,6 +114,7 @@ impl QueueSender {
     pub async fn run(&self, stop: CancellationToken) -> Result<(), wal::Error> {
         self.name.register_shared_name(self.ctx.services());
         let registry = self.ctx.services().queues();
+        let _limits = registry.register_limits(self.name(), self.limits());
         let rescan = registry.register(self.name());
         let _headers = registry.register_headers(self.name(), &self.settings.context_keys);
         let reserve = |_| {
@@ -126,6 +127,23 @@ impl QueueSender {
         self.open_leftovers().await?;
         self.until_ready(&stop).await;
         ConsumerSupervisor::new(self, &stop).run(&rescan).await
+    }
+
+    fn limits(&self) -> DestinationLimits {
+        let retry = &self.settings.retry;
+        DestinationLimits {
+            queue: self
+                .settings
+                .queue
+                .as_ref()
+                .map(QueueSettings::limits)
+                .unwrap_or_default(),
+            retry_time: if retry.enabled {
+                retry.max_elapsed
+            } else {
+                Some(Duration::ZERO)
+            },
+        }
     }
 
     /// Waits until the destination is ready or `stop` is cancelled.
@@ -401,11 +419,12 @@ impl QueueSender {
         }
         let pair = self.admit_pair(key).await?;
         let mut staged = StagedWrites::append(pair.intake(), record);
-        staged.waits_for_room = self
-            .settings
-            .queue
-            .as_ref()
-            .is_some_and(|queue| queue.block_on_overflow);
+        if let Some(settings) = &self.settings.queue {
+            staged.waits_for_room = settings.block_on_overflow;
+            if let policy @ (OnFull::Block | OnFull::DropNewest) = settings.budget.on_full {
+                staged.policies.push((staged.appends[0].0.clone(), policy));
+            }
+        }
         Ok(staged)
     }
 
@@ -441,6 +460,12 @@ impl QueueSender {
             attempt: 0,
         };
         let verdict = self.destination.send(request).await;
+        if matches!(verdict, DeliveryVerdict::Delivered) {
+            self.ctx
+                .services()
+                .trail()
+                .record_outcome(self.ctx.id(), &batch, &[]);
+        }
         self.respond(verdict, signal, items, &tenant)
     }
 

@@ -68,7 +68,7 @@ impl QueueSettings {
             bytes: self.budget.bytes,
             age: self.budget.age,
             policy: match self.budget.on_full {
-                OnFull::Refuse => wal::Policy::Refuse,
+                OnFull::Refuse | OnFull::Block | OnFull::DropNewest => wal::Policy::Refuse,
                 OnFull::DropOldest => wal::Policy::DropOldest,
             },
             ..wal::QueueLimits::default()
@@ -100,9 +100,13 @@ pub struct QueueBudget {
 /// The policy of a full queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFull {
-    /// New data is refused with a retryable error.
+    /// Like `DropNewest` if another destination stores the same items, and otherwise like `Block`.
     #[default]
     Refuse,
+    /// New data is refused with a retryable error, for all of its destinations.
+    Block,
+    /// New data is dropped for this destination, and counted.
+    DropNewest,
     /// The oldest data is dropped and counted.
     DropOldest,
 }

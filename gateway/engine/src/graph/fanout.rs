@@ -1,6 +1,6 @@
 //! Sends a batch to several consumers concurrently. Either all accept it or none does.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use futures::future::join_all;
 
@@ -46,15 +46,14 @@ impl Consumer for Fanout {
         }
         match &*self.ports {
             [] => {
-                let mut staged = StagedWrites::nothing();
-                // A source has already accounted for these items.
-                if let Some(origin) = self.origin.as_ref().filter(|origin| origin.takes()) {
-                    let (tenant, items) = (&batch.context.tenant, batch.items());
-                    staged
-                        .effects
-                        .dropped(origin.id(), batch.signal(), tenant, "no_output", items);
-                }
-                Box::pin(async { Ok(staged) })
+                let result = match &self.origin {
+                    Some(origin) if origin.is_source.load(Ordering::Relaxed) => {
+                        origin.handle_dead_end(&batch, "output")
+                    }
+                    Some(origin) => Ok(origin.drop_without_output(&batch)),
+                    None => Ok(StagedWrites::nothing()),
+                };
+                Box::pin(async { result })
             }
             [only] => only.consume(batch),
             several => Box::pin(async move {
@@ -62,7 +61,8 @@ impl Consumer for Fanout {
                 join_all(branches)
                     .await
                     .into_iter()
-                    .fold(Ok(StagedWrites::nothing()), combine)
+                    .reduce(combine)
+                    .unwrap_or_else(|| Ok(StagedWrites::nothing()))
             }),
         }
     }
@@ -78,6 +78,12 @@ fn combine(
         (Ok(mut staged), Ok(more)) => {
             staged.merge(more);
             Ok(staged)
+        }
+        // A branch that leads nowhere must not block the others.
+        (Err(refusal), result) | (result, Err(refusal))
+            if refusal.reason == Refusal::NO_CONSUMER =>
+        {
+            result
         }
         (Err(refusal), Err(other)) => Err(if other.is_retryable() && !refusal.is_retryable() {
             other

@@ -1,6 +1,9 @@
 //! A graph node: a block, its evaluated exports, and its running component.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use syntax::{
     Decoder, Diagnostic, Diagnostics, Evaluator, Scope, Span, Value,
@@ -120,13 +123,24 @@ impl PlannedNode {
         EvaluatedBlock { arguments, files }
     }
 
-    /// Warns about deprecated names and unset environment variables.
+    /// Warns about deprecated names, unset environment variables and receivers without an output.
     pub(super) fn warn(&self, diagnostics: &mut Diagnostics) {
         let shadowed = |name: &str| {
             let mut names = self.references.iter().map(|reference| &reference.name);
             names.any(|known| known.split('.').next() == Some(name))
         };
         diagnostics.extend(syntax::lint(&self.source, &self.block.body, shadowed));
+        if self.is_receiver_without_output() {
+            let message = format!(
+                "{} has no output, so its data reaches no destination",
+                self.id
+            );
+            diagnostics.push(Diagnostic::warning(
+                &self.source,
+                self.block.header(),
+                message,
+            ));
+        }
         for (span, name) in syntax::variables(&self.block.body) {
             if Elsewhere.variable(&name).is_none() {
                 let message = format!("the variable {name} is not set on this host");
@@ -134,6 +148,14 @@ impl PlannedNode {
                 diagnostics.push(Diagnostic::warning(&self.source, span, message).with_note(note));
             }
         }
+    }
+
+    fn is_receiver_without_output(&self) -> bool {
+        let name = self.definition().map_or("", |definition| definition.name);
+        let is_receiver = name.contains(".receive") || name.starts_with("loki.source.");
+
+        // An output is a reference to another component, or to a module's argument.
+        is_receiver && self.references.is_empty()
     }
 
     /// Warns about each named file that cannot be read on this host, and returns whether there is
@@ -234,7 +256,11 @@ impl GraphNode {
         self.health
             .evaluated(Health::healthy("component evaluated"));
         if let Some(work) = &mut self.work {
-            work.port.lead_to(work.instance.consumer());
+            let consumer = work.instance.consumer();
+            work.port
+                .is_source
+                .store(consumer.is_none(), Ordering::Relaxed);
+            work.port.lead_to(consumer);
             let id = self.planned.id.clone();
             let (health, instance) = (self.health.clone(), work.instance.clone());
             work.task = Some(ComponentTask::start(
@@ -280,6 +306,13 @@ impl GraphNode {
     pub(super) fn takes_data(&self) -> bool {
         let work = self.work.as_ref();
         work.is_some_and(|work| work.instance.consumer().is_some())
+    }
+
+    /// Whether it forwards data to other components.
+    pub(super) fn has_outputs(&self) -> bool {
+        self.work
+            .as_ref()
+            .is_some_and(|work| work.port.has_outputs())
     }
 
     /// Whether it has a batch in flight that is neither committed nor refused.

@@ -45,6 +45,9 @@ pub struct ComponentPort {
     handed_on: broadcast::Sender<Batch>,
     /// Whether the component has outputs.
     hands_on: AtomicBool,
+    /// Whether the component runs without an input.
+    pub(super) is_source: AtomicBool,
+    has_logged_dead_end: AtomicBool,
     pub(super) accepts_profiles: bool,
     reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
     /// Has one reference per uncommitted batch, plus one.
@@ -68,6 +71,8 @@ impl ComponentPort {
             taken,
             handed_on,
             hands_on: AtomicBool::new(false),
+            is_source: AtomicBool::new(false),
+            has_logged_dead_end: AtomicBool::new(false),
             accepts_profiles: false,
             reload_state: OnceLock::new(),
             in_flight: Arc::default(),
@@ -109,6 +114,42 @@ impl ComponentPort {
         self.flow.forwarded[batch.signal() as usize].inc_by(batch.items());
         publish(&self.handed_on, batch);
         self.trail.record_forwarded(&self.id, batch);
+    }
+
+    /// Handles a batch that this source or exporter can send nowhere. `missing` names the argument.
+    ///
+    /// # Errors
+    /// Unless the batch is empty or has no sender that keeps a copy. The error is retryable, so the
+    /// data arrives once the configuration is fixed.
+    pub fn handle_dead_end(&self, batch: &Batch, missing: &str) -> Result<StagedWrites, Refusal> {
+        if batch.items() == 0 || batch.context.held_by.is_some() {
+            return Ok(self.drop_without_output(batch));
+        }
+
+        let message = format!(
+            "{} has no {missing} for {}; add one to the configuration",
+            self.id,
+            batch.signal()
+        );
+        if !self.has_logged_dead_end.swap(true, Ordering::Relaxed) {
+            tracing::error!(component = %self.id, "{message}");
+        }
+        Err(Refusal::unavailable(Refusal::NO_CONSUMER, message))
+    }
+
+    pub(super) fn drop_without_output(&self, batch: &Batch) -> StagedWrites {
+        let mut staged = StagedWrites::nothing();
+        // A source has already accounted for these items.
+        if self.takes() {
+            staged.effects.dropped(
+                &self.id,
+                batch.signal(),
+                &batch.context.tenant,
+                "no_output",
+                batch.items(),
+            );
+        }
+        staged
     }
 
     /// Whether the component has an input.
@@ -197,6 +238,14 @@ impl Consumer for ComponentPort {
             let mut result = target.0.consume(batch).await;
             if let Ok(staged) = &mut result {
                 staged.under_way.push(in_flight);
+                let has_dropped = staged
+                    .effects
+                    .drops()
+                    .iter()
+                    .any(|dropped| dropped.component == self.id);
+                if has_dropped || staged.rejected > 0 {
+                    staged.mark_as_subset();
+                }
             }
             record_refusal(&result);
             if let Some(watched) = watched {

@@ -39,6 +39,8 @@ pub struct LedgerAccount {
 /// The pending data and delivery state of a queue.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QueueBacklog {
+    /// Pending records.
+    pub records: u64,
     /// Pending items.
     pub items: u64,
     /// Pending bytes, as stored.
@@ -96,6 +98,7 @@ impl Ledger {
                 tenant: account.tenant.clone(),
             };
             let delivered = DeliveredTotals {
+                accepted: account.accepted,
                 items: account.delivered,
                 bytes: account.owed.as_ref()?.delivered_bytes,
             };
@@ -146,6 +149,7 @@ impl Ledger {
         for ((labels, stats), survives) in queues.iter().zip(survival) {
             if let Some(account) = accounts.get_mut(labels) {
                 let delivered = DeliveredTotals {
+                    accepted: account.accepted,
                     items: account.delivered,
                     bytes: stats.delivered_bytes,
                 };
@@ -168,6 +172,7 @@ impl Ledger {
         let used = bounds.zip(forecast::amounts(stats));
         let used = used.filter_map(|(bound, amount)| Some(amount / bound?.max(1.0)));
         QueueBacklog {
+            records: stats.records,
             items: stats.items,
             bytes: stats.bytes,
             oldest: stats.oldest,

@@ -25,7 +25,7 @@ pub struct SignalTotals {
     pub refused: u64,
     /// Items accepted by backends.
     pub delivered: u64,
-    /// Items that destinations dropped.
+    /// Items that were dropped, except by a rule or a move.
     pub lost: u64,
     /// Items queued at the time of the sample.
     pub queued: u64,
@@ -50,6 +50,7 @@ impl Ledger {
     pub fn record(&self, hands_on: impl Fn(&str) -> bool) -> Vec<LedgerAccount> {
         let accounts = self.accounts();
         self.clock(&accounts);
+        self.update_incidents(&accounts, &hands_on);
         let row = HistorySample {
             signals: totals(&accounts, hands_on),
             written: self.shared.log.get().map_or(0, wal::Wal::written_bytes),
@@ -78,9 +79,12 @@ fn totals(
     let mut totals = [SignalTotals::default(); Signal::ALL.len()];
     for account in accounts {
         let totals = &mut totals[account.signal as usize];
+        totals.lost += account
+            .losses(hands_on(&account.component))
+            .map(|(_, items)| items)
+            .sum::<u64>();
         if account.is_destination() && !hands_on(&account.component) {
             totals.delivered += account.delivered;
-            totals.lost += account.lost();
             totals.queued += account.owed.as_ref().map_or(0, |owed| owed.items);
         } else if !account.is_destination() {
             // Items that a processor drops came from another component, so they are not received

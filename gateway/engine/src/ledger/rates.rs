@@ -13,6 +13,9 @@ use super::{INTERVAL, QueueLabels};
 /// The averaging window, which covers two scrapes at the default interval.
 const WINDOW: Duration = Duration::from_secs(120);
 
+/// A destination that accepts data but delivers none for this long has a rate of zero.
+const STALL_TIME: Duration = Duration::from_secs(15);
+
 /// A delivery rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct DeliveryRate {
@@ -20,11 +23,14 @@ pub struct DeliveryRate {
     pub items: f64,
     /// Stored bytes per second.
     pub bytes: f64,
+    /// Items per second that the destination accepts from the pipeline.
+    pub accepted_items: f64,
 }
 
 /// A destination's delivered totals at one time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DeliveredTotals {
+    pub(super) accepted: u64,
     pub(super) items: u64,
     pub(super) bytes: u64,
 }
@@ -67,9 +73,22 @@ impl DeliveryRates {
         // A shorter interval would overstate the rate of a new destination.
         let seconds = now.duration_since(*at).max(INTERVAL).as_secs_f64();
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
+
+        let mut since_delivery = known[labels]
+            .iter()
+            .filter(|(_, totals)| totals.items == delivered.items);
+        let accepted_then = since_delivery
+            .next()
+            .map_or(0, |(_, totals)| totals.accepted);
+        let is_stalled = since_delivery.any(|(time, totals)| {
+            totals.accepted > accepted_then && now.duration_since(*time) >= STALL_TIME
+        });
+        let base = if is_stalled { &delivered } else { before };
+
         DeliveryRate {
-            items: rate(delivered.items, before.items),
-            bytes: rate(delivered.bytes, before.bytes),
+            items: rate(delivered.items, base.items),
+            bytes: rate(delivered.bytes, base.bytes),
+            accepted_items: rate(delivered.accepted, before.accepted),
         }
     }
 }
@@ -88,6 +107,7 @@ mod tests {
         };
         // Ten items of 100 bytes per second for two minutes, then nothing.
         let at = |second: u64| DeliveredTotals {
+            accepted: 10 * second.min(120),
             items: 10 * second.min(120),
             bytes: 1000 * second.min(120),
         };
@@ -101,5 +121,19 @@ mod tests {
         assert_eq!((seen[36], seen[49]), (5.0, 0.0));
         speeds.observe(begun, Vec::new());
         assert_eq!(speeds.of(begun, &labels, at(9)), DeliveryRate::default());
+
+        // The backend goes down after two minutes, and data keeps arriving.
+        let outage = |second| DeliveredTotals {
+            accepted: 10 * second,
+            ..at(second)
+        };
+        for second in (0..=140).step_by(5) {
+            speeds.observe(
+                begun + Duration::from_secs(second),
+                vec![(labels.clone(), outage(second))],
+            );
+        }
+        let rate = speeds.of(begun + Duration::from_secs(140), &labels, outage(140));
+        assert_eq!((rate.items, rate.accepted_items), (0.0, 10.0));
     }
 }

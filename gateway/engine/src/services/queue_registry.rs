@@ -25,6 +25,16 @@ pub struct QueueLockRegistry {
     backlogs: Mutex<HashMap<Arc<str>, Weak<Notify>>>,
     /// The names of the client headers that each running destination forwards.
     headers: Mutex<HashMap<Arc<str>, Weak<[String]>>>,
+    limits: Mutex<HashMap<Arc<str>, Weak<DestinationLimits>>>,
+}
+
+/// The configured limits at which a destination refuses or drops data.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DestinationLimits {
+    /// The limits of its queues.
+    pub queue: wal::QueueLimits,
+    /// How long a request is retried, unless that is unlimited.
+    pub retry_time: Option<Duration>,
 }
 
 /// The right to read one queue.
@@ -118,6 +128,28 @@ impl QueueLockRegistry {
     /// The client headers that a running destination forwards.
     pub fn forwarded_headers(&self, destination: &str) -> Option<Arc<[String]>> {
         lock(&self.headers).get(destination)?.upgrade()
+    }
+
+    /// Records the limits of a destination, until the result is dropped.
+    pub fn register_limits(
+        &self,
+        destination: Arc<str>,
+        limits: DestinationLimits,
+    ) -> Arc<DestinationLimits> {
+        let limits = Arc::new(limits);
+        let mut registered = lock(&self.limits);
+        registered.retain(|_, limits| limits.strong_count() > 0);
+        registered.insert(destination, Arc::downgrade(&limits));
+        limits
+    }
+
+    /// The limits of a running destination.
+    pub fn limits(&self, destination: &str) -> Option<DestinationLimits> {
+        lock(&self.limits)
+            .get(destination)?
+            .upgrade()
+            .as_deref()
+            .copied()
     }
 
     /// Whether a stateful component with this ID is running.

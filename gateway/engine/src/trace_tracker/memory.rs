@@ -11,7 +11,7 @@ use protos::Span;
 use super::{BatchEvent, BatchOutcome, TraceId, trace_id};
 use crate::batch::{Batch, Payload};
 
-/// At least this many of the most recent traces are retained, and at most twice as many (about 20
+/// At least this many of the most recent traces are retained, and at most twice as many (about 30
 /// MB).
 const TRACES_MAX: usize = 50_000;
 
@@ -33,6 +33,12 @@ pub struct SpanObservation {
     pub refused: u32,
     /// The component's most recent refusal, if it refused any of these spans.
     pub refusal: Option<String>,
+    /// The number of spans that its backend accepted.
+    pub delivered: u32,
+    /// The number of spans that it dropped as a destination.
+    pub dropped: u32,
+    /// Why it last dropped spans from a request that contained this trace.
+    pub drop_reason: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +50,10 @@ struct TraceStep {
     taken: u32,
     handed_on: u32,
     refused: u32,
+    delivered: u32,
+    dropped: u32,
+    /// An index into the drop reasons.
+    drop_reason: Option<u16>,
     /// The sequence number of the first event.
     first: u64,
 }
@@ -57,6 +67,7 @@ pub(super) struct TraceIndex {
     components: Vec<Arc<str>>,
     /// Each component's most recent refusal.
     refusals: HashMap<u32, String>,
+    drop_reasons: indexmap::IndexSet<String>,
     young: Traces,
     old: Traces,
 }
@@ -80,6 +91,12 @@ impl TraceIndex {
         if let BatchOutcome::Refused(why) = &passing.outcome {
             self.refusals.insert(component, why.clone());
         }
+        let drop_reason = match &passing.outcome {
+            BatchOutcome::Dropped(reason) | BatchOutcome::PartlyDropped(reason) => {
+                u16::try_from(self.drop_reasons.insert_full(reason.clone()).0).ok()
+            }
+            _ => None,
+        };
         let at = passing.at.duration_since(UNIX_EPOCH).unwrap_or_default();
         for (id, spans) in spans {
             let steps = self.steps(id);
@@ -94,6 +111,9 @@ impl TraceIndex {
                         taken: 0,
                         handed_on: 0,
                         refused: 0,
+                        delivered: 0,
+                        dropped: 0,
+                        drop_reason: None,
                         first: u64::MAX,
                     });
                     steps.len() - 1
@@ -102,10 +122,14 @@ impl TraceIndex {
             let step = &mut steps[place];
             step.at = step.at.max(at.as_secs() as u32);
             step.first = step.first.min(passing.sequence);
+            step.drop_reason = drop_reason.or(step.drop_reason);
             let count = match passing.outcome {
                 BatchOutcome::Taken => &mut step.taken,
                 BatchOutcome::HandedOn => &mut step.handed_on,
                 BatchOutcome::Refused(_) => &mut step.refused,
+                BatchOutcome::Delivered => &mut step.delivered,
+                BatchOutcome::Dropped(_) => &mut step.dropped,
+                BatchOutcome::PartlyDropped(_) => continue,
             };
             *count = count.saturating_add(spans);
         }
@@ -133,6 +157,11 @@ impl TraceIndex {
             taken: step.taken,
             handed_on: step.handed_on,
             refused: step.refused,
+            delivered: step.delivered,
+            dropped: step.dropped,
+            drop_reason: step
+                .drop_reason
+                .map(|index| self.drop_reasons[usize::from(index)].clone()),
             refusal: self
                 .refusals
                 .get(&step.component)

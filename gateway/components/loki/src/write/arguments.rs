@@ -83,7 +83,7 @@ pub struct EndpointBlock {
 #[arguments(validate = Self::check)]
 pub struct QueueConfig {
     /// Whether a client waits some seconds for space in a full queue before it is told to retry.
-    /// Nothing is dropped in either case.
+    /// If another destination queues the same lines, they are dropped for this endpoint instead.
     #[attr(default = true)]
     pub block_on_overflow: bool,
     /// Maximum size of each tenant's queue. By default, only the WAL's budget limits it.

@@ -15,7 +15,9 @@ pub(super) async fn forward(
     }
     memory.attach(&mut batch.context, body.len())?;
     batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, body.into()));
-    let staged = output.consume(batch).await?;
+    let mut staged = output.consume(batch).await?;
+    staged.mark_as_subset();
+
     // Rejections of derived items do not apply to the sender's items.
     Ok(StagedWrites {
         rejected: 0,

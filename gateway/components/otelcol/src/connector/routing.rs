@@ -32,10 +32,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{
-    batch::{
-        Batch, ConsumeFuture, Consumer, OtlpPayload, QueueKey, QueueRole, Refusal, StagedWrites,
-        offload,
-    },
+    batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Refusal, StagedWrites, offload},
     graph::{self, ComponentContext, ComponentError},
 };
 use ottl::EvalError;
@@ -128,7 +125,7 @@ impl Consumer for Component {
             for (output, part) in parts {
                 let mut writes = output.consume(part).await?;
                 if is_split {
-                    mark_as_partial(&mut writes, self.table.ctx.id());
+                    writes.mark_as_subset();
                 }
                 rejected += writes.rejected;
                 staged.merge(writes);
@@ -136,23 +133,6 @@ impl Consumer for Component {
             staged.rejected = rejected.min(items);
             Ok(staged)
         })
-    }
-}
-
-/// A full queue is skipped if another destination has the batch. Other routes have different items,
-/// so all routes must count as one destination.
-fn mark_as_partial(writes: &mut StagedWrites, router: &Arc<str>) {
-    for (queue, _) in &writes.appends {
-        let role = match writes
-            .roles
-            .iter()
-            .rfind(|(other, _)| other.name() == queue.name())
-        {
-            Some((_, QueueRole::Backlog | QueueRole::Rest)) => QueueRole::Rest,
-            None if QueueKey::parse(queue.name()).is_none() => continue,
-            _ => QueueRole::Share(router.clone()),
-        };
-        writes.roles.push((queue.clone(), role));
     }
 }
 

@@ -148,6 +148,10 @@ impl Component {
                 if has_failed {
                     self.ctx.report(Health::healthy("writing output"));
                 }
+                self.ctx
+                    .services()
+                    .trail()
+                    .record_outcome(self.ctx.id(), &batch, &[]);
                 ItemOutcome::Delivered
             }
             Err(message) => {

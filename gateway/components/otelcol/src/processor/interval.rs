@@ -29,8 +29,8 @@ use bytes::Bytes;
 use common::ArgumentError;
 use engine::{
     batch::{
-        Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, QueueRole,
-        Refusal, RefusalKind, StagedWrites,
+        Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, Refusal,
+        RefusalKind, StagedWrites,
     },
     delivery::{InputBacklog, Intake, body_of},
     graph::{self, ComponentContext, ComponentError},
@@ -211,15 +211,14 @@ impl Component {
             staged = self
                 .backlog
                 .stage_as(signal.into(), context, waiting, items)
-                .await?
-                .with_role(&QueueRole::Rest);
+                .await?;
         }
         if !passing.is_empty() {
             if passing.len() != body.len() {
                 let items = count_items(signal, &passing);
                 batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, passing));
             }
-            staged.merge(self.shared.output.consume(batch).await?);
+            staged.add_part(self.shared.output.consume(batch).await?);
         }
         Ok(staged)
     }

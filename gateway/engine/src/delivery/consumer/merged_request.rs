@@ -89,6 +89,12 @@ impl MergedRequest {
         self.plain_bytes
     }
 
+    /// The record at `position` of a request of traces.
+    pub(crate) fn spans_at(&self, position: wal::Position) -> Option<crate::batch::Batch> {
+        let index = self.entries.iter().position(|entry| entry.0 == position)?;
+        Some(self.records.get(index)?.to_spans())
+    }
+
     /// The size in the WAL.
     pub(crate) fn stored_bytes(&self) -> u64 {
         let bytes = self.records.iter().map(|record| record.frame.bytes.len());

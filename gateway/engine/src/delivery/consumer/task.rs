@@ -300,6 +300,12 @@ impl QueueConsumer {
                 [] => wal::Outcome::Delivered,
                 dropped => wal::Outcome::Mixed { dropped },
             };
+            let tracker = self.ctx.services().trail();
+            if tracker.is_tracking(sender.key.signal)
+                && let Some(spans) = request.spans_at(*position)
+            {
+                tracker.record_outcome(&sender.component, &spans, &dropped);
+            }
             self.queue.ack(*position, outcome);
         }
         if let Some(order) = self.cluster_order().filter(|_| sender.level == 0) {

@@ -164,17 +164,20 @@ async fn full_queue_does_not_block_another_destination() {
 
 #[test]
 fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
-    use crate::batch::QueueRole::{Backlog, Rest, Share};
+    use crate::batch::QueueRole::{Backlog, Share};
 
     let folder = tempfile::tempdir().unwrap();
     let (services, ..) = life(folder.path(), Duration::ZERO);
     let staged = |owner: &str| {
         let (name, limits) = (format!("{owner}/logs/"), wal::QueueLimits::default());
         let record = super::super::record_of(&BatchContext::default(), Bytes::new(), 1);
-        let staged = StagedWrites::append(services.wal().queue(&name, limits).unwrap(), record);
+        let mut staged = StagedWrites::append(services.wal().queue(&name, limits).unwrap(), record);
         match owner {
             "backlog" => staged.with_role(&Backlog),
-            "rest" => staged.with_role(&Backlog).with_role(&Rest),
+            "filtered" => {
+                staged.mark_as_subset();
+                staged
+            }
             "shared#1" | "shared#2" => staged.with_role(&Share("shared".into())),
             _ => staged,
         }
@@ -186,15 +189,28 @@ fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
         (&["shared#1", "shared#2", "whole"], true),
         (&["whole", "shared#1", "shared#2"], true),
         (&["backlog", "whole"], false),
-        (&["whole", "backlog"], true),
-        (&["rest", "whole"], false),
-        (&["whole", "rest"], false),
+        (&["whole", "backlog"], false),
+        (&["filtered", "whole"], true),
+        (&["whole", "filtered"], false),
     ] {
         let mut all = StagedWrites::nothing();
         owners.iter().for_each(|owner| all.merge(staged(owner)));
         let full = format!("{}/logs/", owners[0]);
-        assert_eq!(all.may_miss(&full), may_miss, "{owners:?}");
+        assert_eq!(all.may_miss(&full, &[]), may_miss, "{owners:?}");
     }
+
+    let mut behind_filter = staged("first");
+    behind_filter.merge(staged("second"));
+    behind_filter.mark_as_subset();
+    let mut all = staged("whole");
+    all.merge(behind_filter);
+    assert!(!all.may_miss("whole/logs/", &[]));
+    assert!(all.may_miss("first/logs/", &["whole/logs/".into()]));
+
+    let mut all = staged("whole");
+    all.merge(staged("shared#1"));
+    all.merge(staged("shared#2"));
+    assert!(!all.may_miss("whole/logs/", &["shared#1/logs/".into()]));
     services.wal().clone().close();
 }
 

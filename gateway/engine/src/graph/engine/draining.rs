@@ -31,7 +31,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// A component's turn to stop, which comes after all components that reference it.
 pub(super) struct StopPermit {
     users: Vec<CancellationToken>,
-    _stopped: DropGuard,
+    stopped: CancellationToken,
+    _guard: DropGuard,
 }
 
 impl StopPermit {
@@ -59,7 +60,8 @@ pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, GraphNode, StopPermit)> {
     let turns = nodes.into_iter().map(|(id, node)| {
         let turn = StopPermit {
             users: users.remove(&id).unwrap_or_default(),
-            _stopped: stopped[&id].clone().drop_guard(),
+            stopped: stopped[&id].clone(),
+            _guard: stopped[&id].clone().drop_guard(),
         };
         (id, node, turn)
     });
@@ -90,8 +92,11 @@ fn lock(slot: &NodeSlot) -> MutexGuard<'_, Option<GraphNode>> {
 #[derive(Debug, Default)]
 pub(super) struct DrainingComponents {
     slots: HashMap<Arc<str>, NodeSlot>,
+    /// The nodes that they reference, each with a token that is cancelled when its user has stopped.
+    /// A later reload must not stop these first.
+    references: Vec<(Arc<str>, CancellationToken)>,
     /// Cancelled when draining must end.
-    pub(super) hurry: CancellationToken,
+    hurry: CancellationToken,
 }
 
 impl DrainingComponents {
@@ -104,7 +109,23 @@ impl DrainingComponents {
         stop_deadline: Duration,
     ) {
         self.slots.retain(|_, slot| lock(slot).is_some());
-        for (id, node, turn) in in_turn(nodes) {
+        self.references.retain(|(_, user)| !user.is_cancelled());
+
+        let mut earlier_users: HashMap<Arc<str>, Vec<CancellationToken>> = HashMap::new();
+        for (needed, user) in &self.references {
+            earlier_users
+                .entry(needed.clone())
+                .or_default()
+                .push(user.clone());
+        }
+
+        for (id, node, mut turn) in in_turn(nodes) {
+            turn.users
+                .extend(earlier_users.remove(&id).unwrap_or_default());
+            for needed in node.planned.needs() {
+                self.references.push((needed.clone(), turn.stopped.clone()));
+            }
+
             let slot = Arc::new(Mutex::new(Some(node)));
             self.slots.insert(id.clone(), slot.clone());
             let (services, hurry) = (services.clone(), self.hurry.clone());
@@ -124,6 +145,25 @@ impl DrainingComponents {
     pub(super) fn take_back(&mut self, id: &str) -> Option<GraphNode> {
         let slot = self.slots.remove(id)?;
         lock(&slot).take()
+    }
+
+    /// Moves the draining components into `nodes`, so that at shutdown they stop before their
+    /// outputs. Returns the IDs of those that forward data.
+    pub(super) fn rejoin(self, nodes: &mut Nodes) -> Vec<Arc<str>> {
+        let mut forwarding = Vec::new();
+        for (id, slot) in self.slots {
+            if !nodes.contains_key(&id)
+                && let Some(node) = lock(&slot).take()
+            {
+                if node.has_outputs() {
+                    forwarding.push(id.clone());
+                }
+                nodes.insert(id, node);
+            }
+        }
+
+        self.hurry.cancel();
+        forwarding
     }
 
     /// The IDs of the draining components.

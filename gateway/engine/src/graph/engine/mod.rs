@@ -17,7 +17,7 @@ use syntax::{
 };
 use tokio::{
     sync::{Mutex, Notify, mpsc},
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep},
 };
 use tokio_util::task::TaskTracker;
 
@@ -47,6 +47,10 @@ const STOP_DEADLINE: Duration = Duration::from_secs(600);
 
 /// How often a draining component's queue is checked.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The minimum time that a removed processor gets at shutdown to flush into its outputs. After a
+/// restart, no component would read its queue.
+const REMOVED_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A component graph.
 ///
@@ -228,28 +232,38 @@ impl Engine {
         // Sources still write to the shared log after its block has stopped.
         let _shared_log = self.services.shared_log().get();
         let began = Instant::now();
-        if !self.drain_timeout.is_zero() {
+        let EngineState {
+            mut nodes, leaving, ..
+        } = std::mem::take(&mut *self.state.lock().await);
+        let removed = &leaving.rejoin(&mut nodes);
+        let must_flush = removed
+            .iter()
+            .any(|id| !pending_queues(&self.services, id).is_empty());
+        if must_flush || !self.drain_timeout.is_zero() {
             self.services.shutdown().begin_drain();
         }
-        let EngineState { nodes, leaving, .. } = std::mem::take(&mut *self.state.lock().await);
+
         self.meters.running(Vec::new());
         let stops = in_turn(nodes)
             .into_iter()
             .map(|(id, node, turn)| async move {
                 turn.come().await;
+                if removed.contains(&id) {
+                    self.flush_removed(&id).await;
+                }
                 self.drain(&id, began).await;
                 node.stop(self.stop_deadline).await;
                 drop(turn);
             });
         futures::future::join_all(stops.collect::<Vec<_>>()).await;
         self.leaving.close();
-        let drained = began + self.stall_timeout.unwrap_or(self.drain_timeout);
-        tokio::select! {
-            () = self.leaving.wait() => {}
-            () = sleep_until(drained) => {
-                leaving.hurry.cancel();
-                self.leaving.wait().await;
-            }
+        self.leaving.wait().await;
+    }
+
+    async fn flush_removed(&self, component: &str) {
+        let deadline = Instant::now() + REMOVED_FLUSH_TIMEOUT;
+        while Instant::now() < deadline && !pending_queues(&self.services, component).is_empty() {
+            sleep(DRAIN_INTERVAL).await;
         }
     }
 

@@ -48,9 +48,11 @@ pub struct SendingQueue {
     /// delivered.
     #[attr]
     pub budget_age: Option<Duration>,
-    /// What to do when `budget_bytes`, `budget_age` or `queue_size` is reached. `refuse` rejects
-    /// new data with a retryable error. `drop_oldest` drops the oldest data and counts it in
-    /// `corten_ledger_items_total`.
+    /// What to do when `budget_bytes`, `budget_age` or `queue_size` is reached. `block` makes
+    /// the client wait for a few seconds and then retry, which also delays its other destinations.
+    /// `drop_newest` drops new data, and `drop_oldest` the oldest, for this exporter only. `refuse`
+    /// drops new data if another exporter queues the same items, and otherwise makes the client
+    /// retry. Drops are counted in `corten_ledger_items_total`.
     #[attr(default = "refuse")]
     pub on_full: QueueFullPolicy,
     /// Delivery order when there is a backlog. `auto` sends new data first and the backlog
@@ -58,7 +60,8 @@ pub struct SendingQueue {
     /// the backlog is less than 30 minutes old. `in_order` always sends the oldest data first.
     #[attr(default = "auto")]
     pub catch_up: CatchUpOrder,
-    /// Whether a request waits a few seconds for space in a full queue before it is rejected.
+    /// Whether a request waits a few seconds for space in a full queue before it is refused.
+    /// Equivalent to `on_full = "block"`.
     #[attr(default = false)]
     pub block_on_overflow: bool,
     /// Deprecated alias of `block_on_overflow`.
@@ -99,9 +102,15 @@ pub enum QueueSizeUnit {
 /// What to do when a queue is full.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueFullPolicy {
-    /// Reject new data with a retryable error.
+    /// Drop new data if another exporter queues the same items, and otherwise refuse it.
     #[keyword("refuse")]
     Refuse,
+    /// Wait for space, and then refuse the request with a retryable error.
+    #[keyword("block")]
+    Block,
+    /// Drop and count new data.
+    #[keyword("drop_newest")]
+    DropNewest,
     /// Drop and count the oldest data.
     #[keyword("drop_oldest")]
     DropOldest,
@@ -160,7 +169,9 @@ impl SendingQueue {
                 bytes: self.budget_bytes.map(|size| size.bytes()),
                 age: self.budget_age,
                 on_full: match self.on_full {
-                    QueueFullPolicy::Refuse => OnFull::Refuse,
+                    QueueFullPolicy::Refuse if !self.waits_for_room() => OnFull::Refuse,
+                    QueueFullPolicy::Refuse | QueueFullPolicy::Block => OnFull::Block,
+                    QueueFullPolicy::DropNewest => OnFull::DropNewest,
                     QueueFullPolicy::DropOldest => OnFull::DropOldest,
                 },
             },
@@ -191,7 +202,7 @@ impl SendingQueue {
     }
 
     fn waits_for_room(&self) -> bool {
-        self.block_on_overflow || self.blocking
+        self.block_on_overflow || self.blocking || self.on_full == QueueFullPolicy::Block
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
@@ -228,8 +239,14 @@ impl SendingQueue {
         if self.budget_age.is_some_and(|age| age < BUDGET_AGE_MIN) {
             return Err(ArgumentError::new("budget_age", "must be at least \"1s\""));
         }
-        if self.waits_for_room() && self.on_full == QueueFullPolicy::DropOldest {
-            let reason = "cannot be used with on_full = \"drop_oldest\", which never blocks";
+        if self.waits_for_room()
+            && matches!(
+                self.on_full,
+                QueueFullPolicy::DropOldest | QueueFullPolicy::DropNewest
+            )
+        {
+            let reason =
+                "cannot be used with an on_full policy that drops data, which never blocks";
             return Err(ArgumentError::new("block_on_overflow", reason));
         }
         if let (Some(size), Some(batch)) = (self.queue_size, &self.batch)

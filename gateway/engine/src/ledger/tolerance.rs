@@ -1,0 +1,126 @@
+//! Estimates how long all backends could be down before a destination reaches a limit.
+
+use std::time::Duration;
+
+use super::LedgerAccount;
+use crate::{
+    batch::{QueueKey, QueueLocation, Tenant},
+    services::Services,
+};
+
+/// The limit that an outage would reach first.
+#[derive(Clone, Debug)]
+pub struct OutageTolerance {
+    /// The time until then, at the recent ingest rate.
+    pub time: Duration,
+    /// The limit and its destination, in words.
+    pub limit: String,
+}
+
+/// The earliest limit of any running destination. `accounts` must be sorted by component.
+pub fn outage_tolerance(
+    services: &Services,
+    accounts: &[LedgerAccount],
+) -> Option<OutageTolerance> {
+    let share = largest_share(services);
+    let mut candidates = Vec::new();
+    for queues in accounts.chunk_by(|first, second| first.component == second.component) {
+        let destination = &queues[0].component;
+        let Some(limits) = services.queues().limits(destination) else {
+            continue;
+        };
+        let mut add = |seconds: f64, limit: &'static str| {
+            if let Ok(time) = Duration::try_from_secs_f64(seconds) {
+                candidates.push((time, limit, destination));
+            }
+        };
+
+        let sizes = [limits.queue.bytes, limits.queue.records, limits.queue.items];
+        let mut total = QueueGrowth::default();
+        for growth in queues
+            .iter()
+            .filter_map(|account| QueueGrowth::measure(services, account))
+        {
+            add(growth.seconds_until(sizes), "queue size");
+            total.add(&growth);
+        }
+        if limits.queue.policy == wal::Policy::DropOldest {
+            add(total.seconds_until(sizes), "queue size");
+        }
+        add(total.seconds_until([share, None, None]), "WAL share");
+
+        let oldest = queues
+            .iter()
+            .filter_map(|account| account.owed.as_ref()?.oldest)
+            .min();
+        let age = oldest
+            .and_then(|oldest| oldest.elapsed().ok())
+            .unwrap_or_default();
+        for (time, limit) in [
+            (limits.queue.age, "queue age limit"),
+            (limits.retry_time, "retry limit"),
+        ] {
+            if let Some(time) = time {
+                add(time.saturating_sub(age).as_secs_f64(), limit);
+            }
+        }
+    }
+
+    let (time, limit, destination) = candidates.into_iter().min()?;
+    Some(OutageTolerance {
+        time,
+        limit: format!("the {limit} of {destination}"),
+    })
+}
+
+/// The bytes that one of `n` destinations can hold: `(n + 1) / 2n` of the WAL.
+fn largest_share(services: &Services) -> Option<u64> {
+    let (pending, free) = services.wal().room();
+    let destinations = services.queues().destinations().len().max(1) as u64;
+    Some(free?.saturating_add(pending) / (2 * destinations) * (destinations + 1))
+}
+
+/// The size and the ingest rate of queues, each in bytes, records and items.
+#[derive(Default)]
+struct QueueGrowth {
+    pending: [f64; 3],
+    per_second: [f64; 3],
+}
+
+impl QueueGrowth {
+    fn measure(services: &Services, account: &LedgerAccount) -> Option<Self> {
+        let backlog = account.owed.as_ref()?;
+        let key = QueueKey {
+            signal: account.signal,
+            tenant: Tenant::new(&account.tenant).ok()?,
+        };
+        let queue = services
+            .wal()
+            .find_queue(&key.queue_name(&account.component, QueueLocation::First))?;
+
+        let sample = queue.size_sample();
+        let scale = backlog.speed.accepted_items / sample.items.max(1) as f64;
+        Some(Self {
+            pending: [backlog.bytes, backlog.records, backlog.items].map(|amount| amount as f64),
+            per_second: [sample.bytes, sample.records, sample.items]
+                .map(|amount| amount as f64 * scale),
+        })
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.pending = std::array::from_fn(|unit| self.pending[unit] + other.pending[unit]);
+        self.per_second =
+            std::array::from_fn(|unit| self.per_second[unit] + other.per_second[unit]);
+    }
+
+    fn seconds_until(&self, limits: [Option<u64>; 3]) -> f64 {
+        let seconds = limits.into_iter().enumerate().filter_map(|(unit, limit)| {
+            Some(super::forecast::seconds(
+                self.pending[unit],
+                self.per_second[unit],
+                limit? as f64,
+            ))
+        });
+        seconds.fold(f64::INFINITY, f64::min)
+    }
+}
