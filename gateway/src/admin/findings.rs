@@ -10,6 +10,7 @@ use crate::{
     app::App,
     delivery::search::{self, DeadLettered, PendingSpans, QueueSearchResult},
     graph::NodeView,
+    ledger::DEAD_LETTERED,
     trace_tracker::{SamplingDecision, SpanObservation, TraceHistory, TraceId},
 };
 
@@ -104,22 +105,23 @@ fn describe(
         ));
     }
     let decides = |id: &str| trace.decisions.iter().any(|(known, _)| **known == *id);
-    let is_settled = |id: &str| {
+    let is_in_wal = |id: &str| {
         let is_it = |component: &str| component.split('#').next() == Some(id);
         let waits = owed.owing.iter().any(|owing| is_it(&owing.component));
         let refused = dead_lettered.iter().any(|letter| is_it(&letter.component));
-        owed.is_whole && !waits && !refused
+        waits || refused
     };
     for seen in &trace.observations {
         let hands_on = views
             .iter()
             .any(|view| *view.id == *seen.component && view.hands_on);
-        findings.push(observation(
-            seen,
-            hands_on,
-            decides(&seen.component),
-            is_settled(&seen.component),
-        ));
+        // A backlog from before tracking started has only an outcome.
+        if seen.taken > 0 || seen.handed_on > 0 || seen.refused > 0 {
+            findings.push(observation(seen, hands_on, decides(&seen.component)));
+        }
+        if !hands_on {
+            findings.extend(outcomes(seen, is_in_wal(&seen.component)));
+        }
     }
     findings.extend(trace.decisions.iter().map(decision));
     let owing = owed.owing.into_iter();
@@ -129,12 +131,7 @@ fn describe(
     findings
 }
 
-fn observation(
-    seen: &SpanObservation,
-    hands_on: bool,
-    decides: bool,
-    is_settled: bool,
-) -> TraceFinding {
+fn observation(seen: &SpanObservation, hands_on: bool, decides: bool) -> TraceFinding {
     let SpanObservation {
         component,
         at,
@@ -142,6 +139,7 @@ fn observation(
         handed_on,
         refused,
         refusal,
+        ..
     } = seen;
     // A connector turns spans into metrics, and a sampler reports its own decision.
     let is_filter = component.contains("otelcol.processor.") && hands_on && !decides;
@@ -159,12 +157,8 @@ fn observation(
             format!("received {} and forwarded none", spans(taken)),
         ),
         (None, taken, handed_on) if is_filter && handed_on < taken => (
-            FindingKind::Passed,
+            FindingKind::Lost,
             format!("received {} and forwarded {handed_on}", spans(taken)),
-        ),
-        (None, taken, _) if !hands_on && is_settled => (
-            FindingKind::Passed,
-            format!("received {} and delivered them", spans(taken)),
         ),
         (None, taken, _) => (FindingKind::Passed, format!("received {}", spans(taken))),
     };
@@ -174,6 +168,53 @@ fn observation(
         text,
         at: seconds(*at),
     }
+}
+
+/// The outcomes that a destination recorded. Spans that have none, and are neither queued nor dead
+/// letters, are reported as unknown.
+fn outcomes(seen: &SpanObservation, is_in_wal: bool) -> Vec<TraceFinding> {
+    let mut outcomes = Vec::new();
+    if seen.delivered > 0 {
+        outcomes.push((
+            FindingKind::Passed,
+            format!("delivered {}", spans(seen.delivered)),
+        ));
+    }
+
+    // A dead letter has a finding of its own, with the backend's error.
+    let reason = seen
+        .drop_reason
+        .as_ref()
+        .filter(|reason| !(is_in_wal && reason.starts_with(DEAD_LETTERED)));
+    if let Some(reason) = reason.filter(|_| seen.dropped > 0) {
+        outcomes.push((
+            FindingKind::Lost,
+            format!("dropped {} (reason {reason})", spans(seen.dropped)),
+        ));
+    }
+
+    let unknown = seen
+        .taken
+        .saturating_sub(seen.delivered.saturating_add(seen.dropped));
+    if unknown > 0 && !is_in_wal {
+        let cause = match reason {
+            Some(reason) => format!("part of the same request was dropped (reason {reason})"),
+            None => "the Delivery table on the overview shows whether it evicted or moved data"
+                .to_owned(),
+        };
+        outcomes.push((
+            FindingKind::Remark,
+            format!("has no recorded outcome for {}; {cause}", spans(unknown)),
+        ));
+    }
+
+    let finding = |(what, text)| TraceFinding {
+        component: seen.component.to_string(),
+        what,
+        text,
+        at: seconds(seen.at),
+    };
+    outcomes.into_iter().map(finding).collect()
 }
 
 fn decision((component, said): &(std::sync::Arc<str>, Option<SamplingDecision>)) -> TraceFinding {
@@ -252,6 +293,9 @@ mod tests {
             handed_on,
             refused: u32::from(refusal.is_some()),
             refusal: refusal.map(str::to_owned),
+            delivered: 0,
+            dropped: 0,
+            drop_reason: None,
         }
     }
 
@@ -277,7 +321,7 @@ mod tests {
                 seen(filter, 3, 2, None),
                 true,
                 false,
-                FindingKind::Passed,
+                FindingKind::Lost,
                 "received 3 spans and forwarded 2",
             ),
             (
@@ -302,11 +346,20 @@ mod tests {
                 "refused 1 span: full",
             ),
         ] {
-            let finding = observation(&seen, hands_on, decides, false);
+            let finding = observation(&seen, hands_on, decides);
             assert_eq!((finding.what, &*finding.text), (what, text));
         }
-        let finding = observation(&seen("b", 3, 0, None), false, false, true);
-        assert!(finding.text.ends_with("delivered them"), "{finding:?}");
+    }
+
+    #[test]
+    fn spans_that_left_the_queue_without_an_outcome_are_unknown() {
+        let findings = outcomes(&seen("b", 3, 0, None), false);
+        assert!(
+            findings[0]
+                .text
+                .starts_with("has no recorded outcome for 3 spans"),
+            "{findings:?}"
+        );
     }
 
     #[test]

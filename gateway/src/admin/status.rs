@@ -78,8 +78,10 @@ fn describe(overview: &OverviewPage) -> Value {
             problem
         });
     let problems: Vec<_> = overview
-        .pipeline_problems
+        .losses
         .iter()
+        .chain(&overview.pipeline_problems)
+        .chain(&overview.refusals)
         .map(problem)
         .chain(targets)
         .collect();
@@ -94,6 +96,7 @@ fn describe(overview: &OverviewPage) -> Value {
             "queuedBytes": overview.room.owed,
             "freeBytes": overview.room.free,
             "lastsSeconds": overview.room.lasts.map(|lasts| lasts.as_secs()),
+            "limitedBy": overview.room.limit,
         },
         "deadLetters": overview.dead_letters,
     });

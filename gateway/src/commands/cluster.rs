@@ -125,6 +125,18 @@ fn problems(cluster_status: &Value) -> Vec<String> {
         !missing.is_empty(),
         format!("unreachable members: {missing}"),
     );
+    for name in cluster_status["missing"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+    {
+        let backlog = cluster_status["missingPendingBytes"][name].as_u64();
+        report(
+            true,
+            format!("  {name}: {}", ui::ClusterPage::backlog_warning(backlog)),
+        );
+    }
     let conflicts = list("conflicts");
     report(
         !conflicts.is_empty(),

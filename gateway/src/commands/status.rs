@@ -77,6 +77,9 @@ pub(super) fn describe(status: &Value, columns: usize) -> String {
     if let Some(lasts) = disk["lastsSeconds"].as_u64() {
         let _ = write!(text, ": enough for an outage of {}", time(lasts));
     }
+    if let Some(limit) = disk["limitedBy"].as_str() {
+        let _ = write!(text, ", limited by {}", plain(limit));
+    }
     text.push('\n');
     let letters = number(&status["deadLetters"]);
     if letters > 0 {
@@ -243,7 +246,8 @@ fn age(seconds: u64) -> String {
 /// `40 minutes`, `35 hours`, `12 days`
 fn time(seconds: u64) -> String {
     let (number, unit) = match seconds {
-        0..7200 => (seconds / 60, "minutes"),
+        0..120 => (seconds, "seconds"),
+        120..7200 => (seconds / 60, "minutes"),
         7200..172_800 => (seconds / 3600, "hours"),
         _ => (seconds / 86_400, "days"),
     };

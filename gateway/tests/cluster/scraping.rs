@@ -361,3 +361,65 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_node_scrapes_itself_and_a_dead_node_shows_its_backlog() {
+    let down = test_support::free_address();
+    let configuration = format!(
+        r#"prometheus.exporter.self "own" {{ }}
+        prometheus.scrape "own" {{
+            targets         = prometheus.exporter.self.own.targets
+            forward_to      = [prometheus.remote_write.down.receiver]
+            scrape_interval = "1s"
+            scrape_timeout  = "1s"
+            clustering {{ enabled = true }}
+        }}
+        prometheus.remote_write "down" {{
+            endpoint {{ url = "http://{down}/" }}
+        }}"#
+    );
+    let cluster = TestCluster::new(2, &configuration);
+    let mut nodes = cluster.start(&[]).await;
+    until_active(&nodes).await;
+    until("both nodes report a backlog", async || {
+        let status = nodes[0].cluster_status().await;
+        status["peers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|peer| peer["pendingBytes"] != 0)
+    })
+    .await;
+    assert_eq!(shares(&nodes).await, [1.0, 1.0]);
+
+    nodes.truncate(1);
+    until("the killed node shows its backlog", async || {
+        let page = nodes[0].get("/clustering").await;
+        page.contains("last known backlog is") && !page.contains("backlog is 0 B")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counts_carry_the_name_of_their_node() {
+    let configuration = r#"prometheus.exporter.self "own" { }
+        prometheus.scrape "own" {
+            targets         = prometheus.exporter.self.own.targets
+            forward_to      = [otelcol.receiver.prometheus.convert.receiver]
+            scrape_interval = "1s"
+            scrape_timeout  = "1s"
+        }
+        otelcol.receiver.prometheus "convert" {
+            output { metrics = [otelcol.connector.count.all.input] }
+        }
+        otelcol.connector.count "all" {
+            output { metrics = [otelcol.exporter.debug.console.input] }
+        }
+        otelcol.exporter.debug "console" { verbosity = "detailed" }"#;
+    let cluster = TestCluster::new(1, configuration);
+    let node = cluster.launch(0, "writer", &["--stability.level=experimental"]);
+    until("a count has the node's name", async || {
+        node.output().contains("collector.instance.id: Str(writer)")
+    })
+    .await;
+}

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod acknowledgement;
 mod dead_letters;
 mod forwarding;
 mod modules;

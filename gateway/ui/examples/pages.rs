@@ -180,7 +180,11 @@ fn overview(frame: &PageContext) -> OverviewPage {
             owed: 312 << 20,
             free: Some(38 << 30),
             lasts: Some(Duration::from_secs(9 * 3600 + 1200)),
+            limit: None,
         },
+        losses: Vec::new(),
+        has_undated_loss: false,
+        refusals: Vec::new(),
         dead_letters: 12,
     }
 }
@@ -556,7 +560,7 @@ fn cluster(frame: &PageContext) -> ClusterPage {
         members: (1..=3).map(member).collect(),
         faults: Vec::new(),
         remarks: Vec::new(),
-        missing: vec!["gateway-4".into()],
+        missing: vec![("gateway-4".into(), Some(48 << 20))],
         sought: OwnerQuery {
             query: TRACE.into(),
             trace: Some(owned(frame)),

@@ -19,8 +19,8 @@ pub struct ClusterPage {
     pub faults: Vec<String>,
     /// Observations that may be intentional.
     pub remarks: Vec<String>,
-    /// Members that became unreachable without leaving.
-    pub missing: Vec<String>,
+    /// Members that became unreachable without leaving, each with its last known backlog in bytes.
+    pub missing: Vec<(String, Option<u64>)>,
     /// The owner lookup.
     pub sought: OwnerQuery,
 }
@@ -65,6 +65,15 @@ impl ClusterPage {
         frame.page(NavigationTab::Cluster, "Cluster", &content)
     }
 
+    /// Describes the last known backlog of an unreachable member. It may have accepted more since.
+    pub fn backlog_warning(bytes: Option<u64>) -> String {
+        let backlog = match bytes {
+            Some(bytes) => format!("Its last known backlog is {}", units::bytes(bytes)),
+            None => "Its backlog is unknown".to_owned(),
+        };
+        format!("{backlog}; keep its disk until it restarts or its WAL is adopted.")
+    }
+
     fn content(&self, frame: &PageContext) -> Markup {
         let active = self
             .members
@@ -89,10 +98,10 @@ impl ClusterPage {
         let total =
             |part: fn(&MemberRow) -> u64| crate::units::bytes(self.members.iter().map(part).sum());
         let more = html! {
-            p { "Across all members: " (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
+            p { @if self.missing.is_empty() { "Across all members: " } @else { "Across reachable members: " } (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
             @if !self.name.is_empty() { p { "Cluster name: " (self.name) "." } }
             @for said in self.faults.iter().chain(&self.remarks) { p { (said) } }
-            @if !self.missing.is_empty() { p { "Unreachable: " (self.missing.join(", ")) } }
+            @for (name, backlog) in &self.missing { p { "Unreachable: " (name) ". " (Self::backlog_warning(*backlog)) } }
         };
         html! {
             (verdict(state, &sentence, &more))

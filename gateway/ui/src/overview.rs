@@ -21,6 +21,12 @@ const PROBLEMS_SHOWN: usize = 6;
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub struct OverviewPage {
+    /// The data that was lost in the last hour, by component and reason.
+    pub losses: Vec<HealthProblem>,
+    /// Whether data was lost before a restart, possibly within the last hour.
+    pub has_undated_loss: bool,
+    /// The refusals of the last minute, by component, tenant and reason.
+    pub refusals: Vec<HealthProblem>,
     /// The current problems.
     pub pipeline_problems: Vec<HealthProblem>,
     /// Components with targets that cannot be scraped. They are healthy, and no accepted data is at
@@ -79,16 +85,17 @@ pub struct SignalFlow {
 }
 
 /// The WAL's disk usage and remaining capacity.
-#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub struct DiskCapacity {
     /// Bytes queued for destinations.
     pub owed: u64,
     /// Bytes that can be added before new data is refused.
     pub free: Option<u64>,
-    /// How long the free space would last at the recent ingest rate if all delivery stopped. `None`
-    /// until data has arrived.
+    /// The time until the first limit is reached at the recent ingest rate, if all delivery stopped.
     pub lasts: Option<Duration>,
+    /// That limit in words, unless it is the free space.
+    pub limit: Option<String>,
 }
 
 impl OverviewPage {
@@ -119,7 +126,11 @@ impl OverviewPage {
 
     /// Returns all problems, most severe first.
     pub fn problems(&self) -> impl Iterator<Item = &HealthProblem> {
-        self.pipeline_problems.iter().chain(&self.targets_down)
+        self.losses
+            .iter()
+            .chain(&self.pipeline_problems)
+            .chain(&self.refusals)
+            .chain(&self.targets_down)
     }
 
     /// Returns the overall state and a headline.
@@ -131,12 +142,6 @@ impl OverviewPage {
             .max();
         let lost = self.flows.iter().any(|flow| flow.lost.mean() > 0.0);
         let refused = self.flows.iter().any(|flow| flow.refused.last() > 0.0);
-        let number = |state| {
-            self.pipeline_problems
-                .iter()
-                .filter(|problem| problem.state == state)
-                .count()
-        };
         // Each member of a cluster reports the same failing destination.
         let waiting = self
             .pipeline_problems
@@ -145,7 +150,12 @@ impl OverviewPage {
         let failing: std::collections::BTreeSet<_> =
             waiting.map(|problem| &problem.component).collect();
         let (sentence, state) = match worst.unwrap_or_default() {
-            DisplayState::Bad => match number(DisplayState::Bad) {
+            _ if lost || !self.losses.is_empty() => (
+                headline("Some data was dropped in the last hour", &self.losses),
+                DisplayState::Bad,
+            ),
+            DisplayState::Bad => match self.problems().count() + usize::from(self.dead_letters > 0)
+            {
                 1 => (
                     "One problem needs your attention.".to_owned(),
                     DisplayState::Bad,
@@ -155,14 +165,10 @@ impl OverviewPage {
                     DisplayState::Bad,
                 ),
             },
-            _ if lost => (
-                "Some data was dropped in the last hour.".to_owned(),
-                DisplayState::Bad,
+            _ if refused || !self.refusals.is_empty() => (
+                headline("Some requests are being refused", &self.refusals),
+                DisplayState::Waiting,
             ),
-            _ if refused => {
-                let text = "Some requests are being refused; clients must retry.";
-                (text.to_owned(), DisplayState::Waiting)
-            }
             DisplayState::Waiting => match failing.len() {
                 1 => {
                     let text = "A destination is failing; its data is queued on disk.";
@@ -189,6 +195,10 @@ impl OverviewPage {
             DisplayState::Unknown => (
                 "Some components are still starting.".to_owned(),
                 DisplayState::Unknown,
+            ),
+            DisplayState::Good if self.has_undated_loss => (
+                "Healthy. No data was lost since the last restart.".to_owned(),
+                DisplayState::Good,
             ),
             DisplayState::Good => (
                 "Healthy. No data was lost in the last hour.".to_owned(),
@@ -300,6 +310,18 @@ impl OverviewPage {
     }
 }
 
+/// Completes a headline with its first cause. Members of earlier versions report no causes.
+fn headline(summary: &str, causes: &[HealthProblem]) -> String {
+    match causes.first() {
+        Some(HealthProblem {
+            component: Some(component),
+            message,
+            ..
+        }) => format!("{summary}. {component}: {message}."),
+        _ => format!("{summary}."),
+    }
+}
+
 impl HealthProblem {
     fn draw(&self, frame: &PageContext) -> Markup {
         html! {
@@ -347,8 +369,15 @@ impl DiskCapacity {
             Some(free) => format!("{} free", units::bytes(free)),
             None => "no limit".to_owned(),
         };
-        let note = format!("of all destinations at this rate; {free}");
-        let lasts = self.lasts.map_or_else(|| "–".to_owned(), units::duration);
+        let note = match &self.limit {
+            Some(limit) => format!("limited by {limit}; {free}"),
+            None => format!("of all destinations at this rate; {free}"),
+        };
+        let lasts = match self.lasts {
+            None => "–".to_owned(),
+            Some(lasts) if lasts.as_secs() == 0 => "0 s".to_owned(),
+            Some(lasts) => units::duration(lasts),
+        };
         let is_short = self.lasts.is_some_and(|lasts| lasts < ROOM_SHORT);
         figure(
             "Survives an outage of",
@@ -394,15 +423,12 @@ mod tests {
             .pipeline_problems
             .push(problem(DisplayState::Waiting));
         assert!(overview.sentence().1.starts_with("A destination is"));
-        overview.flows[0].lost = TimeSeries(vec![0.0, 1.0, 0.0]);
-        assert!(overview.sentence().1.contains("dropped"));
         overview.pipeline_problems.push(problem(DisplayState::Bad));
         assert_eq!(
             overview.sentence(),
-            (
-                DisplayState::Bad,
-                "One problem needs your attention.".into()
-            )
+            (DisplayState::Bad, "5 problems need your attention.".into())
         );
+        overview.flows[0].lost = TimeSeries(vec![0.0, 1.0, 0.0]);
+        assert!(overview.sentence().1.contains("dropped"));
     }
 }

@@ -66,7 +66,10 @@ const WIDTH_FITTED: f64 = 1700.0;
 /// Approximate character limits for a node's label with its figures, and for its type. Wide fonts
 /// are clipped.
 const LABEL_MAX: usize = 26;
-const NAME_MAX: usize = 31;
+const NAME_MAX: usize = 28;
+
+/// The characters that the clip path reserves for figures, however short they are.
+const FIGURES_MIN: usize = 7;
 
 impl PipelinePage {
     /// Renders the page.
@@ -316,7 +319,10 @@ impl PipelineNode {
         };
         let is_good = self.state == DisplayState::Good;
         let figures = self.figures();
-        let room = LABEL_MAX.saturating_sub(figures.chars().count());
+        let room = match figures.chars().count() {
+            0 => LABEL_MAX,
+            width => LABEL_MAX.saturating_sub(width.max(FIGURES_MIN)),
+        };
         let clip = if figures.is_empty() {
             "url(#l)"
         } else {
@@ -345,12 +351,21 @@ fn arrowheads(layout: &GraphLayout) -> String {
     })
 }
 
-/// Truncates a name.
-fn cut(name: &str, letters_max: usize) -> String {
-    match name.char_indices().nth(letters_max) {
-        Some((end, _)) => format!("{}…", &name[..end]),
-        None => name.to_owned(),
+/// Shortens a name to `length_max` characters by removing its middle, because similar names differ
+/// at the end.
+fn cut(name: &str, length_max: usize) -> String {
+    let length = name.chars().count();
+    if length <= length_max {
+        return name.to_owned();
     }
+
+    let head = length_max / 3;
+    let tail = length_max.saturating_sub(head + 1);
+    name.chars()
+        .take(head)
+        .chain(['…'])
+        .chain(name.chars().skip(length - tail))
+        .collect()
 }
 
 /// Appends a curve through these points that starts and ends horizontally.

@@ -312,6 +312,7 @@ impl QueueRow {
                 }
             }
             @match self.lasts.filter(|lasts| *lasts < FORECAST_MAX) {
+                Some(lasts) if lasts.as_secs() == 0 => "full",
                 Some(lasts) => { "full in " (units::duration(lasts)) },
                 None => "not at risk",
             }

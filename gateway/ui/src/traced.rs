@@ -28,7 +28,7 @@ pub struct TraceFinding {
     /// The component ID, if any.
     pub component: String,
     /// `Good` if the trace was forwarded, `Waiting` if it is queued, `Bad` if it was stopped, and
-    /// `Unknown` for a note.
+    /// `Unknown` for a note or an unknown outcome.
     pub state: DisplayState,
     /// A description of the event.
     pub text: String,
@@ -67,13 +67,16 @@ impl TraceReport {
     /// Returns the headline, which is the latest of the most severe events.
     fn sentence(&self) -> (DisplayState, String) {
         let known = self.findings.iter();
-        let known = known.filter(|finding| {
-            !finding.component.is_empty() && finding.state != DisplayState::Unknown
-        });
+        let known = known.filter(|finding| !finding.component.is_empty());
         match known.max_by_key(|finding| finding.state) {
             None => {
                 let text = "No node has a record of this trace. Tracking is now enabled, so send it \
                      or a similar trace again.";
+                (DisplayState::Unknown, text.to_owned())
+            }
+            Some(finding) if finding.state == DisplayState::Good && !self.silent.is_empty() => {
+                let text =
+                    "The outcome of this trace is unknown, because some nodes did not respond.";
                 (DisplayState::Unknown, text.to_owned())
             }
             Some(finding) if finding.state == DisplayState::Good => {

@@ -34,7 +34,16 @@ fn cluster(cluster_status: ClusterStatus) -> ClusterPage {
         remarks: remarks(&cluster_status),
         name: cluster_status.cluster,
         members: cluster_status.peers.into_iter().map(member).collect(),
-        missing: cluster_status.missing,
+        missing: cluster_status
+            .missing
+            .iter()
+            .map(|name| {
+                (
+                    name.clone(),
+                    cluster_status.missing_pending_bytes.get(name).copied(),
+                )
+            })
+            .collect(),
         sought: OwnerQuery::default(),
     }
 }

@@ -21,6 +21,8 @@ pub(super) fn sum(
             for problem in node
                 .pipeline_problems
                 .iter_mut()
+                .chain(&mut node.losses)
+                .chain(&mut node.refusals)
                 .chain(&mut node.targets_down)
             {
                 problem.message = format!("{name}: {}", problem.message);
@@ -54,6 +56,9 @@ pub(super) fn sum(
 fn add_node(total: &mut OverviewPage, node: OverviewPage) {
     total.pipeline_problems.extend(node.pipeline_problems);
     total.targets_down.extend(node.targets_down);
+    total.losses.extend(node.losses);
+    total.refusals.extend(node.refusals);
+    total.has_undated_loss |= node.has_undated_loss;
     total.components += node.components;
     total.dead_letters += node.dead_letters;
     total.interval = node.interval;
@@ -65,7 +70,14 @@ fn add_node(total: &mut OverviewPage, node: OverviewPage) {
         .chain(node.room.free)
         .reduce(u64::saturating_add);
     // Disks are not shared, so the first one to fill up limits the cluster.
-    room.lasts = room.lasts.into_iter().chain(node.room.lasts).min();
+    if node
+        .room
+        .lasts
+        .is_some_and(|lasts| room.lasts.is_none_or(|shortest| lasts < shortest))
+    {
+        room.lasts = node.room.lasts;
+        room.limit = node.room.limit;
+    }
     for flow in node.flows {
         match total.flows.iter_mut().find(|sum| sum.signal == flow.signal) {
             Some(sum) => add_flow(sum, flow),

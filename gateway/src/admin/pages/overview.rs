@@ -1,6 +1,10 @@
 //! The overview page, built from the ledger, the graph, the WAL and the cluster.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::{extract::Query, response::Response};
 
@@ -19,7 +23,7 @@ use crate::{
     batch::Signal,
     delivery::DeadLetters,
     graph::{HealthState, NodeView, TargetsDown},
-    ledger::{self, HistorySample, INTERVAL, ManualPause, SignalTotals},
+    ledger::{self, HistorySample, INTERVAL, Incident, ManualPause, SignalTotals},
 };
 
 /// A destination is listed as a problem after failing for this long. Shorter failures are routine.
@@ -35,6 +39,13 @@ const RATE_ROWS_MIN: usize = 24;
 /// Number of rows over which refusals and drops are averaged. It is shorter, so that they clear
 /// soon after an incident.
 const FAILURE_RATE_ROWS: usize = 12;
+
+/// Number of rows with queued data and no delivery after which the delivery rate is zero, instead
+/// of an average that includes the time before the outage.
+const STALL_ROWS: usize = 4;
+
+/// The most losses, and the most refusals, that one node lists.
+const INCIDENTS_MAX: usize = 20;
 
 pub(super) async fn page(visit: PageRequest, Query(selection): Query<PageSelection>) -> Response {
     let overview = cluster_overview(&visit.app, selection).await;
@@ -62,7 +73,31 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
     let accounts = app.services().ledger().accounts();
     let history = app.services().ledger().history();
     let cluster_status = app.services().cluster().status();
+
+    let forwarding: HashSet<&str> = views
+        .iter()
+        .filter(|view| view.hands_on)
+        .map(|view| &*view.id)
+        .collect();
+    let incidents = app
+        .services()
+        .ledger()
+        .update_incidents(&accounts, |id| forwarding.contains(id));
+
     OverviewPage {
+        losses: incidents
+            .losses
+            .iter()
+            .take(INCIDENTS_MAX)
+            .map(describe_loss)
+            .collect(),
+        has_undated_loss: incidents.has_undated_loss,
+        refusals: incidents
+            .refusals
+            .iter()
+            .take(INCIDENTS_MAX)
+            .map(describe_refusal)
+            .collect(),
         pipeline_problems: pipeline_problems(app, &views, &accounts),
         targets_down: targets_down(app).await,
         components: views.len(),
@@ -79,12 +114,42 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
         selection: PageSelection::default(),
         dead_letter_nodes: Vec::new(),
         accounts: destinations(&views, &accounts),
-        room: room(app, &history),
+        room: room(app, &history, &accounts),
         dead_letters: DeadLetters::new(app.services().wal().clone())
             .items()
             .iter()
             .map(|(_, items)| items)
             .sum(),
+    }
+}
+
+fn describe_loss((loss, items): &(Incident, u64)) -> HealthProblem {
+    let noun = if *items == 1 { "item" } else { "items" };
+    HealthProblem {
+        state: DisplayState::Bad,
+        component: Some(owner(&loss.component).to_owned()),
+        message: format!(
+            "dropped {items} {noun} of {} (reason {})",
+            loss.signal, loss.reason
+        ),
+        since: None,
+    }
+}
+
+/// It has no count, because a request that is refused unread has an unknown number of items.
+fn describe_refusal((refusal, _): &(Incident, u64)) -> HealthProblem {
+    let sender = match refusal.tenant.as_str() {
+        "" => String::new(),
+        tenant => format!(" from tenant {tenant}"),
+    };
+    HealthProblem {
+        state: DisplayState::Waiting,
+        component: Some(owner(&refusal.component).to_owned()),
+        message: format!(
+            "refused {}{sender} (reason {})",
+            refusal.signal, refusal.reason
+        ),
+        since: None,
     }
 }
 
@@ -263,10 +328,28 @@ fn flows(history: &[HistorySample]) -> Vec<SignalFlow> {
         let window = TimeSeries::window_for(&counter(|totals| totals.received), RATE_ROWS_MIN);
         let steady_rate =
             |part: fn(&SignalTotals) -> u64| TimeSeries::rate(&counter(part), INTERVAL, window);
+
+        let mut delivered = steady_rate(|totals| totals.delivered);
+        for (rate, rows) in delivered
+            .0
+            .iter_mut()
+            .rev()
+            .zip(history.windows(STALL_ROWS).rev())
+        {
+            let before = totals(&rows[0]).delivered;
+            if rows
+                .iter()
+                .map(totals)
+                .all(|row| row.queued > 0 && row.delivered == before)
+            {
+                *rate = 0.0;
+            }
+        }
+
         Some(SignalFlow {
             signal: signal.to_string(),
             received: steady_rate(|totals| totals.received),
-            delivered: steady_rate(|totals| totals.delivered),
+            delivered,
             queued: TimeSeries(
                 history
                     .iter()
@@ -281,8 +364,8 @@ fn flows(history: &[HistorySample]) -> Vec<SignalFlow> {
     Signal::ALL.into_iter().filter_map(flow).collect()
 }
 
-/// Returns the free WAL space, and how long it would last if nothing were delivered.
-fn room(app: &App, history: &[HistorySample]) -> DiskCapacity {
+/// Returns the free WAL space, and the time until the first limit if nothing were delivered.
+fn room(app: &App, history: &[HistorySample], accounts: &[ledger::LedgerAccount]) -> DiskCapacity {
     let (owed, free) = app.services().wal().room();
     let lately = &history[history.len().saturating_sub(RECENT_ROWS + 1)..];
     let rate = match lately {
@@ -293,9 +376,39 @@ fn room(app: &App, history: &[HistorySample]) -> DiskCapacity {
         _ => 0.0,
     };
     let lasts = free.filter(|_| rate > 0.0).map(|free| free as f64 / rate);
+    let lasts = lasts.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
+
+    let earlier = ledger::outage_tolerance(app.services(), accounts)
+        .filter(|tolerance| lasts.is_none_or(|lasts| tolerance.time < lasts));
     DiskCapacity {
         owed,
         free,
-        lasts: lasts.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)),
+        lasts: earlier.as_ref().map(|tolerance| tolerance.time).or(lasts),
+        limit: earlier.map(|tolerance| tolerance.limit),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delivery_rate_is_zero_soon_after_an_outage_starts() {
+        let sample = |row: u64| {
+            let totals = SignalTotals {
+                received: 50 * row,
+                delivered: 50 * row.min(30),
+                queued: 50 * row.saturating_sub(30),
+                ..SignalTotals::default()
+            };
+            HistorySample {
+                signals: [totals; Signal::ALL.len()],
+                written: 0,
+            }
+        };
+        let history: Vec<_> = (0..35).map(sample).collect();
+
+        assert_eq!(flows(&history[..=30])[0].delivered.last(), 10.0);
+        assert_eq!(flows(&history)[0].delivered.last(), 0.0);
     }
 }
