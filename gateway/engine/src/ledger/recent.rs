@@ -16,12 +16,12 @@ const LOSS_WINDOW: Duration = Duration::from_secs(3600);
 /// Short, because the client still has refused data.
 const REFUSAL_WINDOW: Duration = Duration::from_secs(60);
 
-/// A destination's drop reasons that are no loss: a rule, and items without content.
-const INTENDED_BY_DESTINATIONS: [&str; 2] = ["no_value", "write_relabel"];
+/// A destination's drop reasons that are no loss: a standby replica, empty items and a rule.
+const INTENDED_BY_DESTINATIONS: [&str; 3] = ["deduplicated", "no_value", "write_relabel"];
 
 /// The drop reasons of other components that are a loss. The rest come from rules, whose reasons
 /// users can name.
-const LOST_IN_PIPELINE: [&str; 7] = [
+const LOST_IN_PIPELINE: [&str; 8] = [
     "damaged",
     "disk_full",
     "log_full",
@@ -29,6 +29,7 @@ const LOST_IN_PIPELINE: [&str; 7] = [
     "malformed",
     "no_output",
     "orphaned",
+    "unparsed",
 ];
 
 /// Whether a drop reason means that the items continue in another queue.
