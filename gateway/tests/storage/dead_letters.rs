@@ -343,7 +343,7 @@ async fn parked_items_are_exposed_and_can_be_dropped() {
     let (status, output) = capture(
         corten()
             .args(drop)
-            .arg(format!("--server={}", gateway.program.admin)),
+            .arg(format!("--server=http://{}", gateway.program.admin)),
     );
     assert!(
         status.success() && output.contains("items deleted: 1"),
