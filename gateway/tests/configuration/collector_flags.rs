@@ -175,3 +175,27 @@ fn validate_tolerates_values_of_another_host() {
         );
     }
 }
+
+#[tokio::test]
+async fn converted_file_decodes_its_variables() {
+    let yaml = "
+receivers: {otlp: {protocols: {http: {endpoint: 'RECEIVER'}}}}
+processors: {memory_limiter: {limit_percentage: '${LIMIT}'}}
+exporters: {prometheus: {endpoint: 'PAGE', const_labels: '${LABELS}', send_timestamps: '${TIMES}'}}
+service: {pipelines: {metrics: {receivers: [otlp], processors: [memory_limiter], exporters: [prometheus]}}}";
+    let conversion = convert::convert(convert::Format::Otelcol, yaml, &[], |_| true);
+    let config = conversion
+        .accepted(false)
+        .unwrap()
+        .replace("RECEIVER", "$OTLP")
+        .replace("PAGE", "$A");
+    let environment = [
+        ("LIMIT", "83"),
+        ("LABELS", "{zone: eu}"),
+        ("TIMES", "false"),
+    ];
+    let collector = TestCollector::start_with(&config, &[], &environment).await;
+
+    collector.send(&[gauge("a", 1)]).await;
+    assert_eq!(samples(&collector.a).await, [r#"a{zone="eu"} 1"#]);
+}

@@ -44,7 +44,8 @@ service: {pipelines: {metrics: {receivers: [otlp], processors: [IDS], exporters:
 
 #[tokio::test]
 async fn resource_processors_with_similar_ids_have_all_actions() {
-    let first = "attributes: [{key: team, from_context: metadata.x-scope-orgid, action: insert}, \
+    let first = "attributes: [{key: old, value: unused, action: delete}, \
+        {key: team, from_context: metadata.x-scope-orgid, action: insert}, \
         {key: tmp.pod, pattern: '(?P<app>[a-z]+)', action: extract}]";
     let second = "attributes: [{key: list, value: [1, true], action: insert}, \
         {key: zone, from_attribute: missing, default_value: none, action: upsert}]";
@@ -167,4 +168,41 @@ service: {pipelines: {logs: {receivers: [syslog], exporters: [file]}}}";
         logs["scopeLogs"][0]["logRecords"][0]["body"]["stringValue"],
         "started"
     );
+}
+
+#[tokio::test]
+async fn unpacked_histogram_buckets_are_merged() {
+    let yaml = "
+processors: {transform: {metric_statements: [{context: datapoint, statements: ['merge_histogram_buckets(1.0)']}]}}
+exporters: {prometheus: {endpoint: '$A'}}
+service: {pipelines: {metrics: {receivers: [otlp], processors: [transform], exporters: [prometheus]}}}";
+    let collector = TestCollector::with_pipelines(yaml).await;
+    let wrap = |number, content: &[u8]| {
+        let mut field = Vec::new();
+        protos::write::bytes(&mut field, number, content);
+        field
+    };
+
+    // The time, the count, two bucket counts and one bound.
+    let mut point = Vec::new();
+    for (number, value) in [(3, 1), (4, 2), (6, 1), (6, 1), (7, 1_f64.to_bits())] {
+        protos::write::fixed64(&mut point, number, value);
+    }
+    let mut histogram = wrap(1, &point);
+    protos::write::varint(&mut histogram, 2, 2);
+    let metric = [wrap(1, b"h"), wrap(9, &histogram)].concat();
+    let request = wrap(1, &wrap(2, &wrap(2, &metric)));
+    let headers = [("content-type", "application/x-protobuf")];
+    let response = http_request(
+        &collector.otlp,
+        Method::POST,
+        "/v1/metrics",
+        &headers,
+        request,
+    );
+    assert_eq!(response.await.unwrap().0, 200);
+
+    let mut series = samples(&collector.a).await;
+    series.retain(|line| line.starts_with("h_bucket"));
+    assert_eq!(series, [r#"h_bucket{le="+Inf"} 2"#]);
 }

@@ -22,7 +22,10 @@ pub(crate) const RULE: &[FieldMapping] = &[
 /// If the regular expression has named groups, `${name}` is a group reference rather than a
 /// variable, except in the Collector, where it must be escaped.
 fn replacement(converter: &mut Converter, rule: &YamlNode, body: &mut BlockBody) {
-    let text = rule.text_of("replacement");
+    let text = rule
+        .get("replacement")
+        .and_then(|value| converter.source_text(value))
+        .unwrap_or_default();
     let named_groups =
         rule.text_of("regex").contains("(?P<") || rule.text_of("regex").contains("(?<");
     let variables = if named_groups && converter.variables != VariableSyntax::Collector {

@@ -87,6 +87,14 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
             processor.value.remove("limit_percentage");
             processor.value.remove("spike_limit_percentage");
         }
+        if parts(&processor.key).0 == "resource"
+            && let Some(list) = processor.value.get_mut("attributes")
+            && let NodeContent::List(actions) = &mut list.content
+        {
+            for action in actions {
+                remove_unused_keys(converter, action);
+            }
+        }
         if parts(&processor.key).0 == "filter" {
             upgrade_filter(&mut processor.value);
         }
@@ -105,6 +113,32 @@ pub(super) fn children<'a>(parent: &'a mut YamlNode, key: &str) -> &'a mut [MapE
         .get_mut(key)
         .map(YamlNode::entries_mut)
         .unwrap_or_default()
+}
+
+/// The component refuses keys that an action does not use, but they must not stop an upgrade.
+fn remove_unused_keys(converter: &mut Converter, action: &mut YamlNode) {
+    let unused: &[&str] = match action.text_of("action").to_lowercase().as_str() {
+        "delete" => &["value", "from_attribute", "from_context", "converted_type"],
+        "hash" | "extract" | "convert" => &[],
+        _ if action.get("value").is_some() => &[
+            "from_attribute",
+            "from_context",
+            "pattern",
+            "converted_type",
+        ],
+        _ if !action.text_of("from_attribute").is_empty() => {
+            &["from_context", "pattern", "converted_type"]
+        }
+        _ => &[],
+    };
+    for key in unused {
+        if let Some(value) = action.take(key).filter(|value| !value.is_off()) {
+            converter.report.warn(
+                value.line,
+                format!("`{key}` is ignored: this action does not use it"),
+            );
+        }
+    }
 }
 
 fn split_list(converter: &mut Converter, parent: &mut YamlNode, key: &str) {

@@ -93,7 +93,8 @@ fn headers(converter: &mut Converter, otlp: &YamlNode, body: &mut BlockBody) {
             let header = |pair: &YamlNode| {
                 (
                     pair.text_of("name").to_owned(),
-                    converter.variables.expression(pair.text_of("value")),
+                    pair.get("value")
+                        .map_or_else(|| quote(""), |value| converter.text(value)),
                 )
             };
             sorted_object(pairs.iter().map(header).collect())

@@ -278,13 +278,14 @@ impl ReferenceResolver<'_> {
             return Ok(ProvidedValue::Known(value));
         }
 
-        if self.providers.missing == MissingValues::Unknown {
-            return Ok(ProvidedValue::Unknown(format!("${{env:{name}}}")));
-        }
         self.converter.report.warn(
             self.line,
             format!("the variable {name} is not set on this host"),
         );
+        if self.providers.missing == MissingValues::Unknown {
+            return Ok(ProvidedValue::Unknown(format!("${{env:{name}}}")));
+        }
+
         Ok(ProvidedValue::Known(String::new()))
     }
 

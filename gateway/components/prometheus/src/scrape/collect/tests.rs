@@ -612,3 +612,19 @@ fn failing_scrapes_do_not_accumulate_series() {
     }
     assert_eq!(scrape(&mut collector, 41, "m 1\n").0, Ok(()));
 }
+
+#[test]
+fn converted_histograms_keep_their_start_timestamp() {
+    let mut collector = ScrapeCollector::new(CollectorSettings {
+        to_native: true,
+        zeros_since: Some(0),
+        ..settings()
+    });
+    let text = "# TYPE h histogram\nh_bucket{le=\"+Inf\"} 2\nh_count 2\nh_sum 3\nh_created 4\n";
+
+    let (_, _, lines) = scrape(&mut collector, 9000, text);
+    assert!(
+        lines[0].contains("@4000") && lines[0].contains("@9000"),
+        "{lines:?}"
+    );
+}
