@@ -38,8 +38,10 @@ def missing_topic_duplicates_no_other(test: Fixture) -> None:
     test.start(test.exporter(BY_TEAM))
     test.send(logs(**{test.name: FIRST, "missing": SECOND}))
     test.expect_log("cannot write to topic", "missing")
-    until("the item is a dead letter", lambda: test.ledger("dead_lettered") == 1)
     test.expect_delivered(1)
+    test.create("missing")
+    test.expect_delivered(2)
+    test.expect_stored(SECOND, "missing")
     test.expect_stored(FIRST)
 
 

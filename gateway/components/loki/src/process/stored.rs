@@ -173,7 +173,11 @@ mod tests {
             entries: vec![entry.clone(), entry],
         };
         let loki = LokiPayload::new(vec![stream]);
-        let lines = StoredLines::read(&write(&loki, 7)).unwrap();
-        assert_eq!((lines.known_as, lines.loki()), (7, loki));
+        let (body, _) = write_chunks(&loki).next().unwrap();
+        let reserved_field = [2 << 3, 7];
+
+        for body in [body.to_vec(), [&body[..], &reserved_field[..]].concat()] {
+            assert_eq!(StoredLines::read(&body).unwrap().loki(), loki);
+        }
     }
 }
