@@ -133,7 +133,7 @@ impl ComponentList {
         let unique = self.unique(name.clone());
         let has_state = directive.plugin() == "tail"
             || matches!(directive.name.as_str(), "match" | "store")
-                && !matches!(directive.plugin(), "stdout" | "rewrite_tag_filter");
+                && !matches!(directive.plugin(), "null" | "stdout" | "rewrite_tag_filter");
         if has_state && unique != name {
             directive.report(DiagnosticLevel::Warning, "`corten convert` numbers this component by its order; if you will convert the file again, set `@id`, so that it keeps its queue or offsets");
         }
@@ -371,7 +371,13 @@ impl<'a> EventRouter<'a> {
                 }
                 next
             }
-            "null" => Vec::new(),
+            "null" => {
+                // Without a rule, the events would be refused or count as lost.
+                let mut group = StatementGroup::default();
+                group.drop_if("true");
+                let label = self.components.label(directive);
+                self.components.add_statements(&label, &[group], Vec::new())
+            }
             "relabel" => self.enter_label(directive, directive.required("@label")),
             "rewrite_tag_filter" => {
                 let next = match directive.constant("@label") {
