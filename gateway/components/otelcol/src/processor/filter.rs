@@ -26,7 +26,7 @@
 //! }
 //! ```
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
 use common::ArgumentError;
 use engine::{
@@ -38,6 +38,7 @@ use ottl::{
 };
 use protos::{Signal, count_items};
 use syntax::decode::Invalid;
+use tokio::time::Instant;
 
 use super::{
     super::{
