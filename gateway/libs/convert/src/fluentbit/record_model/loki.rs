@@ -81,8 +81,12 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
             names.push(name);
         }
     }
-    for deletion in deletions {
-        group.push(deletion);
+
+    // Fluent Bit removes the fields of labels only together with `remove_keys`.
+    if output.text("remove_keys").is_some() {
+        for deletion in deletions {
+            group.push(deletion);
+        }
     }
 
     group.set_if(
