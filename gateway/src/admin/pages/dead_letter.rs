@@ -17,7 +17,7 @@ use crate::{
     batch::{
         Batch, BatchContext, OtlpPayload, OtlpProfilesPayload, Payload, PrometheusPayload, Signal,
     },
-    delivery::{DeadLetter, DeadLetterSelection, DeadLetters},
+    delivery::{DeadLetter, DeadLetterError, DeadLetterSelection, DeadLetters},
 };
 
 /// Maximum number of items shown, as in the live view.
@@ -36,19 +36,14 @@ pub(super) async fn page(visit: PageRequest, Query(query): Query<LetterQuery>) -
     if let Some(refusal) = refuse_payloads(&visit.app, &visit.headers) {
         return refusal;
     }
-    let selection = DeadLetterSelection {
-        component: Some(query.component.clone()),
-        ids: [query.id].into(),
-        ..DeadLetterSelection::default()
-    };
     let store = DeadLetters::new(visit.app.services().wal().clone());
-    let found = match store.list(&selection).await {
+    let found = match find_letter(&store, &query).await {
         Ok(found) => found,
         Err(error) => {
             return (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response();
         }
     };
-    let Some(letter) = found.iter().flat_map(|kept| &kept.letters).next() else {
+    let Some(letter) = &found else {
         return visit.missing("This dead letter was replayed or deleted.");
     };
     let text = match describe(&query.component, letter) {
@@ -63,6 +58,29 @@ pub(super) async fn page(visit: PageRequest, Query(query): Query<LetterQuery>) -
             .frame
             .dead_letter(&query.component, &redact::text(&letter.words), &text),
     )
+}
+
+/// Searches the newest letters first. The Queues page links to those, and reading all can take long.
+async fn find_letter(
+    store: &DeadLetters,
+    query: &LetterQuery,
+) -> Result<Option<DeadLetter>, DeadLetterError> {
+    let mut selection = DeadLetterSelection {
+        component: Some(query.component.clone()),
+        ..DeadLetterSelection::default()
+    };
+    let lists = store.list(&selection).await?;
+    let newest = lists
+        .into_iter()
+        .flat_map(|list| list.letters)
+        .find(|letter| letter.id() == query.id);
+    if newest.is_some() {
+        return Ok(newest);
+    }
+
+    selection.ids.insert(query.id.clone());
+    let older = store.scan(&selection).next_letter().await?;
+    Ok(older.map(|(_, letter)| letter))
 }
 
 /// Formats the first items. A letter is in the wire format of its destination's family.
