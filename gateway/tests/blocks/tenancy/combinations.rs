@@ -110,6 +110,9 @@ async fn identify_all(
     policy: Option<&str>,
     auth: &AuthHandler,
 ) -> Vec<Result<ClientIdentity, Refusal>> {
+    // Every new identifier would log its first refusal.
+    let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
+
     let tenancy = policy.map(|text| build::<other::tenancy::Component>(text, ctx));
     tenancy.iter().for_each(Component::install);
     let intake = Intake::new(ctx);

@@ -9,6 +9,7 @@ use engine::{
     graph::{ComponentError, ErrorContext},
     net::{
         Listener, ServerConfig,
+        activity::ClientAddress,
         forwarding::{REQUEST_ID_HEADER, ReceiverFeatures},
         grpc::{self, GrpcMessage, GrpcResponseBody, encoding, is_grpc},
         grpc_health::GrpcHealthService,
@@ -24,7 +25,7 @@ use tonic::Status;
 
 use super::{
     admission::{BodyFormat, IncomingRequest, RequestAdmission},
-    identity::{ClientIdentifier, ClientIdentity},
+    identity::ClientIdentifier,
     settings::GrpcSettings,
 };
 
@@ -139,15 +140,16 @@ impl GrpcService {
         let refuse = |tenant: &Tenant, refusal| {
             grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
         };
+        if let Some(address) = call.client {
+            call.head.extensions.insert(ClientAddress(address));
+        }
+
         let (intake, signal) = (&self.admission.intake, method.signal);
         let sender = self
             .identification
             .identify(&call.head, intake, signal)
             .await;
-        let sender = ClientIdentity {
-            client: call.client,
-            ..sender.map_err(|refusal| grpc::status(&refusal))?
-        };
+        let sender = sender.map_err(|refusal| grpc::status(&refusal))?;
         let (encoding, mut share) = (
             encoding(&call.head.headers)?,
             self.admission.share(&sender.tenant),
