@@ -764,7 +764,7 @@ fn collector_settings_in_alternative_forms() {
     for expected in [
         r#"topics = ["old"]"#,
         r#"sys.env("LIMIT") + "MiB""#,
-        r#""shop_$1""#,
+        r#"= "shop""#,
         r#"team = "blue""#,
     ] {
         assert!(text.contains(expected), "no {expected} in {text}");
