@@ -238,7 +238,9 @@ impl ReceiveBuffer {
         }
         rest.drain(..start);
         if is_over || rest.len() > settings.split.bytes_max {
-            splitter.push(&std::mem::take(rest), 0);
+            if !rest.is_empty() {
+                splitter.push(&std::mem::take(rest), 0);
+            }
             cut(splitter, is_over);
         }
         pieces.into_iter().map(|(text, _)| text).collect()

@@ -128,7 +128,7 @@ pub(super) fn convert(
     }
     converter.report.warn(
         input.line,
-        "the events of a network input have no `agent.id` or `agent.ephemeral_id`",
+        "the events of a network input have no `agent.id` or `agent.ephemeral_id`, and whitespace around a UDP message is removed",
     );
     operators.extend([
         json!({ "type": "beats_event", "network": true }),

@@ -493,8 +493,12 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
     let location = location.unwrap_or("UTC");
     let syslog = SyslogParser {
         format: settings.flag("strict_protocol", false)?.then_some(format),
-        zone: jiff::tz::TimeZone::get(location)
-            .map_err(|_| SettingError::invalid(format!("failed to load location {location}")))?,
+        zone: match location {
+            "Local" => jiff::tz::TimeZone::system(),
+            name => jiff::fmt::temporal::DateTimeParser::new()
+                .parse_time_zone(name)
+                .map_err(|_| SettingError::invalid(format!("failed to load location {name}")))?,
+        },
         may_skip_priority: settings.flag("allow_skip_pri_header", false)?,
     };
     let from = settings
