@@ -361,3 +361,13 @@ fn fluent_bit_lua_is_an_error_at_its_line() {
         "{report}"
     );
 }
+
+#[test]
+fn single_fluent_bit_output_needs_no_match() {
+    for output in ["es", "loki\nDrop_Single_Key raw"] {
+        let source = format!("[INPUT]\nName tail\nPath /a.log\n[OUTPUT]\nName {output}\n");
+        let [implicit, explicit] = [source.clone(), source + "Match *"]
+            .map(|source| convert::convert(Format::Fluentbit, &source, &[], |_| true));
+        assert_eq!(implicit.accepted(false).unwrap(), explicit.text.unwrap());
+    }
+}

@@ -247,8 +247,17 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
             .unwrap_or_default()
             .to_vec()
     };
-    let [inputs, filters, outputs] =
+    let [inputs, filters, mut outputs] =
         ["inputs", "filters", "outputs"].map(|key| list(pipeline, key));
+    // Fluent Bit connects a single input to a single output without `match`.
+    if let ([_], [output]) = (inputs.as_slice(), outputs.as_mut_slice()) {
+        let line = output.line;
+        output.inherit(yaml::MapEntry {
+            key: "match".to_owned(),
+            line,
+            value: YamlNode::of(line, "*"),
+        });
+    }
     let parsers = list(root, "parsers");
     let mut pipeline = FluentBitPipeline {
         inputs: parts(&inputs),

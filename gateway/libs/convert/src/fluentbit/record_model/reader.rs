@@ -55,6 +55,21 @@ pub(super) fn read(text: &str, files: &mut IncludedFiles<'_>) -> Result<Directiv
             ),
         }
     }
+
+    // Fluent Bit connects a single input to a single output without `match`.
+    let is_one_to_one = ["input", "output"]
+        .iter()
+        .all(|kind| reader.root.sections(&[*kind]).len() == 1);
+    for output in reader
+        .root
+        .children
+        .iter_mut()
+        .filter(|section| section.name == "output")
+    {
+        if is_one_to_one && output.rules(&["match", "match_regex"]).is_empty() {
+            output.push_parameter("match".to_owned(), "*".to_owned(), output.line);
+        }
+    }
     Ok(reader.root)
 }
 
