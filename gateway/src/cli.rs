@@ -24,7 +24,6 @@ use clap::{
     builder::{ArgPredicate, BoolishValueParser},
 };
 
-pub(crate) use self::collector::hide_inline_settings;
 pub use self::compare::{CompareOptions, ComparedSignal};
 pub use self::convert::{ConvertOptions, SourceFormat};
 pub use self::ottl::OttlOptions;

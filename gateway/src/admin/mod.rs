@@ -44,6 +44,7 @@ pub use auth::warn_if_unprotected;
 pub use live::MARK;
 pub use trial::{TrialDiagnostic, TrialRequest, TrialResult};
 
+pub(crate) use self::support::hide_inline_settings;
 use crate::telemetry::redact;
 use crate::{
     app::{App, LoadError},

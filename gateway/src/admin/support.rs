@@ -97,12 +97,22 @@ fn metadata() -> String {
     format!("build_version: {version}\nos: {system}\narchitecture: {architecture}\n")
 }
 
+/// Hides the settings in an argument, which may be credentials. `previous` is the argument before it.
+pub(crate) fn hide_inline_settings(previous: &str, argument: &str) -> String {
+    let mut prefixes = ["--set=", "--config=yaml:", "yaml:"].into_iter();
+    match prefixes.find(|prefix| argument.starts_with(prefix)) {
+        Some(prefix) => format!("{prefix}(secret)"),
+        None if previous == "--set" => "(secret)".to_owned(),
+        None => argument.to_owned(),
+    }
+}
+
 /// Returns the command-line arguments.
 fn flags() -> String {
     std::env::args().zip(std::env::args().skip(1)).fold(
         String::new(),
         |mut text, (previous, flag)| {
-            let flag = crate::cli::hide_inline_settings(&previous, &flag);
+            let flag = hide_inline_settings(&previous, &flag);
             let _ = writeln!(text, "{}", redact::text(&flag));
             text
         },

@@ -40,13 +40,3 @@ pub(super) fn check_feature_gates(command: &Command) -> Option<String> {
     (has_gates && !matches!(config.format, ConfigFormat::Otelcol))
         .then(|| "--feature-gates has no effect: it applies only to the otelcol format".to_owned())
 }
-
-/// Hides the settings in an argument, which may be credentials. `previous` is the argument before it.
-pub(crate) fn hide_inline_settings(previous: &str, argument: &str) -> String {
-    let mut prefixes = ["--set=", "--config=yaml:", "yaml:"].into_iter();
-    match prefixes.find(|prefix| argument.starts_with(prefix)) {
-        Some(prefix) => format!("{prefix}(secret)"),
-        None if previous == "--set" => "(secret)".to_owned(),
-        None => argument.to_owned(),
-    }
-}

@@ -70,7 +70,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         .as_ref()
         .or(options.config.collector_files.first())
         .map_or_else(|| "built-in default".into(), |path| path.to_string_lossy());
-    let config = crate::cli::hide_inline_settings("--config", &config);
+    let config = admin::hide_inline_settings("--config", &config);
     tracing::info!(version = env!("CARGO_PKG_VERSION"), %config, "starting Corten");
     for warning in warnings {
         tracing::warn!("{warning}");
