@@ -34,6 +34,11 @@ async fn process_samples_arrive_with_target_labels() {
             collect_interval = \"1s\"
             demangle = \"simplified\"
         }}
+        pyroscope.ebpf \"hourly\" {{
+            targets = [{{\"__process_pid__\" = \"{pid}\", \"service_name\" = \"hourly\"}}]
+            forward_to = [pyroscope.write.out.receiver]
+            collect_interval = \"1h\"
+        }}
         pyroscope.write \"out\" {{
             endpoint {{ url = \"http://{address}\" }}
         }}"
@@ -64,6 +69,10 @@ async fn process_samples_arrive_with_target_labels() {
         assert_eq!(pyroscope.names().len(), 1, "{:?}", pyroscope.names());
         let counted = "pyroscope_ebpf_active_targets{component_id=\"pyroscope.ebpf.all\"} 1";
         assert!(gateway.says("/metrics", counted).await);
+
+        // Stopping forwards the incomplete interval.
+        gateway.end().await;
+        assert_eq!(pyroscope.names().len(), 2, "{:?}", pyroscope.names());
     }
     stop.store(true, Ordering::Relaxed);
     working.join().unwrap();
