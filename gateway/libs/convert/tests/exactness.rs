@@ -562,7 +562,7 @@ fn fluentd_directives() {
             parser("@type regexp;expression /(?<time>.*)/"),
             "`time_format`",
         ),
-        (parser("@type json;time_format %Y %j"), "`time_format`"),
+        (parser("@type json;time_format %Y %m"), "`time_format`"),
         (
             parser("@type json;null_empty_string"),
             "`null_empty_string`",

@@ -66,6 +66,10 @@ pub(crate) fn parse_with_format(
         );
         return "observed_time_unix_nano".to_owned();
     }
+    let has_any = |directives: &str| directives.split(' ').any(|it| format.contains(it));
+    if has_any("%Y %y") && !has_any("%d %-d %e %j") {
+        parser.reject("time_format", "a format with a year also needs a day");
+    }
     if format.contains("%Z") {
         parser.report(DiagnosticLevel::Inexact, "`%Z` reads an offset, `Z`, `UTC` or `GMT`; a time with another zone name does not parse, so use `%z`, or the literal name and a configured zone");
     }
