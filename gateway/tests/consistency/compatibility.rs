@@ -168,13 +168,21 @@ fn routes_stay_in_the_source() {
         ]
         .iter()
         .any(|part| path.contains(part));
-        if is_server {
-            for route in list_words(&source).filter(|word| word.starts_with('/')) {
+        // The strings in Faro's translation are JSON pointers.
+        if is_server && !path.contains("receiver/faro/") {
+            for route in list_words(&source).filter(|word| is_route(word)) {
                 surface.offer(route, "receiver");
             }
         }
     }
     surface.check("routes");
+}
+
+fn is_route(word: &str) -> bool {
+    let is_file = ["/etc/", "/proc/", "/run/", "/sys/", "/var/"]
+        .iter()
+        .any(|directory| word.starts_with(directory));
+    word.starts_with('/') && !is_file
 }
 
 /// Most metrics exist only while their component runs, so their names are read from the source.
