@@ -61,6 +61,12 @@ sdk: tested
 prometheus: tested
 	gateway/tests/prometheus/run $(TESTED)
 
+.PHONY: prometheus3
+PROMETHEUS3 = $(abspath $(CARGO_TARGET_DIR))/tools/prometheus3
+prometheus3: tested
+	go build -C gateway/tests/prometheus/server -o $(PROMETHEUS3) .
+	PYTHONPATH=gateway/tests python3 -B gateway/tests/prometheus/prometheus3.py $(TESTED) $(PROMETHEUS3)
+
 tier-prometheus: tested
 	gateway/tests/prometheus/run $(TESTED) tier
 
