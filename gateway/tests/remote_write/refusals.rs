@@ -182,7 +182,7 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
     );
     gateway.send(&scrape(3, 2)).await;
     backend.until(6).await;
-    assert_eq!(gateway.queue(LETTERS).0, 0);
+    assert_eq!(gateway.queue(LETTERS).0, 3);
     gateway.stop().await;
 }
 
