@@ -31,7 +31,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "graph",
-        &["batch", "services", "telemetry", "trace_tracker"],
+        &["batch", "services", "telemetry", "tenancy", "trace_tracker"],
     ),
     (
         "delivery",
