@@ -354,22 +354,7 @@ pub(crate) fn known_difference(component: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{alloy::BLOCKS, reference, registry::TABLE};
-
-    #[test]
-    fn exporters_with_documented_differences_are_listed() {
-        let names: Vec<_> = TABLE
-            .iter()
-            .filter(|definition| {
-                reference::component(definition).contains("## Differences from upstream")
-            })
-            .map(|definition| definition.name)
-            .collect();
-        assert!(names.len() > 10, "{names:?}");
-        for name in names {
-            assert!(known_difference(name).is_some(), "{name}");
-        }
-    }
+    use crate::alloy::BLOCKS;
 
     #[test]
     fn table_is_sorted_and_names_components_of_alloy() {

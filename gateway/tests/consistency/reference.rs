@@ -100,6 +100,21 @@ fn every_details_file_is_part_of_its_page() {
     }
 }
 
+/// `corten validate --report` prints the same summary as the page.
+#[test]
+fn exporters_with_documented_differences_have_a_summary() {
+    let mut pages = reference::pages();
+    pages.retain(|(_, page)| page.contains("## Differences from upstream"));
+    assert!(pages.len() > 10, "found only {} pages", pages.len());
+
+    for (name, page) in pages {
+        assert!(
+            page.contains("## Differences from Alloy\n\nIn Corten, "),
+            "{name} needs an entry in gateway/src/alloy/differences.rs"
+        );
+    }
+}
+
 /// File arguments whose file may be absent, because Corten writes it or it is left over from
 /// another collector.
 const OPTIONAL: &[&str] = &[
