@@ -346,7 +346,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
 ];
 
 /// Returns how the component differs from Alloy's, whatever its arguments.
-pub(crate) fn known_difference(component: &str) -> Option<&'static str> {
+pub fn known_difference(component: &str) -> Option<&'static str> {
     let found = DIFFERENCES.iter().find(|(name, _)| *name == component);
     found.map(|(_, difference)| *difference)
 }

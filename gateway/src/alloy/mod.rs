@@ -7,5 +7,5 @@ mod report;
 
 pub use arguments::{annotate, missing};
 pub(crate) use blocks::BLOCKS;
-pub(crate) use differences::known_difference;
+pub use differences::known_difference;
 pub use report::{ComponentReport, report};

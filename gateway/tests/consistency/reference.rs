@@ -100,16 +100,16 @@ fn every_details_file_is_part_of_its_page() {
     }
 }
 
-/// `corten validate --report` prints the same summary as the page.
+/// `corten validate --report` prints these summaries.
 #[test]
 fn exporters_with_documented_differences_have_a_summary() {
     let mut pages = reference::pages();
     pages.retain(|(_, page)| page.contains("## Differences from upstream"));
     assert!(pages.len() > 10, "found only {} pages", pages.len());
 
-    for (name, page) in pages {
+    for (name, _) in pages {
         assert!(
-            page.contains("## Differences from Alloy\n\nIn Corten, "),
+            corten::alloy::known_difference(name.trim_end_matches(".md")).is_some(),
             "{name} needs an entry in gateway/src/alloy/differences.rs"
         );
     }
