@@ -241,7 +241,7 @@ impl QueueConsumer {
             && BackendProber::is_warranted(failure, state);
         let may_send_early = failure.requested_delay().is_none();
         let probes_first = probes && (!may_send_early || prober.goes_first(state));
-        if probes && !probes_first && self.try_probe(prober, state).await {
+        if probes && !probes_first && self.try_probe(prober, state, true).await {
             return;
         }
 
@@ -256,16 +256,21 @@ impl QueueConsumer {
             () = new_data, if probes && is_idle && may_send_early => prober.make_due(),
         }
         if probes_first {
-            self.try_probe(prober, state).await;
+            self.try_probe(prober, state, false).await;
         }
     }
 
     /// Sends a probe if one is due, and returns whether the backend accepted it.
-    async fn try_probe(&self, prober: &mut BackendProber, state: &mut RetryState) -> bool {
+    async fn try_probe(
+        &self,
+        prober: &mut BackendProber,
+        state: &mut RetryState,
+        follows_failure: bool,
+    ) -> bool {
         if !prober.is_due(state) || self.is_paused(&self.ctx.services().ledger().halted()) {
             return false;
         }
-        let is_accepted = self.probe(prober, state).boxed().await;
+        let is_accepted = self.probe(prober, state, follows_failure).boxed().await;
         if is_accepted {
             self.report_success(state);
         }

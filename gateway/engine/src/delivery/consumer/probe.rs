@@ -11,14 +11,14 @@ use tokio::time::Instant;
 
 use self::candidates::{ProbeCandidate, ProbeCandidates};
 use super::{
-    QueueConsumer,
+    QueueConsumer, STALL_TIMEOUT,
     merged_request::MergedRequest,
     request_sender::RequestBody,
     retry::{RetryState, RetryableFailure},
 };
 use crate::{
     batch::offload,
-    delivery::{DeliveryVerdict, bisect::progress::RequestProgress},
+    delivery::{DeliveryVerdict, bisect::progress::RequestProgress, payload_format::PayloadFormat},
 };
 
 /// Probing starts after this many failures and this much time, so a brief outage causes none.
@@ -111,7 +111,12 @@ impl QueuePeeker {
 
 impl QueueConsumer {
     /// Sends a round of probes, and returns whether the backend processed one.
-    pub(super) async fn probe(&self, prober: &mut BackendProber, state: &mut RetryState) -> bool {
+    pub(super) async fn probe(
+        &self,
+        prober: &mut BackendProber,
+        state: &mut RetryState,
+        follows_failure: bool,
+    ) -> bool {
         prober.last_round = Some(Instant::now());
         self.find_candidates(prober, state).await;
         prober.rounds += 1;
@@ -121,8 +126,14 @@ impl QueueConsumer {
         } else {
             1
         };
+        // An outage usually ends during the backoff, so the request after it should keep the order.
+        let may_reorder = follows_failure
+            || self.context.payload_format != PayloadFormat::Loki
+            || self.context.level > 0
+            || state.failing().1 >= STALL_TIMEOUT;
+
         for _ in 0..probes {
-            let Some(candidate) = prober.candidates.pop() else {
+            let Some(candidate) = prober.candidates.pop(may_reorder) else {
                 break;
             };
             let Some(verdict) = self.send_probe(candidate, state).await else {

@@ -43,6 +43,8 @@ pub(super) struct ProbeCandidate {
     pub(super) item: u64,
     /// The order key of its series, stream or resource.
     pub(super) origin: u64,
+    /// Whether it is a line that would pass older lines of its stream.
+    reorders: bool,
 }
 
 /// The untried candidates in the part of a queue that has been scanned.
@@ -132,6 +134,7 @@ impl ProbeCandidates {
                     request,
                     item,
                     origin,
+                    reorders: format.is_ordered() && *older_items > 0,
                 };
                 if !has_failed_alone && *older_items == 0 {
                     oldest_items.push(candidate);
@@ -154,7 +157,15 @@ impl ProbeCandidates {
 
     /// Alternates between the newest candidate, which is furthest from the failing data, and an
     /// arbitrary one.
-    pub(super) fn pop(&mut self) -> Option<ProbeCandidate> {
+    pub(super) fn pop(&mut self, may_reorder: bool) -> Option<ProbeCandidate> {
+        if !may_reorder {
+            let index = self
+                .untried
+                .iter()
+                .rposition(|candidate| !candidate.reorders)?;
+            return Some(self.untried.remove(index));
+        }
+
         let newest = self.untried.len().checked_sub(1)?;
         let index = if self.popped.is_multiple_of(2) {
             newest

@@ -169,6 +169,28 @@ fn skipping_a_parked_record_releases_its_series_and_spares_other_data() {
 }
 
 #[test]
+fn outage_does_not_reorder_a_stream() {
+    clock::run(async {
+        for seconds in (10..60).step_by(5) {
+            let behaviour = BackendBehaviour {
+                latency: Duration::from_millis(1),
+                ..MIMIR
+            };
+            let (mut gateway, backend) = start(BackendProtocol::Loki, behaviour, true);
+            backend.state().outage = Some(FailureMode::Status(503));
+            for _ in 0..seconds {
+                gateway.submit(0, [0], |_| false).await;
+                sleep(SECOND).await;
+            }
+            sleep(SECOND / 2).await;
+
+            assert_complete_after_repair(gateway).await;
+            assert!(backend.state().stored.values().is_sorted(), "{seconds}");
+        }
+    });
+}
+
+#[test]
 fn outage_parks_nothing() {
     clock::run(async {
         for failure in AMBIGUOUS {
