@@ -7,7 +7,7 @@
 //! restart.
 
 mod account;
-mod forecast;
+pub(crate) mod forecast;
 mod history;
 mod parked;
 mod pause;
@@ -15,7 +15,6 @@ mod rates;
 mod recent;
 mod retryable_failure;
 mod tenant_labels;
-mod tolerance;
 
 use std::{
     collections::{BTreeMap, HashMap, btree_map::Entry},
@@ -37,7 +36,6 @@ pub use self::{
     rates::DeliveryRate,
     recent::{Incident, RecentIncidents, is_transfer},
     retryable_failure::RetryableFailure,
-    tolerance::{OutageTolerance, outage_tolerance},
 };
 use self::{
     history::LedgerHistory, pause::PauseStore, rates::DeliveryRates,

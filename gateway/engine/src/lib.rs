@@ -12,6 +12,7 @@ mod error;
 pub mod graph;
 pub mod ledger;
 pub mod net;
+mod panic;
 pub mod relabel;
 pub mod services;
 mod storage;

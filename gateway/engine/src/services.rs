@@ -8,12 +8,14 @@ mod remote_graph;
 mod shared_log;
 mod shutdown;
 mod state_budget;
+mod tolerance;
 
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
 
+pub use self::tolerance::{OutageTolerance, outage_tolerance};
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
 pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
@@ -68,6 +70,17 @@ struct ServicesInner {
     metrics: MetricsRegistry,
     logs: LogHandle,
     trail: TraceTracker,
+}
+
+/// Makes the dead letters of an earlier run yield to live data.
+fn make_dead_letters_expendable(wal: &wal::Wal) {
+    for stats in wal.iter_queues() {
+        if let Some(destination) = crate::batch::dead_letters_of(&stats.name)
+            && let Some(queue) = wal.find_queue(&stats.name)
+        {
+            queue.make_expendable(wal::Pool::Destination(destination.into()));
+        }
+    }
 }
 
 impl Services {
@@ -145,7 +158,7 @@ impl Services {
     pub fn open(&self, log: wal::Wal) {
         storage::register_metrics(&log, &self.metrics);
         self.shared.ledger.follow(log.clone());
-        crate::delivery::DeadLetters::new(log.clone()).make_expendable();
+        make_dead_letters_expendable(&log);
         let already = self.shared.log.set(log).is_err();
         debug_assert!(!already, "the WAL is opened once");
     }

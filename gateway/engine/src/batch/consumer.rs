@@ -8,7 +8,20 @@
 use std::{borrow::Cow, fmt, future::Future, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
 use super::{Batch, CommitEffects, MemoryReservation, QueueKey};
-use crate::delivery::OnFull;
+
+/// The policy of a full queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnFull {
+    /// Like `DropNewest` if another destination stores the same items, and otherwise like `Block`.
+    #[default]
+    Refuse,
+    /// New data is refused with a retryable error, for all of its destinations.
+    Block,
+    /// New data is dropped for this destination, and counted.
+    DropNewest,
+    /// The oldest data is dropped and counted.
+    DropOldest,
+}
 
 /// The future that [`Consumer::consume`] returns.
 pub type ConsumeFuture<'a> =

@@ -27,7 +27,9 @@ mod working_memory;
 
 pub use budget::{BudgetExhausted, MemoryBudget, MemoryReservation};
 pub use codec::{Codec, CodecError};
-pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, StagedWrites};
+pub use consumer::{
+    ConsumeFuture, Consumer, OnFull, QueueRole, Refusal, RefusalKind, StagedWrites,
+};
 pub use effects::{CommitEffects, CommitEffectsConsumer, DroppedItems};
 pub use labels::{Labels, SERVICE_NAME};
 pub use loki::{LokiEntry, LokiPayload, LokiStream, TENANT_LABEL};
@@ -37,7 +39,9 @@ pub use otlp_profiles::OtlpProfilesPayload;
 pub use prometheus::PrometheusPayload;
 pub use pyroscope::{LabeledProfile, ProfileContent, PyroscopePayload};
 pub(crate) use queue_key::parse_dead_letters_name;
-pub use queue_key::{QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of};
+pub use queue_key::{
+    QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of, exporter_type,
+};
 pub use series_index::SeriesIndex;
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, RequestMetadata, Tenant, TenantSource, USERNAME_KEY};

@@ -125,6 +125,24 @@ pub fn component_of(destination: &str) -> &str {
         .map_or(destination, |(component, _)| component)
 }
 
+/// The component types whose queues hold requests for a backend. Records can move between
+/// destinations that match the same entry.
+const EXPORTER_TYPES: [&str; 4] = [
+    "loki.write.",
+    "otelcol.exporter.",
+    "prometheus.remote_write.",
+    "pyroscope.write.",
+];
+
+/// The type of exporter that a destination's name belongs to. It also works for a component that is
+/// no longer configured, and is `None` for the queue of a stateful processor.
+pub fn exporter_type(destination: &str) -> Option<&'static str> {
+    let name = component_of(destination).rsplit('/').next()?;
+    EXPORTER_TYPES
+        .into_iter()
+        .find(|prefix| name.starts_with(prefix))
+}
+
 /// The name prefix of dead-letter queues.
 const DEAD_LETTERS: &str = "dead-letters/";
 

@@ -40,8 +40,8 @@ use crate::{
     batch::{MemoryBudget, SeriesTakeover},
     boxed,
     error::{ComponentError, ErrorContext},
-    graph::restart_on_panic,
     net::{ListenAddress, ListenerRegistry, pinned::NodeIdentity},
+    panic::restart_on_panic,
     telemetry::MetricsRegistry,
 };
 

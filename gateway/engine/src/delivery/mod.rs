@@ -52,14 +52,14 @@ pub use handoff::{
 };
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use operations::{
-    QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector, exporter_type,
+    QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };
 pub use partitioning::partition_record;
 pub use pauses::BlockedQueues;
 pub use payload_format::PayloadFamily;
 pub use record::{RecordError, describe};
 pub use sender::QueueSender;
-pub use settings::{
-    CatchUp, DeliverySettings, OnFull, QueueBudget, QueueSettings, QueueSize, RetryPolicy,
-};
+pub use settings::{CatchUp, DeliverySettings, QueueBudget, QueueSettings, QueueSize, RetryPolicy};
 pub use uplink::{Uplink, UplinkEncoding, UplinkPermit, UplinkResponse, UplinkSettings};
+
+pub use crate::batch::{OnFull, exporter_type};

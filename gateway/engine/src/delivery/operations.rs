@@ -8,7 +8,10 @@ use tokio::time::Instant;
 
 use super::record::{self, RecordError};
 use crate::{
-    batch::{QueueKey, QueueLocation, RequestMetadata, Signal, StagedWrites, Tenant, component_of},
+    batch::{
+        QueueKey, QueueLocation, RequestMetadata, Signal, StagedWrites, Tenant, component_of,
+        exporter_type,
+    },
     boxed,
     services::Services,
 };
@@ -23,15 +26,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long and how often a move retries while its target is full.
 const FULL_TARGET_TIMEOUT: Duration = Duration::from_secs(30);
 const FULL_TARGET_POLL: Duration = Duration::from_millis(100);
-
-/// The component types whose queues hold requests for a backend. Records can move between
-/// destinations that match the same entry.
-const EXPORTER_TYPES: [&str; 4] = [
-    "loki.write.",
-    "otelcol.exporter.",
-    "prometheus.remote_write.",
-    "pyroscope.write.",
-];
 
 /// Selects queues. A field that is `None` matches every value.
 #[derive(Clone, Debug, Default)]
@@ -444,13 +438,4 @@ fn head(
         }
     }
     Ok(contents)
-}
-
-/// The type of exporter that a destination's name belongs to. It also works for a component that is
-/// no longer configured, and is `None` for the queue of a stateful processor.
-pub fn exporter_type(destination: &str) -> Option<&'static str> {
-    let name = component_of(destination).rsplit('/').next()?;
-    EXPORTER_TYPES
-        .into_iter()
-        .find(|prefix| name.starts_with(prefix))
 }

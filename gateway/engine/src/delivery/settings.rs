@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::batch::Codec;
+use crate::batch::{Codec, OnFull};
 
 /// The delivery settings that an exporter derives from its arguments.
 #[derive(Clone, Debug)]
@@ -95,20 +95,6 @@ pub struct QueueBudget {
     pub age: Option<Duration>,
     /// The policy when this budget or the queue size is reached.
     pub on_full: OnFull,
-}
-
-/// The policy of a full queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum OnFull {
-    /// Like `DropNewest` if another destination stores the same items, and otherwise like `Block`.
-    #[default]
-    Refuse,
-    /// New data is refused with a retryable error, for all of its destinations.
-    Block,
-    /// New data is dropped for this destination, and counted.
-    DropNewest,
-    /// The oldest data is dropped and counted.
-    DropOldest,
 }
 
 /// The order in which a backlog and fresh data are sent.

@@ -30,6 +30,7 @@ mod tenant_flow;
 mod test_mode;
 
 pub use crate::error::{ComponentError, ErrorContext};
+pub use crate::panic::{catch_panic, restart_on_panic};
 pub use builder::structural;
 pub use component::{Component, ComponentContext, FetchExports, TargetsDown};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
@@ -43,6 +44,5 @@ pub use import::{ModuleContent, ModuleSource};
 pub use port::{ComponentPort, ConsumerHandle, Tap};
 pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
-pub use supervise::{catch_panic, restart_on_panic};
 pub use tenant_flow::TenantRole;
 pub use test_mode::{TestMode, TestRole};

@@ -112,7 +112,7 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
 }
 
 /// Seconds until `amount` reaches `bound` at `growth` per second; infinite if it never does.
-pub(super) fn seconds(amount: f64, growth: f64, bound: f64) -> f64 {
+pub(crate) fn seconds(amount: f64, growth: f64, bound: f64) -> f64 {
     let left = bound - amount;
     if left <= 0.0 {
         return 0.0;

@@ -9,7 +9,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{Ledger, LedgerAccount};
-use crate::delivery::exporter_type;
+use crate::batch::exporter_type;
 
 const LOSS_WINDOW: Duration = Duration::from_secs(3600);
 

@@ -378,7 +378,7 @@ fn room(app: &App, history: &[HistorySample], accounts: &[ledger::LedgerAccount]
     let lasts = free.filter(|_| rate > 0.0).map(|free| free as f64 / rate);
     let lasts = lasts.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
 
-    let earlier = ledger::outage_tolerance(app.services(), accounts)
+    let earlier = crate::services::outage_tolerance(app.services(), accounts)
         .filter(|tolerance| lasts.is_none_or(|lasts| tolerance.time < lasts));
     DiskCapacity {
         owed,

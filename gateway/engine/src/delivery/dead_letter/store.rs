@@ -144,13 +144,6 @@ impl DeadLetters {
         self.log.commit(appends).await
     }
 
-    /// Makes the letters of an earlier run yield to live data.
-    pub(crate) fn make_expendable(&self) {
-        for (destination, queue) in self.queues(&DeadLetterSelection::default()) {
-            queue.make_expendable(wal::Pool::Destination(destination.into()));
-        }
-    }
-
     /// Lists the newest of the selected letters by destination. [`DeadLetters::scan`] reads them all.
     ///
     /// # Errors

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::LedgerAccount;
+use super::Services;
 use crate::{
     batch::{QueueKey, QueueLocation, Tenant},
-    services::Services,
+    ledger::{LedgerAccount, forecast},
 };
 
 /// The limit that an outage would reach first.
@@ -115,7 +115,7 @@ impl QueueGrowth {
 
     fn seconds_until(&self, limits: [Option<u64>; 3]) -> f64 {
         let seconds = limits.into_iter().enumerate().filter_map(|(unit, limit)| {
-            Some(super::forecast::seconds(
+            Some(forecast::seconds(
                 self.pending[unit],
                 self.per_second[unit],
                 limit? as f64,
