@@ -18,7 +18,10 @@ use super::{
 };
 use crate::{
     batch::offload,
-    delivery::{DeliveryVerdict, bisect::progress::RequestProgress, payload_format::PayloadFormat},
+    delivery::{
+        DeliveryVerdict, bisect::progress::RequestProgress,
+        classify::rejections::ValidItemsOutcome, payload_format::PayloadFormat,
+    },
 };
 
 /// Probing starts after this many failures and this much time, so a brief outage causes none.
@@ -31,6 +34,9 @@ const INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// The probes of one round in a parked queue, where most data is known to fail.
 const PARKED_PROBES: usize = 16;
+
+/// The probes of one round once backoffs are long, so that an unlucky choice does not cost minutes.
+const LONG_BACKOFF_PROBES: usize = 4;
 
 /// Successive rounds read from 1 MiB to 32 MiB further into the queue.
 const SCAN_BYTES_MIN: u64 = 1 << 20;
@@ -123,6 +129,8 @@ impl QueueConsumer {
 
         let probes = if self.context.level > 0 {
             PARKED_PROBES
+        } else if state.failing().1 >= INTERVAL_MAX {
+            LONG_BACKOFF_PROBES
         } else {
             1
         };
@@ -139,7 +147,8 @@ impl QueueConsumer {
             let Some(verdict) = self.send_probe(candidate, state).await else {
                 continue;
             };
-            if verdict.reached_storage() {
+            let is_known_rejection = matches!(&verdict, DeliveryVerdict::Refused(rejection) if rejection.rest != ValidItemsOutcome::Unknown);
+            if verdict.reached_storage() || is_known_rejection {
                 self.context
                     .health
                     .record_probe(candidate.request, candidate.origin);
