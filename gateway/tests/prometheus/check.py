@@ -378,7 +378,7 @@ def check(gateway, remote_end, receiver, admin, remote):
     letters = [
         line
         for line in metrics.splitlines()
-        if line.startswith("corten_dead_letter_items{") and not line.endswith(" 0")
+        if 'outcome="dead_lettered"' in line and 'reason="replayed"' not in line and not line.endswith(" 0")
     ]
     assert not letters, letters
     print(

@@ -238,7 +238,7 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
 
 /// Pyroscope returns 422 for every error on `/ingest`.
 #[tokio::test]
-async fn failing_profile_is_retried_until_others_succeed() {
+async fn failing_profile_is_parked_when_others_succeed() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(ResponseMode::Down);
@@ -266,10 +266,16 @@ async fn failing_profile_is_retried_until_others_succeed() {
             .until(|pyroscope| pyroscope.count() > number)
             .await;
     }
-    let lost = "outcome=\"dead_lettered\",reason=\"failed\"} 1";
-    assert!(gateway.says("/metrics", lost).await);
+    assert!(
+        gateway
+            .says("/api/v0/queues?parked=true", "\"items\":1,")
+            .await
+    );
     let letters = gateway.page("/api/v0/dead-letters").await;
-    assert!(letters.contains("cannot make a profile of it"), "{letters}");
+    assert!(
+        !letters.contains("cannot make a profile of it"),
+        "{letters}"
+    );
     let arrived = pyroscope.stream("", "a{cluster=eu,service_name=a}");
     let bodies = arrived.into_iter().map(|arrived| match arrived {
         ReceivedProfile::Ingested(.., body) => String::from_utf8(body).unwrap(),

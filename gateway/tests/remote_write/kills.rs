@@ -135,8 +135,14 @@ async fn acknowledged_samples_survive_kills() {
     process.gateway.kill().await.unwrap();
     let log = wal::Wal::open(wal::Options::new(folder.path().join("data"))).unwrap();
     let queues = log.queues().into_iter();
-    let letters = queues.filter(|queue| queue.name.starts_with("dead-letters/"));
-    assert_eq!(letters.map(|queue| queue.items).sum::<u64>(), 0);
+    // A stored sample that is sent again is rejected, and kept in case it was not stored.
+    let reasons: Vec<_> = queues.flat_map(|queue| queue.dropped.into_keys()).collect();
+    assert!(
+        reasons
+            .iter()
+            .all(|reason| reason == "dead_lettered:replayed"),
+        "{reasons:?}"
+    );
     log.close();
 }
 

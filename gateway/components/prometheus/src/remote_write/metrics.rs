@@ -230,7 +230,8 @@ impl EndpointMetrics {
                     | CUSTOM_BUCKETS
                     | super::backlog_rules::RELABELLED
                     | DEDUPLICATED
-                    | "replayed" => {}
+                    | "replayed"
+                    | "dead_lettered:replayed" => {}
                     ours if ours.starts_with("budget_") => {
                         *given_up.entry(ours).or_default() += items
                     }

@@ -19,7 +19,7 @@ use super::{
     stage::{Holding, Stage},
 };
 use crate::{
-    batch::{MemoryBudget, QueueKey, QueueLocation, Tenant},
+    batch::{MemoryBudget, QueueKey, QueueLocation, Tenant, dead_letters_of},
     delivery::{
         BlockedQueues, DeadLetterSelection, DeadLetters, DeliverySettings, Intake, QueueSender,
     },
@@ -346,6 +346,14 @@ impl SimulatedGateway {
             }
         }
         totals
+    }
+
+    /// The dead-lettered items of a destination that have yielded their space to live data.
+    pub(super) fn evicted_dead_letters(&self, destination: usize) -> u64 {
+        let queues = self.services.wal().iter_queues();
+        let letters =
+            queues.filter(|queue| dead_letters_of(&queue.name) == Some(&name(destination)));
+        letters.flat_map(|queue| queue.dropped.into_values()).sum()
     }
 
     /// Whether a destination has ever parked data.

@@ -27,9 +27,10 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
         (may_miss || missed.is_empty()) && (may_evict || evicted == 0),
         "dropped without a rule; missed {missed:?}; {context}"
     );
-    // Dead letters are dropped, and counted, if the WAL stays full.
+    // Dead letters are dropped or evicted, and counted, if the WAL is full.
     let explained = evicted + totals.dropped_for("dead_lettered");
-    let discarded = totals.dropped.values().sum::<u64>() - explained;
+    let discarded =
+        totals.dropped.values().sum::<u64>() - explained + gateway.evicted_dead_letters(index);
     assert!(
         plan.has_shortage() || discarded == 0,
         "dropped without a rule; {context}"
