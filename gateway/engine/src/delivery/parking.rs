@@ -112,11 +112,17 @@ impl ParkedQueues {
         }
     }
 
-    /// Whether a level below this one may hold any origin.
+    /// Whether a level below this one may hold any origin. Frees the origins of empty levels.
     pub(super) fn holds_any(&self, below: u64) -> bool {
-        let levels = self.lock();
-        let mut deeper = levels.range(below + 1..);
-        deeper.any(|(level, parked)| self.keeps_order(*level) && parked.queue.pending_records() > 0)
+        let mut holds_any = false;
+        for (level, parked) in self.lock().range_mut(below + 1..) {
+            if parked.queue.pending_records() == 0 {
+                parked.origin_ends = HashMap::new();
+            } else {
+                holds_any |= self.keeps_order(*level);
+            }
+        }
+        holds_any
     }
 
     /// For each of these origins that a level below this one holds, the level with its newest data.
