@@ -25,13 +25,22 @@ use crate::{
 /// window it still reports them as too old, but that holds only for their own series.
 const EXPIRED_AGE_MIN: Duration = Duration::from_secs(60 * 60);
 
+/// Prometheus's error with an out-of-order window. It measures the hour from its newest sample, so
+/// during a backlog this error can concern one series at any age.
+const OUTSIDE_WINDOW: &str = "too old sample";
+
 /// The timestamp up to which samples have expired, given that this sub-request was rejected for its
 /// age. Returns `None` if the rejection may concern single series.
 pub(super) fn find_cutoff(
+    rejection: &Rejection,
     request: &MergedRequest,
     progress: &mut RequestProgress,
     sub: &SubRequest,
 ) -> Option<i64> {
+    if rejection.rest == ValidItemsOutcome::Refused && rejection.said.contains(OUTSIDE_WINDOW) {
+        return None;
+    }
+
     let samples = request.samples();
     if samples.len() as u64 != request.items() {
         return None;

@@ -34,7 +34,7 @@ const FAILURES_BEFORE_PROBING: u32 = 2;
 /// default backoff, they take about as long as the receiver keeps the request's ID.
 const UNCHANGED_RETRIES_MAX: u32 = 20;
 
-/// A delayed request counts as overtaken once this many more samples are rejected than accepted.
+/// A backlog request counts as overtaken once this many more samples are rejected than accepted.
 const OVERTAKEN_SAMPLES: u64 = 64;
 
 /// The outcome of one attempt.
@@ -298,14 +298,15 @@ impl RequestSender {
             rejects_everything = before == accepted && self.health.rejects_everything();
 
             if rejection.fault == RejectionCause::Expired {
-                cutoff = expiry::find_cutoff(request, progress, sub);
+                cutoff = expiry::find_cutoff(rejection, request, progress, sub);
             }
             progress.is_overtaken |= progress.rejection_surplus >= OVERTAKEN_SAMPLES
                 && rejection.fault.is_timestamp()
                 && rejection.rest == ValidItemsOutcome::Refused
                 && !sub.state.is_retry()
                 && self.level == 0
-                && self.health.was_delayed(request.first_position());
+                && (rejection.fault == RejectionCause::Expired
+                    || self.health.was_delayed(request.first_position()));
 
             has_several_origins = sub.items() > 1 && {
                 let order = request.ensure_order(progress, Some(sub));

@@ -234,7 +234,14 @@ impl BackendModel {
                     Some("out of order sample for series ...".to_owned())
                 }
                 BackendKind::Prometheus if late(item, &newest) => {
-                    return (400, "out of order sample".to_owned(), None);
+                    // A sample that is far behind its series is outside the out-of-order window.
+                    let is_far_behind = newest[&item.series].0 - item.time > 300_000;
+                    let message = if is_far_behind {
+                        "too old sample"
+                    } else {
+                        "out of order sample"
+                    };
+                    return (400, message.to_owned(), None);
                 }
                 BackendKind::Loki if item.fault == ItemFault::Series => {
                     return (400, "couldn't parse labels: 1:2".to_owned(), None);
@@ -660,6 +667,36 @@ fn stored_lines_are_not_resent_when_loki_names_the_rejected_one() {
 
         assert_eq!(gateway.stats().delivered, 9);
         assert_eq!(backend.0.state.lock().unwrap().requests, 1);
+        gateway.end().await;
+    });
+}
+
+#[test]
+fn sample_outside_the_window_does_not_expire_other_series() {
+    let sample = |number, series, time, fault| TestItem {
+        number,
+        series,
+        time,
+        fault,
+    };
+    let valid = (1..=20).map(|series| sample(series, series, 1000, ItemFault::None));
+    let requests = [
+        vec![sample(0, 0, 600_000, ItemFault::None)],
+        valid
+            .chain([sample(21, 0, 2000, ItemFault::Late)])
+            .collect(),
+    ];
+
+    clock::run(async {
+        let backend = RuleBackend::new(BackendKind::Prometheus, &requests, 0, Duration::ZERO);
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = GatewayRun::begin(directory.path(), &backend, settings());
+        for items in &requests {
+            gateway.ingest(items).await;
+            until("the queue is empty", || gateway.stats().items == 0).await;
+        }
+
+        assert!(backend.has_all());
         gateway.end().await;
     });
 }
