@@ -29,11 +29,12 @@ fn respond(body: &str, denies_last_page: bool) -> (StatusCode, String) {
     let Ok(request) = serde_json::from_str::<Value>(body) else {
         return (StatusCode::OK, IDENTITY.to_owned());
     };
-    let event = json!({"eventId": "1", "logStreamName": "a", "message": "text", "timestamp": 5});
+    let event =
+        |id: &str| json!({"eventId": id, "logStreamName": "a", "message": "text", "timestamp": 5});
     let page = match (request["startTime"].as_u64(), request["nextToken"].as_str()) {
         (None, _) => json!({"logGroups": [{"logGroupName": "group"}]}),
         (Some(6..), _) => json!({"events": []}),
-        (_, None) => json!({"events": [event, event], "nextToken": "empty"}),
+        (_, None) => json!({"events": [event("1"), event("2")], "nextToken": "empty"}),
         (_, Some("empty")) => json!({"events": [], "nextToken": "last"}),
         _ if denies_last_page => {
             return (
@@ -41,7 +42,7 @@ fn respond(body: &str, denies_last_page: bool) -> (StatusCode, String) {
                 json!({"__type": "AccessDenied"}).to_string(),
             );
         }
-        _ => json!({"events": [event]}),
+        _ => json!({"events": [event("3")]}),
     };
     (StatusCode::OK, page.to_string())
 }
