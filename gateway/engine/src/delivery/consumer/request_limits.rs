@@ -8,7 +8,10 @@ use std::{
 use tokio::time::Instant;
 
 use super::{link::BYTES_MIN, merged_request::MergedRequest};
-use crate::{batch::MergeSettings, delivery::QueueSettings};
+use crate::{
+    batch::MergeSettings,
+    delivery::{QueueSettings, payload_format::PayloadFormat},
+};
 
 /// How long a learned limit applies. The operator may have raised the backend's limit by then.
 const LEARNED_LIFETIME: Duration = Duration::from_secs(5 * 60);
@@ -52,6 +55,12 @@ impl RequestLimits {
     pub(super) fn items_max(&self, request: &MergedRequest) -> Option<u64> {
         if self.sends_single_items() {
             return Some(1);
+        }
+
+        // Remote write splits between series when it queues them. Splitting within a series here
+        // would take quadratic time.
+        if request.payload_format == PayloadFormat::Prometheus {
+            return None;
         }
 
         let settings = request.first().merging.into_iter().chain(self.merging);
