@@ -89,6 +89,8 @@ pub struct TenantLimits {
     pub active_series: Option<u64>,
     /// The most active log streams.
     pub active_streams: Option<u64>,
+    /// The budget of each adaptive tail sampling policy.
+    pub sampled_spans_per_second: Option<u64>,
     /// Whether the replicas of a Prometheus HA cluster count once.
     pub accept_ha_samples: Option<bool>,
     /// The label that names an HA cluster.
@@ -151,6 +153,9 @@ impl TenantLimits {
         self.weight = other.weight.or(self.weight);
         self.active_series = other.active_series.or(self.active_series);
         self.active_streams = other.active_streams.or(self.active_streams);
+        self.sampled_spans_per_second = other
+            .sampled_spans_per_second
+            .or(self.sampled_spans_per_second);
     }
 }
 

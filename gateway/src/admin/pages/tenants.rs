@@ -94,6 +94,10 @@ fn list_limits(limits: &TenantLimits) -> Vec<(String, LimitValue)> {
             nonzero(limits.active_streams).map(LimitValue::Count),
         ),
         (
+            "sampled_spans_per_second",
+            nonzero(limits.sampled_spans_per_second).map(LimitValue::Count),
+        ),
+        (
             "weight",
             limits.weight.map(u64::from).map(LimitValue::Count),
         ),

@@ -33,6 +33,9 @@ pub(super) struct LimitsBlock {
     /// requests are refused.
     #[attr]
     pub(super) queue_bytes: Option<ByteSize>,
+    /// Replaces `spans_per_second` in each `adaptive` policy of `otelcol.processor.tail_sampling`.
+    #[attr]
+    pub(super) sampled_spans_per_second: Option<u64>,
     /// The tenant's share of WAL space, memory, backend requests, dead letters and tail sampling,
     /// relative to a tenant with the default weight of 1.
     #[attr]
@@ -106,6 +109,7 @@ impl LimitsBlock {
             weight: self.weight,
             active_series: self.active_series,
             active_streams: self.active_streams,
+            sampled_spans_per_second: self.sampled_spans_per_second,
             accept_ha_samples: self.accept_ha_samples,
             ha_cluster_label: self.ha_cluster_label.clone(),
             ha_replica_label: self.ha_replica_label.clone(),

@@ -280,6 +280,7 @@ impl TenantSettings {
             ha_cluster_label: self.label("ha_cluster_label")?,
             ha_replica_label: self.label("ha_replica_label")?,
             queue_bytes: self.size("queue_bytes")?,
+            sampled_spans_per_second: self.count("sampled_spans_per_second")?,
             weight: self
                 .count("weight")?
                 .map(u32::try_from)
