@@ -172,21 +172,21 @@ impl StagedWrites {
                     .destination(name)
                     .is_some_and(|destination| !incomplete.contains(&destination))
         });
+        let copied: Vec<_> = candidates
+            .map(|(copy, _)| self.originals_of(copy))
+            .collect();
 
         names
             .filter(|(_, name)| *name == full)
-            .all(|(original, _)| {
-                candidates
-                    .clone()
-                    .any(|(copy, _)| self.is_copy(copy, original))
-            })
+            .all(|(original, _)| copied.iter().any(|range| range.contains(&original)))
     }
 
-    /// Whether one append has passed no filter, route or connector that the other has not.
-    fn is_copy(&self, copy: usize, original: usize) -> bool {
-        self.subsets
-            .iter()
-            .all(|subset| !subset.contains(&copy) || subset.contains(&original))
+    /// The appends that have passed every filter, route and connector that `copy` has.
+    fn originals_of(&self, copy: usize) -> Range<usize> {
+        let subsets = self.subsets.iter().filter(|subset| subset.contains(&copy));
+        subsets.fold(0..self.appends.len(), |common, subset| {
+            common.start.max(subset.start)..common.end.min(subset.end)
+        })
     }
 
     /// The entry of a queue in `policies`.
