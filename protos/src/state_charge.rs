@@ -77,6 +77,11 @@ impl StateCharge {
         self.used = self.used.saturating_sub(bytes);
     }
 
+    /// Records that state of `old` bytes now has `new` bytes, regardless of the limit.
+    pub(crate) fn replace(&mut self, old: usize, new: usize) {
+        self.set(self.used.saturating_add(new).saturating_sub(old));
+    }
+
     /// Records the size of state that already exists, and releases the rest of the reservation.
     pub fn set(&mut self, bytes: usize) {
         self.used = bytes;

@@ -4,12 +4,14 @@ mod deltas;
 mod point_value;
 mod starts;
 mod totals;
+mod transfer;
 
 use std::collections::BTreeMap;
 
 pub use deltas::{DeltaState, FirstPointPolicy, SentDeltas};
 pub use starts::{StartTimePolicy, StartTimes};
 pub use totals::{AppliedDeltas, RunningTotals};
+pub use transfer::{KeyedSeries, MovableState};
 
 use crate::edit::edit;
 use crate::field::{Fields, write_bytes, write_varint};
@@ -77,6 +79,8 @@ enum PointOutcome {
     /// It is unchanged.
     Kept,
     Changed(Vec<u8>),
+    /// A point with the value zero, and the changed point.
+    AfterZero(Vec<u8>, Vec<u8>),
     Dropped(&'static str),
 }
 
@@ -108,6 +112,10 @@ fn convert(
                         PointOutcome::Kept => write_bytes(&mut points, POINTS, found.bytes()),
                         PointOutcome::Changed(changed) => {
                             write_bytes(&mut points, POINTS, &changed)
+                        }
+                        PointOutcome::AfterZero(zero, changed) => {
+                            write_bytes(&mut points, POINTS, &zero);
+                            write_bytes(&mut points, POINTS, &changed);
                         }
                         PointOutcome::Dropped(reason) => *dropped.entry(reason).or_default() += 1,
                     }

@@ -1,8 +1,11 @@
 //! Converts cumulative metrics to deltas.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+
+use prost::{DecodeError, Message};
 
 use super::point_value::{Discontinuity, PointValue};
+use super::transfer::{EncodedSeries, EncodedState, KeyedSeries, MovableState, select_series};
 use super::{
     Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, TOO_MANY_SERIES, UndoableState,
     charge_series, convert, is_total, series_bytes,
@@ -29,10 +32,15 @@ pub enum FirstPointPolicy {
 pub struct DeltaState {
     series: HashMap<Identity, Box<SentTotal>>,
     charge: StateCharge,
+    /// The ring key of the current request.
+    ring_key: Option<u64>,
+    /// The time of [`FirstPointPolicy::Since`] for each ring key, which moves with its series.
+    tracked_since: HashMap<u64, u64>,
 }
 
 #[derive(Debug)]
 struct SentTotal {
+    ring_key: Option<u64>,
     /// The memory that is charged for the series.
     bytes: usize,
     /// Time of the last point.
@@ -54,10 +62,7 @@ struct SentDelta {
 
 impl ExpiringState for DeltaState {
     fn forget(&mut self, before: u64) {
-        self.series.retain(|_, sent| sent.time >= before);
-        self.series.shrink_to(2 * self.series.len());
-        self.charge
-            .set(self.series.values().map(|series| series.bytes).sum());
+        self.retain(|sent| sent.time >= before);
     }
 
     fn is_empty(&self) -> bool {
@@ -86,10 +91,87 @@ impl UndoableState for DeltaState {
     }
 }
 
+impl MovableState for DeltaState {
+    fn set_ring_key(&mut self, ring_key: Option<u64>) {
+        self.ring_key = ring_key;
+    }
+
+    fn select_series(&self, is_selected: impl Fn(u64) -> bool) -> Vec<KeyedSeries> {
+        let all = self.series.iter().map(|(id, state)| (id, state.ring_key));
+        select_series(all, is_selected)
+    }
+
+    fn export(&self, series: &KeyedSeries, encoded: &mut Vec<u8>) {
+        let Some(state) = self.series.get(&series.identity) else {
+            return;
+        };
+        let tracked_since = self.tracked_since.get(&series.ring_key).copied();
+        let exported = EncodedSeries {
+            latest: state.time,
+            charged_bytes: state.bytes as u64,
+            tracked_since: tracked_since.filter(|_| series.is_last_of_key),
+            ..EncodedSeries::new(series, &state.total)
+        };
+        exported.append_to(encoded);
+    }
+
+    fn remove(&mut self, series: &[KeyedSeries]) {
+        for last in series.iter().filter(|series| series.is_last_of_key) {
+            self.tracked_since.remove(&last.ring_key);
+        }
+
+        let removed = series
+            .iter()
+            .filter_map(|series| self.series.remove(&series.identity));
+        self.charge
+            .replace(removed.map(|state| state.bytes).sum(), 0);
+    }
+
+    fn import(&mut self, encoded: &[u8]) -> Result<(), DecodeError> {
+        for series in EncodedState::decode(encoded)?.series {
+            if let Some(imported) = series.tracked_since {
+                let since = self.tracked_since.entry(series.ring_key).or_default();
+                *since = imported.max(*since);
+            }
+
+            let local = self.series.get(&*series.identity);
+            if local.is_some_and(|local| local.time > series.latest) {
+                continue;
+            }
+            let Some(total) = PointValue::decode(&series.total) else {
+                continue;
+            };
+
+            let state = SentTotal {
+                ring_key: Some(series.ring_key),
+                bytes: series.charged_bytes as usize,
+                time: series.latest,
+                total,
+            };
+            self.charge
+                .replace(local.map_or(0, |local| local.bytes), state.bytes);
+            self.series.insert(series.identity.into(), Box::new(state));
+        }
+        Ok(())
+    }
+
+    fn forget_unkeyed(&mut self, before: u64) {
+        self.retain(|sent| sent.ring_key.is_some() || sent.time >= before);
+    }
+}
+
 impl DeltaState {
     /// The memory of all series. A series that does not fit is not tracked.
     pub fn charge(&mut self) -> &mut StateCharge {
         &mut self.charge
+    }
+
+    /// Removes the ring keys of all series, because their state may be stale and must not move.
+    pub fn clear_ring_keys(&mut self) {
+        self.tracked_since.clear();
+        for sent in self.series.values_mut() {
+            sent.ring_key = None;
+        }
     }
 
     /// Converts the `chosen` monotonic cumulative metrics. The body must have passed
@@ -106,6 +188,20 @@ impl DeltaState {
             self.point(point, series, first, &mut parts)
         });
         (converted, parts)
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(&SentTotal) -> bool) {
+        self.series.retain(|_, sent| is_kept(sent));
+        self.series.shrink_to(2 * self.series.len());
+        self.charge
+            .set(self.series.values().map(|series| series.bytes).sum());
+
+        let ring_keys: HashSet<_> = self
+            .series
+            .values()
+            .filter_map(|sent| sent.ring_key)
+            .collect();
+        self.tracked_since.retain(|key, _| ring_keys.contains(key));
     }
 
     fn point(
@@ -135,16 +231,28 @@ impl DeltaState {
         else {
             return PointOutcome::Dropped(TOO_MANY_SERIES);
         };
+        let ring_key = self.ring_key;
+        let baseline = |total| {
+            Box::new(SentTotal {
+                ring_key,
+                bytes,
+                time,
+                total,
+            })
+        };
         let (before, changed, amount) = match known {
             None => {
                 let counts = match first {
-                    FirstPointPolicy::Since(begin) => start >= begin && time != start,
+                    FirstPointPolicy::Since(begin) => {
+                        let of_key =
+                            ring_key.map(|key| *self.tracked_since.entry(key).or_insert(begin));
+                        start >= of_key.unwrap_or(begin) && time != start
+                    }
                     FirstPointPolicy::Kept => true,
                     FirstPointPolicy::Dropped => false,
                 };
                 if !counts {
-                    self.series
-                        .insert(series, Box::new(SentTotal { bytes, time, total }));
+                    self.series.insert(series, baseline(total));
                     return PointOutcome::Dropped("initial");
                 }
                 // The Collector reports a start time only if the policy has checked it.
@@ -161,8 +269,7 @@ impl DeltaState {
                     (sent.time, amount.write(point, sent.time), amount)
                 }
                 Err(why) => {
-                    self.series
-                        .insert(series, Box::new(SentTotal { bytes, time, total }));
+                    self.series.insert(series, baseline(total));
                     return PointOutcome::Dropped(match why {
                         Discontinuity::Reset => "reset",
                         Discontinuity::Buckets => "bucket_mismatch",
@@ -171,8 +278,7 @@ impl DeltaState {
             },
         };
 
-        self.series
-            .insert(series.clone(), Box::new(SentTotal { bytes, time, total }));
+        self.series.insert(series.clone(), baseline(total));
         parts.0.push(SentDelta {
             series,
             amount,

@@ -76,12 +76,20 @@ impl PointValue {
 
     /// Returns `None` for a gauge or a point without a value.
     pub(super) fn read(point: DataPoint<'_>) -> Option<Self> {
-        let message = point.bytes();
-        match point.kind() {
+        Self::read_message(point.kind(), point.bytes())
+    }
+
+    /// Decodes the result of [`PointValue::encode`].
+    pub(super) fn decode(encoded: &[u8]) -> Option<Self> {
+        let field = Fields::new(encoded).next()?;
+        Self::read_message(MetricKind::from_field(field.number)?, field.value.bytes()?)
+    }
+
+    fn read_message(kind: MetricKind, message: &[u8]) -> Option<Self> {
+        match kind {
             MetricKind::Sum => {
-                let values = point
-                    .fields()
-                    .filter_map(|field| match (field.number, field.value) {
+                let values =
+                    Fields::new(message).filter_map(|field| match (field.number, field.value) {
                         (4, Value::Fixed64(bits)) => Some(Self::Double(f64::from_bits(bits))),
                         (6, Value::Fixed64(bits)) => Some(Self::Int(bits as i64)),
                         _ => None,
@@ -123,6 +131,29 @@ impl PointValue {
         let rest = rest.filter(|field| !replaced.contains(&field.number));
         let mut out: Vec<u8> = rest.flat_map(|field| field.raw).copied().collect();
         write_fixed64(&mut out, 2, start);
+        self.append_fields(out)
+    }
+
+    /// Encodes the value alone: a data point, in the field that a metric has for its type.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut point = self.append_fields(Vec::new());
+        let number = match self {
+            Self::Int(_) | Self::Double(_) => 7,
+            Self::Histogram(histogram) => {
+                let bounds = histogram.bounds.iter().flat_map(|bits| bits.to_le_bytes());
+                write_bytes(&mut point, 7, &bounds.collect::<Vec<u8>>());
+                9
+            }
+            Self::Exponential(_) => 10,
+            Self::Summary { .. } => 11,
+        };
+
+        let mut encoded = Vec::new();
+        write_bytes(&mut encoded, number, &point);
+        encoded
+    }
+
+    fn append_fields(&self, mut out: Vec<u8>) -> Vec<u8> {
         match self {
             Self::Int(value) => write_fixed64(&mut out, 6, *value as u64),
             Self::Double(value) => write_fixed64(&mut out, 4, value.to_bits()),

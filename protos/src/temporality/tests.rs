@@ -761,3 +761,101 @@ fn histogram_sum_continues_after_nan() {
         assert_eq!(delta.data_points[0].sum, expected);
     }
 }
+
+/// Exports and removes all series that have a ring key.
+fn export_all(state: &mut impl MovableState) -> Vec<u8> {
+    let selected = state.select_series(|_| true);
+    let mut encoded = Vec::new();
+    for series in &selected {
+        state.export(series, &mut encoded);
+    }
+    state.remove(&selected);
+    encoded
+}
+
+#[test]
+fn moved_totals_convert_like_totals_that_stayed() {
+    let deltas = |time: u64| {
+        let explicit = Histogram {
+            aggregation_temporality: DELTA,
+            data_points: vec![HistogramDataPoint {
+                time_unix_nano: time,
+                count: time + 1,
+                sum: Some(0.5),
+                explicit_bounds: vec![2.5],
+                bucket_counts: vec![time, 1],
+                ..HistogramDataPoint::default()
+            }],
+        };
+        let exponential = ExponentialHistogram {
+            aggregation_temporality: DELTA,
+            data_points: vec![ExponentialHistogramDataPoint {
+                time_unix_nano: time,
+                count: time,
+                scale: -2,
+                positive: Some(Buckets {
+                    offset: -3,
+                    bucket_counts: vec![time],
+                }),
+                ..ExponentialHistogramDataPoint::default()
+            }],
+        };
+        [
+            sum_of(DELTA, 7, time - 1, time),
+            request(Data::Histogram(explicit)),
+            request(Data::ExponentialHistogram(exponential)),
+        ]
+        .concat()
+    };
+    let mut stayed = RunningTotals::default();
+    let mut exports: Vec<Vec<u8>> = Vec::new();
+
+    for (time, is_refused) in [(2, false), (3, true), (3, false), (3, false), (4, false)] {
+        let mut moved = RunningTotals::default();
+        moved.set_ring_key(Some(1));
+        // Older versions arrive both before and after the newest one.
+        for encoded in exports.iter().chain(&exports) {
+            moved.import(encoded).unwrap();
+        }
+
+        let [expected, actual] = [&mut stayed, &mut moved].map(|totals| {
+            let (converted, applied) = totals.convert(&deltas(time), 10, u64::MAX);
+            if is_refused {
+                totals.take_back(applied);
+            }
+            converted.body
+        });
+        assert_eq!(actual, expected, "{time}");
+
+        exports.push(export_all(&mut moved));
+        assert!(moved.is_empty());
+    }
+    assert!(export_all(&mut stayed).is_empty());
+}
+
+#[test]
+fn moved_baselines_continue_and_still_recognise_new_series() {
+    let convert = |deltas: &mut DeltaState, body: Vec<u8>, since| {
+        deltas.set_ring_key(Some(1));
+        added(
+            &deltas
+                .convert(&body, FirstPointPolicy::Since(since), |_| true)
+                .0,
+        )
+    };
+    let mut old = DeltaState::default();
+    assert_eq!(convert(&mut old, sum(5, 2, 10), 1), Ok((5, 2)));
+    let encoded = export_all(&mut old);
+
+    let mut new = DeltaState::default();
+    new.import(&encoded[..encoded.len() - 1]).unwrap_err();
+    new.import(&encoded).unwrap();
+    new.forget_unkeyed(u64::MAX);
+    assert_eq!(convert(&mut new, sum(8, 2, 20), 15), Ok((3, 10)));
+    new.import(&encoded).unwrap();
+    assert_eq!(convert(&mut new, sum(9, 2, 30), 15), Ok((1, 20)));
+    assert_eq!(convert(&mut new, sum(4, 3, 30), 15), Ok((4, 3)));
+
+    // The key returns without its state, as after a crash.
+    assert_eq!(convert(&mut old, sum(12, 2, 40), 35), Err("initial"));
+}

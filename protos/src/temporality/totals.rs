@@ -4,7 +4,10 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use prost::{DecodeError, Message};
+
 use super::point_value::PointValue;
+use super::transfer::{EncodedSeries, EncodedState, KeyedSeries, MovableState, select_series};
 use super::{
     CUMULATIVE, Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, TOO_MANY_SERIES,
     UndoableState, charge_series, convert, series_bytes,
@@ -27,10 +30,15 @@ pub struct RunningTotals {
     series: HashMap<Identity, Box<SeriesTotal>>,
     charge: StateCharge,
     requires_order: bool,
+    /// The ring key of the current request.
+    ring_key: Option<u64>,
+    /// The attribute of the series that start with a zero.
+    zero_attribute: Option<&'static str>,
 }
 
 #[derive(Debug)]
 struct SeriesTotal {
+    ring_key: Option<u64>,
     /// The memory that is charged for the series.
     bytes: usize,
     /// The start time.
@@ -65,10 +73,7 @@ struct AppliedDelta {
 
 impl ExpiringState for RunningTotals {
     fn forget(&mut self, before: u64) {
-        self.series.retain(|_, series| series.seen >= before);
-        self.series.shrink_to(2 * self.series.len());
-        self.charge
-            .set(self.series.values().map(|series| series.bytes).sum());
+        self.retain(|series| series.seen >= before);
     }
 
     fn is_empty(&self) -> bool {
@@ -89,6 +94,78 @@ impl UndoableState for RunningTotals {
     }
 }
 
+impl MovableState for RunningTotals {
+    fn set_ring_key(&mut self, ring_key: Option<u64>) {
+        self.ring_key = ring_key;
+    }
+
+    fn select_series(&self, is_selected: impl Fn(u64) -> bool) -> Vec<KeyedSeries> {
+        let all = self.series.iter().map(|(id, state)| (id, state.ring_key));
+        select_series(all, is_selected)
+    }
+
+    fn export(&self, series: &KeyedSeries, encoded: &mut Vec<u8>) {
+        let Some(state) = self.series.get(&series.identity) else {
+            return;
+        };
+        let refused = state.refused.as_ref().map(PointValue::encode);
+        let exported = EncodedSeries {
+            latest: state.latest,
+            charged_bytes: state.bytes as u64,
+            start: state.start,
+            sent: state.sent,
+            seen: state.seen,
+            known: state.known.clone(),
+            refused: refused.unwrap_or_default(),
+            retries: state.retries as u64,
+            ..EncodedSeries::new(series, &state.total)
+        };
+        exported.append_to(encoded);
+    }
+
+    fn remove(&mut self, series: &[KeyedSeries]) {
+        let removed = series
+            .iter()
+            .filter_map(|series| self.series.remove(&series.identity));
+        self.charge
+            .replace(removed.map(|state| state.bytes).sum(), 0);
+    }
+
+    fn import(&mut self, encoded: &[u8]) -> Result<(), DecodeError> {
+        for series in EncodedState::decode(encoded)?.series {
+            let local = self.series.get(&*series.identity);
+            if local.is_some_and(|local| (local.latest, local.sent) >= (series.latest, series.sent))
+            {
+                continue;
+            }
+            let Some(total) = PointValue::decode(&series.total) else {
+                continue;
+            };
+
+            let state = SeriesTotal {
+                ring_key: Some(series.ring_key),
+                bytes: series.charged_bytes as usize,
+                start: series.start,
+                total,
+                refused: PointValue::decode(&series.refused),
+                retries: series.retries as usize,
+                latest: series.latest,
+                sent: series.sent,
+                known: series.known,
+                seen: series.seen,
+            };
+            self.charge
+                .replace(local.map_or(0, |local| local.bytes), state.bytes);
+            self.series.insert(series.identity.into(), Box::new(state));
+        }
+        Ok(())
+    }
+
+    fn forget_unkeyed(&mut self, before: u64) {
+        self.retain(|series| series.ring_key.is_some() || series.seen >= before);
+    }
+}
+
 impl RunningTotals {
     /// The memory of all series. A series that does not fit is not tracked.
     pub fn charge(&mut self) -> &mut StateCharge {
@@ -99,6 +176,12 @@ impl RunningTotals {
     /// not newer than the last point. By default, it is added.
     pub fn require_order(&mut self, requires_order: bool) {
         self.requires_order = requires_order;
+    }
+
+    /// Makes new series with this attribute start with a zero, one millisecond before their first
+    /// point. Prometheus does not count the first value of a series as an increase.
+    pub fn start_with_zero(&mut self, attribute: Option<&'static str>) {
+        self.zero_attribute = attribute;
     }
 
     /// Replaces each delta with the running total. At most `series_max` series are tracked. Times
@@ -115,6 +198,13 @@ impl RunningTotals {
             self.point(point, series, (series_max, now), &mut applied)
         });
         (converted, applied)
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(&SeriesTotal) -> bool) {
+        self.series.retain(|_, series| is_kept(series));
+        self.series.shrink_to(2 * self.series.len());
+        self.charge
+            .set(self.series.values().map(|series| series.bytes).sum());
     }
 
     fn point(
@@ -147,6 +237,7 @@ impl RunningTotals {
             Entry::Occupied(place) => (place.into_mut(), false),
         };
         (series.seen, series.bytes) = (now, bytes);
+        series.ring_key = self.ring_key;
         let hash = hash(point);
         if is_interval(point) && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
@@ -170,6 +261,13 @@ impl RunningTotals {
             hash,
             sent: (before, series.sent),
         });
+        if before == 0
+            && let Some(name) = self.zero_attribute
+            && point.attributes().any(|attribute| attribute.key == name)
+            && let Some(zero) = series.write_zero(point)
+        {
+            return PointOutcome::AfterZero(zero, series.write(point, series.sent));
+        }
         // The first point is its own total, and keeps its empty buckets as in the Collector.
         if is_new { PointOutcome::Kept } else { outcome }
     }
@@ -190,6 +288,7 @@ fn hash(point: DataPoint<'_>) -> u64 {
 impl SeriesTotal {
     fn new(point: DataPoint<'_>, amount: &PointValue) -> Self {
         Self {
+            ring_key: None,
             start: point.start_time_unix_nano(),
             total: amount.clone(),
             refused: None,
@@ -222,6 +321,7 @@ impl SeriesTotal {
             // Newer points with different buckets reset the series.
             None if point.time_unix_nano() > self.latest => {
                 *self = Self {
+                    ring_key: self.ring_key,
                     sent: self.sent,
                     seen: self.seen,
                     bytes: self.bytes,
@@ -293,6 +393,16 @@ impl SeriesTotal {
         if self.sent == sent {
             self.sent = before;
         }
+    }
+
+    /// Encodes the zero that precedes the first point.
+    fn write_zero(&self, point: DataPoint<'_>) -> Option<Vec<u8>> {
+        let time = point.time_unix_nano().checked_sub(STEP)?;
+        let zero = Self {
+            start: self.start.min(time),
+            ..Self::new(point, &self.total.since(&self.total).ok()?)
+        };
+        Some(zero.write(point, time))
     }
 
     /// Encodes `point` with the total as its value.
