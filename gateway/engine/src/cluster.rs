@@ -23,6 +23,7 @@ mod ownership;
 mod rpc;
 mod seeds;
 mod status;
+mod transfer;
 mod wire;
 mod workload;
 
@@ -39,5 +40,6 @@ pub use ring::{KeyChecksum, Load, Ring, RingKey, State};
 pub use rpc::PeerError;
 pub use seeds::{JoinAddressError, JoinAddresses};
 pub use status::{ClusterStatus, PeerStatus};
+pub use transfer::{KeyedState, StateChunk, StateExport, StateTransfer, TransferError};
 pub use wire::{PeerAck, PeerRequest};
 pub use workload::{LoadMeter, Workload};

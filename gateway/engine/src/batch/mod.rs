@@ -101,6 +101,8 @@ pub struct BatchContext {
     pub is_dated: bool,
     /// Set by sources that shard their data over a cluster. It is not stored in the WAL.
     pub takeover: SeriesTakeover,
+    /// Why the batch is on this node of a cluster. It is not stored in the WAL.
+    pub routing: BatchRouting,
     /// The component that submitted the batch, if there is no client that could retry it: the data is
     /// already acknowledged, or comes from a source that cannot wait.
     pub held_by: Option<Arc<str>>,
@@ -114,6 +116,18 @@ impl BatchContext {
             .filter(move |(key, _)| key.eq_ignore_ascii_case(name))
             .map(|(_, value)| value)
     }
+}
+
+/// How a batch was assigned to this node. State that is derived from it must follow the same keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BatchRouting {
+    /// It was not sharded, or its keys are not tracked.
+    #[default]
+    Untracked,
+    /// All items have this key.
+    Key(ring::RingKey),
+    /// Each span has the key of its trace ID.
+    TraceId,
 }
 
 /// When this node last took over series from another cluster member. Times are Unix nanoseconds, or

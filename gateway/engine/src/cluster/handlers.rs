@@ -11,6 +11,9 @@ use std::{
 use super::{PeerAck, PeerRequest};
 use crate::batch::{MemoryReservation, Refusal};
 
+/// Members of all versions recognise a missing handler by this text.
+pub(super) const NO_HANDLER: &str = "does not accept data from peers on this node";
+
 /// The future returned by [`PeerHandler::handle`].
 pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<PeerAck, Refusal>> + Send + 'a>>;
 
@@ -61,7 +64,7 @@ impl PeerHandlers {
     /// If it has none, because this node runs a different configuration or is reloading.
     pub(super) fn find(&self, component: &str) -> Result<Arc<dyn PeerHandler>, Refusal> {
         self.lock().get(component).cloned().ok_or_else(|| {
-            let message = format!("{component} does not accept data from peers on this node");
+            let message = format!("{component} {NO_HANDLER}");
             Refusal::unavailable("no_peer_handler", message)
         })
     }

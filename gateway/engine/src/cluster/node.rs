@@ -35,6 +35,7 @@ use super::{
     order::{DeliveryOrder, DeliverySchedule},
     ownership::PreviousRing,
     rpc::{self, PeerClient, PeerServer},
+    transfer::TransferRegistry,
 };
 use crate::{
     batch::{MemoryBudget, SeriesTakeover},
@@ -92,6 +93,7 @@ pub struct NodeOptions {
 pub struct ClusterNode {
     owners: watch::Receiver<Arc<OwnershipSnapshot>>,
     handlers: PeerHandlers,
+    pub(super) transfers: TransferRegistry,
     workload: Workload,
     node: Option<Arc<RunningNode>>,
 }
@@ -135,6 +137,7 @@ impl ClusterNode {
         Self {
             owners,
             handlers: PeerHandlers::default(),
+            transfers: TransferRegistry::default(),
             workload: Workload::default(),
             node: None,
         }
@@ -270,6 +273,7 @@ impl ClusterNode {
         Ok(Self {
             owners: receiver,
             handlers,
+            transfers: TransferRegistry::default(),
             workload,
             node: Some(node),
         })
@@ -379,6 +383,16 @@ impl ClusterNode {
         };
         let view = node.shared.view();
         let others = view.active().filter(|member| member.name != view.me());
+        others.map(|member| member.name.clone()).collect()
+    }
+
+    /// The names of the other live members, including those outside the ring.
+    pub(super) fn live_peers(&self) -> Vec<String> {
+        let Some(node) = &self.node else {
+            return Vec::new();
+        };
+        let view = node.shared.view();
+        let others = view.members().filter(|member| member.name != view.me());
         others.map(|member| member.name.clone()).collect()
     }
 
@@ -501,8 +515,8 @@ impl ClusterNode {
         pair.is_some_and(|(me, other)| me.configuration != other.configuration)
     }
 
-    /// Gives up all keys and announces it to the other members. Takes two to three seconds.
-    /// Gossip continues until [`ClusterNode::stop`].
+    /// Gives up all keys and announces it to the other members. Takes two to three seconds, plus
+    /// the transfer of their state. Gossip continues until [`ClusterNode::stop`].
     #[boxed]
     pub async fn leave(&self) {
         let Some(node) = &self.node else {
@@ -520,6 +534,7 @@ impl ClusterNode {
             self.agreed_owners().await;
         };
         let _ = tokio::join!(timeout(LEAVE_TIMEOUT, handed_over), sleep(LEAVE_NOTICE));
+        self.transfers.export_all().await;
     }
 
     /// Gossips which metrics remain queued, and stops gossiping. Call it after the drain, while the

@@ -63,7 +63,7 @@ impl ResolvedTarget {
     }
 
     /// Whether the target describes this process or host, so that no other node can scrape it.
-    pub(super) fn is_host_local(&self) -> bool {
+    pub fn is_host_local(&self) -> bool {
         let segments = self.url.path().split('/');
         let mut exporters =
             segments.filter_map(|id| id.strip_prefix("prometheus.exporter.")?.split('.').next());
@@ -89,7 +89,7 @@ impl ResolvedTarget {
 
     /// The cluster ring key. It uses the component and URL, so that a label change does not move
     /// the target.
-    pub(super) fn key(&self, component: &str) -> RingKey {
+    pub fn key(&self, component: &str) -> RingKey {
         RingKey::of(format!("{component}\n{}", self.url).as_bytes())
     }
 }

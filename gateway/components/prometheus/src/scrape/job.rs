@@ -13,7 +13,7 @@ use common::{
     sharding::Handoffs,
 };
 use engine::{
-    batch::{Batch, BatchContext, Origin, Payload, PrometheusPayload, Tenant},
+    batch::{Batch, BatchContext, BatchRouting, Origin, Payload, PrometheusPayload, Tenant},
     cluster::PeerRequest,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
@@ -144,6 +144,7 @@ impl JobContext {
         &self,
         (body, written): (Vec<u8>, Written),
         origin: Arc<Origin>,
+        routing: BatchRouting,
         patience: Duration,
         stop: &CancellationToken,
     ) -> u64 {
@@ -157,6 +158,7 @@ impl JobContext {
             context: BatchContext {
                 origin: Some(origin),
                 takeover: takeover.unwrap_or_default(),
+                routing,
                 ..BatchContext::default()
             },
             payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
@@ -263,7 +265,13 @@ impl Scraper for JobContext {
         stop: &CancellationToken,
     ) -> u64 {
         let (written, origin) = (collector.written(), collector.origin());
-        self.deliver(written, origin, target.interval, stop).await
+        let routing = if self.is_sharded && !target.is_host_local() {
+            BatchRouting::Key(target.key(self.ctx.id()))
+        } else {
+            BatchRouting::Untracked
+        };
+        self.deliver(written, origin, routing, target.interval, stop)
+            .await
     }
 
     async fn inherit(&self, target: u64, collector: &mut ScrapeCollector) {
@@ -279,7 +287,8 @@ impl Scraper for JobContext {
         for mut collector in gone {
             let ends = collector.leave(clock::milliseconds());
             let origin = collector.origin();
-            self.deliver(ends, origin, LEAVE_TIMEOUT, stop).await;
+            self.deliver(ends, origin, BatchRouting::Untracked, LEAVE_TIMEOUT, stop)
+                .await;
         }
     }
 
