@@ -27,6 +27,7 @@ mod parser;
 mod path;
 mod program;
 mod record;
+mod span_values;
 mod strftime;
 mod tree;
 mod value;
@@ -44,6 +45,7 @@ pub use parser::{NESTING_MAX, STATEMENT_BYTES_MAX};
 pub use program::{
     ConditionFilter, ConditionSequence, ErrorMode, Report, StatementError, StatementSequence,
 };
+pub use span_values::{SpanEvaluator, SpanExpressions};
 pub use strftime::TimeFormat;
 
 pub(crate) use value::Value;
