@@ -21,9 +21,6 @@
 //! }
 //! ```
 
-mod threshold;
-mod tracestate;
-
 use std::{borrow::Cow, sync::Arc};
 
 use common::ArgumentError;
@@ -37,13 +34,11 @@ use protos::{
     prometheus::parse_float,
 };
 
-use self::{
-    threshold::{DIGITS, PROBABILITY_MIN, Randomness, RejectionThreshold},
-    tracestate::TraceState,
-};
 use super::{
     super::{ConsumerHandle, DebugMetrics, OutputBlock},
     edited::{EditedRequest, rewrite},
+    threshold::{DIGITS, PROBABILITY_MIN, Randomness, RejectionThreshold},
+    tracestate::{TRACE_STATE, TraceState},
 };
 
 /// The attributes that hold a log record's sampling state.
@@ -52,9 +47,6 @@ const RANDOMNESS: &str = "sampling.randomness";
 
 /// The attribute with which a span overrides the sampling decision.
 const PRIORITY: &str = "sampling.priority";
-
-/// The field number of a span's trace state.
-const TRACE_STATE: u32 = 3;
 
 /// Arguments of `otelcol.processor.probabilistic_sampler`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -4,6 +4,9 @@ use std::fmt::Write;
 
 use super::threshold::{Randomness, RejectionThreshold};
 
+/// The field number of a span's trace state.
+pub(super) const TRACE_STATE: u32 = 3;
+
 /// Maximum size of a trace state and of its `ot` member.
 const LENGTH_MAX: usize = 1024;
 const MEMBER_MAX: usize = 256;
