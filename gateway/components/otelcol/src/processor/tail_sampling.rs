@@ -28,11 +28,16 @@
 //! }
 //! ```
 
+mod adaptive;
 mod arguments;
+mod arrival;
 mod conditions;
+mod decision;
 mod journal;
+mod lead_span;
 mod metrics;
 mod policies;
+mod probability;
 mod recent;
 mod traces;
 mod worker;
@@ -61,7 +66,7 @@ use self::{
     metrics::SamplingMetrics,
     policies::SamplingPolicies,
     traces::DecisionSettings,
-    worker::{SamplingWorker, SharedState},
+    worker::{SamplingWorker, SharedState, TenantBudgets},
 };
 use super::super::{
     ConsumerHandle, DebugMetrics, OutputBlock,
@@ -97,6 +102,12 @@ pub struct Arguments {
     /// do not count the trace.
     #[attr(default = false)]
     sample_on_first_match: bool,
+    /// Whether to record each sampled trace's probability in `tracestate`, so that backends can
+    /// estimate the original counts. `probabilistic` policies then use the trace's randomness
+    /// instead of a hash. The default is `true` with an `adaptive` policy, and otherwise `false`.
+    /// This argument is specific to Corten.
+    #[attr]
+    record_probability: Option<bool>,
     /// Whether to drop undecided traces on shutdown.
     #[attr(
         default = false,
@@ -178,15 +189,27 @@ impl Arguments {
             }
             policies.push((name.to_owned(), policy.build(&mut conditions)?));
         }
-        Ok((
-            conditions,
-            SamplingPolicies::new(policies, self.sample_on_first_match),
-        ))
+
+        if self.record_probability == Some(false) && !conditions.adaptive_policies().is_empty() {
+            return Err("record_probability cannot be false with an adaptive policy".into());
+        }
+
+        let mut policies = SamplingPolicies::new(policies, self.sample_on_first_match);
+        if self.records_probability(&conditions) {
+            policies.record_probability();
+        }
+        Ok((conditions, policies))
+    }
+
+    fn records_probability(&self, conditions: &PolicyConditions) -> bool {
+        self.record_probability
+            .unwrap_or(!conditions.adaptive_policies().is_empty())
     }
 
     fn rules(&self, conditions: PolicyConditions) -> DecisionSettings {
         let wait_after_root = self.decision_wait_after_root_received;
         DecisionSettings {
+            records_probability: self.records_probability(&conditions),
             conditions,
             wait: self.decision_wait,
             wait_after_root: Some(wait_after_root).filter(|wait| !wait.is_zero()),
@@ -231,6 +254,10 @@ impl graph::Component for Component {
         Exports {
             input: ConsumerHandle(self.ctx.input()),
         }
+    }
+
+    fn debug_info(&self) -> Vec<(&'static str, syntax::Object)> {
+        self.common.budgets.debug_info()
     }
 
     fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
@@ -291,6 +318,7 @@ impl Component {
             drop_reasons: policies.names().map(drop_reason).collect(),
             meters: SamplingMetrics::new(&ctx, policies.names()),
             policies: Mutex::new(policies),
+            budgets: TenantBudgets::default(),
             open: AtomicUsize::new(0),
             weights: AtomicUsize::new(0),
             overflow: tokio::sync::watch::Sender::new(()),

@@ -43,6 +43,16 @@ impl RejectionThreshold {
         Some(Self((threshold + half) >> cut << cut))
     }
 
+    /// The inverse of [`Self::to_bits`]. Returns `None` if the number is out of range.
+    pub(super) fn from_bits(bits: u64) -> Option<Self> {
+        (bits <= RANGE).then_some(Self(bits))
+    }
+
+    /// The threshold as a number, for storage.
+    pub(super) fn to_bits(self) -> u64 {
+        self.0
+    }
+
     /// Converts a 14-bit threshold of the `hash_seed` mode.
     pub(super) fn of_14_bits(left_out: u64) -> Self {
         Self(left_out << 42)

@@ -52,6 +52,26 @@ impl<'a> TraceState<'a> {
         Some(state)
     }
 
+    /// Parses the usable parts of a trace state, and leaves space for the `ot` member.
+    pub(super) fn parse_leniently(text: &'a str) -> Self {
+        let mut state = Self::default();
+        if text.is_empty() {
+            return state;
+        }
+
+        for member in text.split(',') {
+            match member.trim_matches([' ', '\t']).split_once('=') {
+                Some((MEMBER, value)) => {
+                    // The fields before an invalid one are kept.
+                    state.parse_member(value);
+                }
+                Some(member) if state.members.len() + 2 < MEMBERS_MAX => state.members.push(member),
+                _ => {}
+            }
+        }
+        state
+    }
+
     fn parse_member(&mut self, text: &'a str) -> Option<()> {
         (self.threshold, self.randomness) = (None, None);
         self.fields.clear();

@@ -14,6 +14,7 @@ use super::{
         rate_limited_log::RateLimitedLog,
         statements::{ErrorMode, explain, pattern, sentence},
     },
+    adaptive::AdaptiveBlock,
     conditions::{OttlConditions, PolicyConditions, SpanCondition, StringMatcher},
     policies::{self, AllocatedPolicy, TokenBucket},
 };
@@ -48,6 +49,9 @@ pub(super) struct SubPolicyBlock {
     /// types are ignored.
     #[attr(name = "type")]
     kind: PolicyKind,
+    /// Configures the `adaptive` policy, which cannot be inside `not`, `drop` or `composite`.
+    #[block]
+    adaptive: Option<AdaptiveBlock>,
     /// Configures the `latency` policy.
     #[block]
     latency: Option<LatencyBlock>,
@@ -98,6 +102,9 @@ pub(super) enum PolicyKind {
     /// Samples a percentage of traces.
     #[keyword("probabilistic")]
     Probabilistic,
+    /// Samples each key with a probability that adapts to a budget.
+    #[keyword("adaptive")]
+    Adaptive,
     /// Samples by span status.
     #[keyword("status_code")]
     StatusCode,
@@ -177,7 +184,8 @@ pub(super) struct ProbabilisticBlock {
     /// Percentage of traces to sample.
     #[attr]
     sampling_percentage: f64,
-    /// Salt for the hash. Use different salts in successive sampling tiers.
+    /// Salt for the hash. Use different salts in successive sampling tiers. It has no effect with
+    /// `record_probability`, except inside `not`, `drop` and `composite`.
     #[attr(default)]
     hash_salt: String,
 }
@@ -546,12 +554,34 @@ fn all(
     operands.iter().map(build_operand).collect()
 }
 
+/// Builds the sub-policies of a parent that would invalidate an adaptive policy's probability.
+fn build_without_adaptive<T>(
+    parent: &str,
+    conditions: &mut PolicyConditions,
+    build: impl FnOnce(&mut PolicyConditions) -> Result<T, ComponentError>,
+) -> Result<T, ComponentError> {
+    let count_before = conditions.adaptive_policies().len();
+    let policies = build(conditions)?;
+
+    match conditions.adaptive_policies().get(count_before) {
+        Some(adaptive) => Err(format!(
+            "adaptive policy {:?} cannot be inside a {parent:?} policy; move it to the top level \
+             or into an \"and\" policy",
+            adaptive.name
+        )
+        .into()),
+        None => Ok(policies),
+    }
+}
+
 impl NotBlock {
     fn build(
         &self,
         conditions: &mut PolicyConditions,
     ) -> Result<policies::SamplingPolicy, ComponentError> {
-        let policy = self.policy.build(conditions)?;
+        let policy = build_without_adaptive("not", conditions, |conditions| {
+            self.policy.build(conditions)
+        })?;
         Ok(policies::SamplingPolicy::Not(Box::new(policy)))
     }
 }
@@ -572,13 +602,17 @@ impl PolicyBlock {
         let rule = &self.rule;
         Ok(match rule.kind {
             PolicyKind::Composite => {
-                let composite = rule.block(&self.composite)?.build(conditions)?;
+                let composite = build_without_adaptive("composite", conditions, |conditions| {
+                    rule.block(&self.composite)?.build(conditions)
+                })?;
                 policies::SamplingPolicy::Composite(composite)
             }
             PolicyKind::And => rule.block(&self.and)?.build(conditions)?,
             PolicyKind::Not => rule.block(&self.not)?.build(conditions)?,
             PolicyKind::Drop => {
-                let policies = all(&rule.block(&self.drop)?.policies, conditions)?;
+                let policies = build_without_adaptive("drop", conditions, |conditions| {
+                    all(&rule.block(&self.drop)?.policies, conditions)
+                })?;
                 policies::SamplingPolicy::Drop(policies)
             }
             _ => rule.build(conditions)?,
@@ -609,6 +643,17 @@ impl SubPolicyBlock {
             PolicyKind::TraceFlags => meets(SpanCondition::SampledFlag, false),
             PolicyKind::Latency => self.block(&self.latency)?.build(),
             PolicyKind::Probabilistic => self.block(&self.probabilistic)?.build(),
+            PolicyKind::Adaptive => {
+                if conditions
+                    .adaptive_policies()
+                    .iter()
+                    .any(|other| other.name == *name)
+                {
+                    return Err(format!("duplicate adaptive policy name {name:?}").into());
+                }
+                let policy = self.block(&self.adaptive)?.build(name)?;
+                policies::SamplingPolicy::Adaptive(conditions.add_adaptive(policy))
+            }
             PolicyKind::SpanCount => self.block(&self.span_count)?.build(),
             PolicyKind::RateLimiting => {
                 let limit = self.block(&self.rate_limiting)?;

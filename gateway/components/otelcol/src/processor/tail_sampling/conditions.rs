@@ -7,7 +7,8 @@ use ottl::{ClientInfo, ConditionFilter, EvalError};
 use protos::{AttributeValue, Resource, Span};
 use regex::Regex;
 
-use super::super::super::{rate_limited_log::RateLimitedLog, statements::report_failures};
+use super::adaptive::AdaptivePolicy;
+use crate::{rate_limited_log::RateLimitedLog, statements::report_failures};
 
 /// A condition that holds for a trace if any of its spans or resources meets it.
 #[derive(Clone, Debug)]
@@ -166,9 +167,12 @@ fn member<'a>(state: &'a str, key: &str) -> Option<&'a str> {
     found
 }
 
-/// The conditions of all of a component's policies.
+/// The conditions and keys that a component's policies read from spans.
 #[derive(Clone, Debug)]
-pub(super) struct PolicyConditions(Vec<SpanCondition>);
+pub(super) struct PolicyConditions {
+    conditions: Vec<SpanCondition>,
+    adaptive: Vec<Arc<AdaptivePolicy>>,
+}
 
 /// A bit set of the conditions that hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -189,23 +193,36 @@ impl ConditionBits {
 
 impl PolicyConditions {
     pub(super) const fn new() -> Self {
-        Self(Vec::new())
+        Self {
+            conditions: Vec::new(),
+            adaptive: Vec::new(),
+        }
     }
 
     /// Adds a condition and returns its index.
     pub(super) fn add(&mut self, condition: SpanCondition) -> usize {
-        self.0.push(condition);
-        self.0.len() - 1
+        self.conditions.push(condition);
+        self.conditions.len() - 1
+    }
+
+    /// Adds an adaptive policy and returns its index.
+    pub(super) fn add_adaptive(&mut self, policy: AdaptivePolicy) -> usize {
+        self.adaptive.push(Arc::new(policy));
+        self.adaptive.len() - 1
+    }
+
+    pub(super) fn adaptive_policies(&self) -> &[Arc<AdaptivePolicy>] {
+        &self.adaptive
     }
 
     /// Returns a set in which no condition holds.
     pub(super) fn none(&self) -> ConditionBits {
-        ConditionBits(vec![0; self.0.len().div_ceil(64)].into())
+        ConditionBits(vec![0; self.conditions.len().div_ceil(64)].into())
     }
 
     /// Evaluates the OTTL conditions on a request.
     pub(super) fn find(&self, body: &[u8]) -> OttlResults {
-        let conditions = self.0.iter().enumerate();
+        let conditions = self.conditions.iter().enumerate();
         let found = conditions.filter_map(|(number, condition)| match condition {
             SpanCondition::Ottl(conditions) => Some((number, conditions.find(body))),
             _ => None,
@@ -216,7 +233,7 @@ impl PolicyConditions {
     /// Evaluates the conditions on a resource.
     pub(super) fn of_resource(&self, resource: Resource<'_>) -> ConditionBits {
         let mut answers = self.none();
-        for (number, condition) in self.0.iter().enumerate() {
+        for (number, condition) in self.conditions.iter().enumerate() {
             if condition.holds_for_resource(resource) {
                 answers.set(number);
             }
@@ -234,7 +251,7 @@ impl PolicyConditions {
         for (word, of_resource) in known.0.iter_mut().zip(&of_resource.0) {
             *word |= of_resource;
         }
-        for (number, condition) in self.0.iter().enumerate() {
+        for (number, condition) in self.conditions.iter().enumerate() {
             if !known.holds(number) && condition.holds_for_span(span) {
                 known.set(number);
             }

@@ -5,6 +5,9 @@
 //! afterwards. All pages except the last have therefore been carried out for the records read when
 //! they were written. A run may end in the middle of its last page, so the next run starts with an
 //! empty page that covers no records.
+//!
+//! The queue also holds one record with the rates of adaptive policies. Its payload is empty, so
+//! versions without those policies read it as an adopted page with no decisions.
 
 use std::{
     collections::VecDeque,
@@ -14,9 +17,15 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::trace_tracker::TraceId;
+use prost::Message;
 use tokio::time::timeout;
 
-use super::traces::{Decisions, RecoveredDecisions};
+use super::{
+    adaptive::RatesSnapshot,
+    probability::ThresholdUpdate,
+    traces::{DecisionReason, Decisions, RecoveredDecisions, TraceDecision},
+};
+use crate::processor::threshold::RejectionThreshold;
 
 /// Maximum number of pages kept only for the decision cache. Each costs memory in the WAL index.
 const PAGES_MAX: usize = 4096;
@@ -27,6 +36,20 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// The size of a decision: a trace ID and a sampled flag.
 const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
+
+/// Stands for [`ThresholdUpdate::Remove`]. It is not a valid threshold.
+const REMOVED_THRESHOLD: u64 = u64::MAX;
+
+/// The attributes of a record, which earlier versions ignore. The field numbers are above those of
+/// telemetry records, because the `corten wal` commands decode all records alike.
+#[derive(Message)]
+struct JournalAttributes {
+    /// One for each sampled trace of the page, or none without `record_probability`.
+    #[prost(fixed64, repeated, tag = "100")]
+    thresholds: Vec<u64>,
+    #[prost(message, optional, tag = "101")]
+    rates: Option<RatesSnapshot>,
+}
 
 /// The journal of decisions cannot be opened, read or written.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +76,8 @@ pub(super) struct DecisionJournal {
     /// Provides the positions of written pages.
     reader: wal::Reader,
     pages: VecDeque<JournalPage>,
+    /// The records with rates. A crash or an adopted WAL can leave several.
+    rate_records: Vec<wal::Position>,
     /// The number of decisions in all pages.
     decisions: usize,
     /// The number of decisions to retain for late spans.
@@ -101,6 +126,7 @@ impl DecisionJournal {
             queue,
             reader,
             pages: VecDeque::new(),
+            rate_records: Vec::new(),
             decisions: 0,
             keep,
         };
@@ -110,12 +136,19 @@ impl DecisionJournal {
 
     async fn read(&mut self) -> Result<RecoveredDecisions, JournalError> {
         let (mut recovered, mut last) = (RecoveredDecisions::default(), wal::Position::default());
-        while (self.pages.len() as u64) < self.queue.pending_records() {
+        while ((self.pages.len() + self.rate_records.len()) as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, self.reader.next()).await else {
                 continue;
             };
             let entry = entry?;
-            let (mark, read, decisions) = decode(entry.record.payload);
+            let attributes = JournalAttributes::decode(entry.record.attributes).unwrap_or_default();
+            if let Some(rates) = attributes.rates {
+                recovered.rates = rates;
+                self.rate_records.push(entry.position);
+                continue;
+            }
+
+            let (mark, read, decisions) = decode(entry.record.payload, &attributes.thresholds);
             let is_own = mark == self.mark;
             if is_own {
                 recovered.done = std::mem::replace(&mut last, read);
@@ -145,7 +178,7 @@ impl DecisionJournal {
     pub(super) async fn record(
         &mut self,
         read: wal::Position,
-        decisions: &[(TraceId, bool)],
+        decisions: &[(TraceId, TraceDecision)],
     ) -> Result<(), JournalError> {
         let empty = self.is_resumed.then(Default::default);
         let pages = empty.into_iter().chain([(read, decisions)]);
@@ -153,7 +186,7 @@ impl DecisionJournal {
             queues: (&self.queue).into(),
             record: wal::Record {
                 payload: encode(self.mark, read, decisions),
-                attributes: Bytes::new(),
+                attributes: encode_thresholds(decisions),
                 items: decisions.len() as u64,
                 accepted_at: SystemTime::now(),
             },
@@ -169,6 +202,38 @@ impl DecisionJournal {
             self.add(entry.position, read, decisions.len());
         }
         Ok(())
+    }
+
+    /// Replaces the stored rates of the adaptive policies.
+    ///
+    /// # Errors
+    /// Fails if the WAL is full.
+    pub(super) async fn store_rates(&mut self, rates: RatesSnapshot) -> Result<(), JournalError> {
+        let attributes = JournalAttributes {
+            thresholds: Vec::new(),
+            rates: Some(rates),
+        };
+        let append = wal::Append {
+            queues: (&self.queue).into(),
+            record: wal::Record {
+                payload: Bytes::new(),
+                attributes: attributes.encode_to_vec().into(),
+                items: 0,
+                accepted_at: SystemTime::now(),
+            },
+        };
+        self.log.commit(vec![append]).await?;
+
+        let position = self.reader.next().await?.position;
+        self.delete_rates();
+        self.rate_records.push(position);
+        Ok(())
+    }
+
+    pub(super) fn delete_rates(&mut self) {
+        for position in self.rate_records.drain(..) {
+            self.queue.ack(position, wal::Outcome::Delivered);
+        }
     }
 
     /// Deletes the pages whose span records are all acknowledged, as long as enough later decisions
@@ -188,26 +253,49 @@ impl DecisionJournal {
     }
 }
 
-fn encode(mark: u64, read: wal::Position, decisions: &[(TraceId, bool)]) -> Bytes {
+fn encode(mark: u64, read: wal::Position, decisions: &[(TraceId, TraceDecision)]) -> Bytes {
     let bytes = 2 * size_of::<u64>() + decisions.len() * DECISION_BYTES;
     let mut page = BytesMut::with_capacity(bytes);
     page.put_u64(mark);
     page.put_u64(read.sequence());
-    for (id, is_sampled) in decisions {
+    for (id, decision) in decisions {
         page.put_slice(id);
-        page.put_u8((*is_sampled).into());
+        page.put_u8(decision.is_sampled.into());
     }
     page.freeze()
 }
 
-fn decode(mut page: Bytes) -> (u64, wal::Position, Decisions) {
+fn encode_thresholds(decisions: &[(TraceId, TraceDecision)]) -> Bytes {
+    let thresholds = decisions
+        .iter()
+        .filter_map(|(_, decision)| match decision.threshold {
+            ThresholdUpdate::Unchanged => None,
+            ThresholdUpdate::Remove => Some(REMOVED_THRESHOLD),
+            ThresholdUpdate::RaiseTo(threshold) => Some(threshold.to_bits()),
+        });
+    let attributes = JournalAttributes {
+        thresholds: thresholds.collect(),
+        rates: None,
+    };
+    attributes.encode_to_vec().into()
+}
+
+fn decode(mut page: Bytes, thresholds: &[u64]) -> (u64, wal::Position, Decisions) {
+    let mut thresholds = thresholds.iter();
     let mark = page.try_get_u64().unwrap_or_default();
     let read = page.try_get_u64().unwrap_or_default();
     let mut decisions = Decisions::with_capacity(page.len() / DECISION_BYTES);
     while page.len() >= DECISION_BYTES {
         let mut id = TraceId::default();
         page.copy_to_slice(&mut id);
-        decisions.push((id, page.get_u8() != 0));
+        let mut decision = TraceDecision::new(page.get_u8() != 0, DecisionReason::Unknown);
+        if decision.is_sampled
+            && let Some(bits) = thresholds.next()
+        {
+            decision.threshold = RejectionThreshold::from_bits(*bits)
+                .map_or(ThresholdUpdate::Remove, ThresholdUpdate::RaiseTo);
+        }
+        decisions.push((id, decision));
     }
     (mark, wal::Position::from_sequence(read), decisions)
 }
@@ -220,8 +308,64 @@ mod tests {
         [number; 16]
     }
 
+    fn decision(number: u8, is_sampled: bool) -> (TraceId, TraceDecision) {
+        (
+            id(number),
+            TraceDecision::new(is_sampled, DecisionReason::Unknown),
+        )
+    }
+
     fn at(sequence: u64) -> wal::Position {
         wal::Position::from_sequence(sequence)
+    }
+
+    #[test]
+    fn page_format_is_the_same_with_and_without_thresholds() {
+        let stored = Bytes::from(
+            [
+                &7_u64.to_be_bytes()[..],
+                &9_u64.to_be_bytes(),
+                &id(1),
+                &[1],
+                &id(2),
+                &[0],
+                &id(3),
+                &[1],
+            ]
+            .concat(),
+        );
+        let mut decisions = vec![decision(1, true), decision(2, false), decision(3, true)];
+        assert_eq!(decode(stored.clone(), &[]), (7, at(9), decisions.clone()));
+        assert!(encode_thresholds(&decisions).is_empty());
+
+        decisions[0].1.threshold = ThresholdUpdate::Remove;
+        decisions[2].1.threshold =
+            ThresholdUpdate::RaiseTo(RejectionThreshold::parse("c").unwrap());
+        let attributes = JournalAttributes::decode(encode_thresholds(&decisions)).unwrap();
+        assert_eq!(encode(7, at(9), &decisions), stored);
+        assert_eq!(decode(stored, &attributes.thresholds).2, decisions);
+    }
+
+    #[tokio::test]
+    async fn rates_replace_each_other_and_complete_no_page() {
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let open = async || {
+            DecisionJournal::open(&wal, "journal/x:".to_owned(), 2)
+                .await
+                .unwrap()
+        };
+
+        let (mut journal, _) = open().await;
+        journal.record(at(10), &[decision(1, true)]).await.unwrap();
+        for _ in 0..3 {
+            journal.store_rates(RatesSnapshot::default()).await.unwrap();
+        }
+        drop(journal);
+
+        let (journal, recovered) = open().await;
+        assert_eq!(journal.queue.pending_records(), 2);
+        assert_eq!((recovered.done, recovered.undone), (at(0), [id(1)].into()));
     }
 
     #[tokio::test]
@@ -234,12 +378,12 @@ mod tests {
             assert_eq!(recovered.decisions.len(), expected, "run {run_number}");
             if run_number == 0 {
                 journal
-                    .record(at(10), &[(id(1), true), (id(2), false)])
+                    .record(at(10), &[decision(1, true), decision(2, false)])
                     .await
                     .unwrap();
-                journal.record(at(20), &[(id(3), true)]).await.unwrap();
+                journal.record(at(20), &[decision(3, true)]).await.unwrap();
             } else {
-                assert_eq!(recovered.decisions[1], (id(2), false));
+                assert_eq!(recovered.decisions[1], decision(2, false));
                 assert_eq!((recovered.done, recovered.undone), (at(10), [id(3)].into()));
             }
             drop(journal);
@@ -259,14 +403,14 @@ mod tests {
         open()
             .await
             .0
-            .record(at(10), &[(id(1), true)])
+            .record(at(10), &[decision(1, true)])
             .await
             .unwrap();
         open().await.0.record(at(10), &[]).await.unwrap();
         let (mut journal, recovered) = open().await;
         assert_eq!(
             (recovered.done, recovered.decisions),
-            (at(0), vec![(id(1), true)])
+            (at(0), vec![decision(1, true)])
         );
         // This run gets past its first page.
         for read in [10, 20] {
@@ -284,11 +428,11 @@ mod tests {
             let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             if run_number == 0 {
-                journal.record(at(10), &[(id(1), true)]).await.unwrap();
-                journal.record(at(20), &[(id(2), true)]).await.unwrap();
+                journal.record(at(10), &[decision(1, true)]).await.unwrap();
+                journal.record(at(20), &[decision(2, true)]).await.unwrap();
                 journal.mark += 1;
-                journal.record(at(990), &[(id(3), true)]).await.unwrap();
-                journal.record(at(999), &[(id(4), true)]).await.unwrap();
+                journal.record(at(990), &[decision(3, true)]).await.unwrap();
+                journal.record(at(999), &[decision(4, true)]).await.unwrap();
             } else {
                 assert_eq!(recovered.decisions.len(), 4);
                 assert_eq!((recovered.done, recovered.undone), (at(10), [id(2)].into()));
@@ -306,7 +450,7 @@ mod tests {
         let (mut journal, _) = opened.unwrap();
         for number in 1..=6 {
             journal
-                .record(at(number * 10), &[(id(1), true)])
+                .record(at(number * 10), &[decision(1, true)])
                 .await
                 .unwrap();
         }

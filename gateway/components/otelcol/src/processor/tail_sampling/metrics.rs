@@ -7,7 +7,10 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
 };
 
-use super::{policies::PolicyResult, traces::SpanOutcome};
+use super::{
+    policies::PolicyResult,
+    traces::{DecisionReason, TraceDecision},
+};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct DecisionLabels {
@@ -30,6 +33,8 @@ pub(super) struct SamplingMetrics {
     pub(super) open: Gauge,
     /// Traces that were decided early.
     pub(super) early: Counter,
+    /// Traces that an adaptive policy counted under its overflow key.
+    pub(super) overflow: Counter,
     /// Indexed by decision.
     decided: [Counter; PolicyResult::ALL.len()],
     /// Indexed by policy and result.
@@ -91,15 +96,20 @@ impl SamplingMetrics {
                 "corten_tail_sampling_early_decisions",
                 "Number of traces whose sampling decision was made early because num_traces was exceeded",
             ),
+            overflow: counter(
+                ctx,
+                "corten_tail_sampling_overflow_traces",
+                "Number of traces that shared an adaptive policy's overflow key because max_keys or the memory limit was reached",
+            ),
             decided: PolicyResult::ALL.map(of_decision),
             answered: policies.map(of_policy).collect(),
         }
     }
 
-    pub(super) fn decided(&self, end: SpanOutcome) {
-        let answer = match end {
-            SpanOutcome::Forwarded => PolicyResult::Sampled,
-            SpanOutcome::Dropped(_) => PolicyResult::Dropped,
+    pub(super) fn decided(&self, decision: &TraceDecision) {
+        let answer = match (decision.is_sampled, decision.reason) {
+            (true, _) => PolicyResult::Sampled,
+            (false, DecisionReason::Policy(_)) => PolicyResult::Dropped,
             _ => PolicyResult::NotSampled,
         };
         self.decided[answer as usize].inc();

@@ -3,12 +3,15 @@
 //! Policies see only a summary that was collected when the spans arrived. Each behaves like the
 //! Collector's policy of the same name.
 
+mod thresholds;
+
 use std::time::Duration;
 
 use engine::trace_tracker::TraceId;
 use tokio::time::Instant;
 
-use super::conditions::ConditionBits;
+use super::{conditions::ConditionBits, lead_span::LeadSpan};
+use crate::processor::threshold::RejectionThreshold;
 
 /// The summary of a trace that policies evaluate.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,6 +26,8 @@ pub(super) struct TraceSummary {
     pub(super) ended: u64,
     /// The conditions that any span meets.
     pub(super) answers: ConditionBits,
+    /// Empty unless probabilities are recorded.
+    pub(super) lead: LeadSpan,
 }
 
 impl TraceSummary {
@@ -63,6 +68,10 @@ pub(super) enum SamplingPolicy {
     Meets { condition: usize, inverted: bool },
     /// Traces whose salted hash is at most the threshold.
     Probabilistic { salted: u64, threshold: u64 },
+    /// Traces whose randomness reaches the threshold.
+    Consistent(RejectionThreshold),
+    /// Traces whose randomness reaches their threshold in the adaptive policy with this index.
+    Adaptive(usize),
     /// Traces with a span count in this range.
     SpanCount { least: u32, most: Option<u32> },
     /// Traces that fit in a token bucket of spans.
@@ -132,19 +141,13 @@ impl SamplingPolicy {
         now: Instant,
     ) -> PolicyResult {
         PolicyResult::sampled_if(match self {
-            Self::Always => true,
-            Self::Latency { above, up_to } => {
-                let took = summary.milliseconds();
-                took > *above && up_to.is_none_or(|most| took <= most)
+            Self::Always | Self::Latency { .. } | Self::Meets { .. } | Self::SpanCount { .. } => {
+                self.threshold(summary) == Some(RejectionThreshold::ALWAYS)
             }
-            Self::Meets {
-                condition,
-                inverted,
-            } => summary.answers.holds(*condition) != *inverted,
+            Self::Consistent(_) | Self::Adaptive(_) => self
+                .threshold(summary)
+                .is_some_and(|threshold| summary.lead.passes(id, threshold)),
             Self::Probabilistic { salted, threshold } => fnv1a(*salted, id) <= *threshold,
-            Self::SpanCount { least, most } => {
-                summary.spans >= *least && most.is_none_or(|most| summary.spans <= most)
-            }
             Self::Spans(bucket) => bucket.try_acquire(summary.spans.into(), now),
             Self::Bytes(bucket) => bucket.try_acquire(summary.bytes, now),
             Self::And(policies) => all_sample(policies, id, summary, now),
@@ -256,6 +259,7 @@ pub(super) struct SamplingPolicies {
     list: Vec<NamedPolicy>,
     /// Whether evaluation stops at the first policy that samples.
     first_match: bool,
+    records_probability: bool,
 }
 
 /// A policy with its name.
@@ -280,7 +284,11 @@ impl SamplingPolicies {
         let mut list: Vec<NamedPolicy> = policies.into_iter().map(named).collect();
         // The sort is stable, so the configured order is otherwise kept.
         list.sort_by_key(|named| !matches!(named.policy, SamplingPolicy::Drop(_)));
-        Self { list, first_match }
+        Self {
+            list,
+            first_match,
+            records_probability: false,
+        }
     }
 
     /// The policy names, by index.

@@ -11,7 +11,7 @@ pub(super) struct RecentCache<K, V> {
     old: HashMap<K, V>,
 }
 
-impl<K: Eq + Hash, V> RecentCache<K, V> {
+impl<K: Eq + Hash, V: Copy> RecentCache<K, V> {
     pub(super) fn new(size: usize) -> Self {
         let (young, old) = (HashMap::new(), HashMap::new());
         Self { size, young, old }
@@ -24,17 +24,14 @@ impl<K: Eq + Hash, V> RecentCache<K, V> {
         self.young.insert(key, value);
     }
 
-    /// Whether the key is cached. A hit counts as a use.
-    pub(super) fn has(&mut self, key: &K) -> bool {
-        if self.young.contains_key(key) {
-            return true;
+    /// Looks up a key. A hit counts as a use.
+    pub(super) fn get(&mut self, key: &K) -> Option<V> {
+        if let Some(value) = self.young.get(key) {
+            return Some(*value);
         }
-        let found = self.old.remove_entry(key);
-        let is_old = found.is_some();
-        if let Some((key, value)) = found {
-            self.add(key, value);
-        }
-        is_old
+        let (key, value) = self.old.remove_entry(key)?;
+        self.add(key, value);
+        Some(value)
     }
 
     /// Looks up a key without counting it as a use.
@@ -52,12 +49,12 @@ mod tests {
         let mut recent = RecentCache::new(10);
         for number in 0..1000 {
             recent.add(number, number);
-            assert!(recent.has(&0), "recently used");
+            assert!(recent.get(&0).is_some(), "recently used");
             let from = (number + 1_i32).saturating_sub(9).max(0);
             let remembered = (from..=number).filter(|number| recent.peek(number) == Some(number));
             assert_eq!(remembered.count() as i32, number + 1 - from);
             assert!(recent.young.len() + recent.old.len() <= 20);
         }
-        assert!(!recent.has(&500));
+        assert!(recent.get(&500).is_none());
     }
 }

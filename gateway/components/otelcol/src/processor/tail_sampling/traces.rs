@@ -11,17 +11,23 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    num::NonZeroU64,
     ops::Range,
     time::Duration,
 };
 
 use engine::trace_tracker::{TraceId, trace_id};
-use protos::Span;
+use ottl::{ClientInfo, SpanEvaluator};
+use protos::{Resource, Scope, Span};
 use tokio::time::Instant;
 
 use super::{
+    adaptive::{AdaptiveSampler, RatesSnapshot},
+    arrival::SpanArrival,
     conditions::{ConditionBits, PolicyConditions},
+    lead_span::is_root,
     policies::TraceSummary,
+    probability::ThresholdUpdate,
     recent::RecentCache,
 };
 
@@ -32,6 +38,7 @@ const HEADER_BYTES: usize = 3;
 #[derive(Clone, Debug)]
 pub(super) struct DecisionSettings {
     pub(super) conditions: PolicyConditions,
+    pub(super) records_probability: bool,
     /// Time from the first span to the decision.
     pub(super) wait: Duration,
     /// Time from the root span to the decision, if that is sooner.
@@ -67,6 +74,12 @@ pub(super) struct PendingTrace {
     pub(super) summary: TraceSummary,
     /// The outcome, if it was determined earlier or without the policies.
     pub(super) end: Option<SpanOutcome>,
+    /// Set when the trace is sampled.
+    pub(super) threshold: ThresholdUpdate,
+    /// The key under which the spans count, if they are late.
+    late_key: Option<NonZeroU64>,
+    /// When its first span arrived, since the Unix epoch.
+    pub(super) arrival: Duration,
     /// The second in which the trace is due.
     due: u64,
     /// The sequence number of the last scope in which it had a span.
@@ -93,6 +106,8 @@ pub(super) enum DecisionReason {
     Policy(u16),
     /// No policy samples the trace.
     NoPolicy,
+    /// No policy samples the trace, but an adaptive policy applies to it.
+    OverBudget,
     /// The trace is too large.
     TooLarge,
     /// It was decided before a restart.
@@ -108,8 +123,28 @@ pub(super) enum TraceStatus {
     Decided(bool, DecisionReason),
 }
 
-/// Trace IDs, each with whether it is sampled.
-pub(super) type Decisions = Vec<(TraceId, bool)>;
+/// A decision, which also applies to the trace's late spans.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TraceDecision {
+    pub(super) is_sampled: bool,
+    pub(super) reason: DecisionReason,
+    pub(super) threshold: ThresholdUpdate,
+    /// The hash of the adaptive key under which late spans count.
+    pub(super) late_key: Option<NonZeroU64>,
+}
+
+impl TraceDecision {
+    pub(super) fn new(is_sampled: bool, reason: DecisionReason) -> Self {
+        Self {
+            is_sampled,
+            reason,
+            threshold: ThresholdUpdate::Unchanged,
+            late_key: None,
+        }
+    }
+}
+
+pub(super) type Decisions = Vec<(TraceId, TraceDecision)>;
 
 /// The decisions recovered from the journal, and how far they were carried out.
 #[derive(Debug, Default)]
@@ -120,6 +155,7 @@ pub(super) struct RecoveredDecisions {
     pub(super) done: wal::Position,
     /// Traces whose decision may not have been carried out.
     pub(super) undone: HashSet<TraceId>,
+    pub(super) rates: RatesSnapshot,
 }
 
 /// The traces of one tenant.
@@ -131,8 +167,10 @@ pub(super) struct TraceTable {
     open: HashMap<TraceId, PendingTrace>,
     /// Trace IDs by the second in which they are due. A trace that was moved earlier appears twice.
     due: BTreeMap<u64, Vec<TraceId>>,
-    sampled: RecentCache<TraceId, DecisionReason>,
-    not_sampled: RecentCache<TraceId, DecisionReason>,
+    sampled: RecentCache<TraceId, TraceDecision>,
+    not_sampled: RecentCache<TraceId, (DecisionReason, Option<NonZeroU64>)>,
+    /// Late spans that adaptive policies have not counted yet, by key and whether they are sampled.
+    late_spans: BTreeMap<(NonZeroU64, bool), u32>,
     recovered: RecoveredDecisions,
     /// Records in WAL order. Acknowledged ones are `None`.
     records: VecDeque<Option<PendingRecord>>,
@@ -158,13 +196,14 @@ impl TraceTable {
             began: now,
             open: HashMap::new(),
             due: BTreeMap::new(),
+            late_spans: BTreeMap::new(),
             recovered: RecoveredDecisions::default(),
             records: VecDeque::new(),
             first: 0,
             scopes: 0,
         };
-        for (id, is_sampled) in std::mem::take(&mut recovered.decisions) {
-            traces.remember(id, is_sampled, DecisionReason::Unknown);
+        for (id, decision) in std::mem::take(&mut recovered.decisions) {
+            traces.remember(id, decision);
         }
         traces.recovered = recovered;
         traces
@@ -186,6 +225,7 @@ impl TraceTable {
         &mut self,
         position: wal::Position,
         body: &[u8],
+        arrival: SpanArrival,
         now: Instant,
     ) -> Option<PendingRecord> {
         let number = self.first.wrapping_add(self.records.len() as u32);
@@ -200,6 +240,7 @@ impl TraceTable {
         let mut spans = 0_usize..;
         // The spans of a trace are often adjacent, and adding one leaves the trace open.
         let mut last_added = None;
+        let mut lead_spans = Vec::new();
         for resource in protos::resources(body) {
             let of_resource = self.rules.conditions.of_resource(resource);
             let identity = resource.identity().len();
@@ -219,11 +260,23 @@ impl TraceTable {
                         Some(end) => record.end(1, end),
                         None => {
                             let known = found.with(&of_resource, index);
-                            self.add(number, &known, wrappers, id, (span, times), seconds);
+                            let leads = self.add(
+                                number,
+                                &known,
+                                wrappers,
+                                id,
+                                (span, times),
+                                (seconds, arrival),
+                            );
+                            if leads {
+                                lead_spans.pop_if(|(previous, _)| *previous == id);
+                                lead_spans.push((id, span));
+                            }
                             last_added = Some(id);
                         }
                     }
                 }
+                self.read_lead_spans(resource, scope, &mut lead_spans);
             }
         }
         if record.left == 0 {
@@ -233,20 +286,55 @@ impl TraceTable {
         None
     }
 
+    /// Evaluates keys once per scope, because children usually precede their root span and would
+    /// each be evaluated in vain.
+    fn read_lead_spans(
+        &mut self,
+        resource: Resource<'_>,
+        scope: Scope<'_>,
+        spans: &mut Vec<(TraceId, Span<'_>)>,
+    ) {
+        if spans.is_empty() {
+            return;
+        }
+
+        let client = ClientInfo::default();
+        let mut evaluator = SpanEvaluator::new(&client, resource, scope);
+        let policies = self.rules.conditions.adaptive_policies();
+        for (id, span) in spans.drain(..) {
+            if let Some(trace) = self.open.get_mut(&id) {
+                trace
+                    .summary
+                    .lead
+                    .read_values(span, policies, &mut evaluator);
+            }
+        }
+    }
+
+    /// Passes the late spans since the last call to the adaptive policies.
+    pub(super) fn report_late_spans(&mut self, adaptive: &mut AdaptiveSampler) {
+        for ((key, are_sampled), spans) in std::mem::take(&mut self.late_spans) {
+            adaptive.count_late_spans(key.get(), spans, are_sampled);
+        }
+    }
+
     /// Returns a span's outcome if it needs no processing: its trace is not sampled, or it was
     /// forwarded before a restart.
     fn known(&mut self, position: wal::Position, id: &TraceId) -> Option<SpanOutcome> {
         if self.open.contains_key(id) {
             return None;
         }
-        if self.not_sampled.has(id) {
+        if let Some((_, late_key)) = self.not_sampled.get(id) {
+            if let Some(key) = late_key {
+                *self.late_spans.entry((key, false)).or_default() += 1;
+            }
             return Some(SpanOutcome::NotSampled);
         }
         let was_done = position <= self.recovered.done && !self.recovered.undone.contains(id);
-        (was_done && self.sampled.has(id)).then_some(SpanOutcome::Forwarded)
+        (was_done && self.sampled.get(id).is_some()).then_some(SpanOutcome::Forwarded)
     }
 
-    /// Adds a span to its trace.
+    /// Adds a span to its trace. Returns whether it is now the trace's lead span.
     fn add(
         &mut self,
         record: u32,
@@ -254,27 +342,29 @@ impl TraceTable {
         wrappers: usize,
         id: TraceId,
         (span, times): (Span<'_>, Range<u64>),
-        seconds: Duration,
-    ) {
+        (seconds, arrival): (Duration, SpanArrival),
+    ) -> bool {
         let (rules, sampled, due) = (&self.rules, &mut self.sampled, &mut self.due);
         let trace = self.open.entry(id).or_insert_with(|| {
-            let follows = sampled.has(&id);
-            let at = if follows {
+            let decision = sampled.get(&id);
+            let at = if decision.is_some() {
                 0
             } else {
-                second_after(seconds + rules.wait)
+                second_after(seconds + arrival.remaining_wait(rules.wait))
             };
             due.entry(at).or_default().push(id);
-            PendingTrace::new(
-                &rules.conditions,
-                follows.then_some(SpanOutcome::Forwarded),
-                at,
-            )
+            PendingTrace::new(&rules.conditions, decision, arrival.time, at)
         });
         if trace.scope != self.scopes {
             trace.scope = self.scopes;
             trace.summary.bytes += wrappers as u64;
         }
+        if let Some(key) = trace.late_key {
+            *self.late_spans.entry((key, true)).or_default() += 1;
+        }
+        let leads = rules.records_probability
+            && trace.end.is_none()
+            && trace.summary.lead.offer_span(span, times.start);
         trace.add(record, span, times);
         rules
             .conditions
@@ -297,6 +387,7 @@ impl TraceTable {
             trace.due = at;
             due.entry(at).or_default().push(id);
         }
+        leads
     }
 
     /// Removes and returns the traces that are due.
@@ -354,11 +445,12 @@ impl TraceTable {
     }
 
     /// Caches a decision for late spans.
-    pub(super) fn remember(&mut self, id: TraceId, is_sampled: bool, reason: DecisionReason) {
-        if is_sampled {
-            self.sampled.add(id, reason)
+    pub(super) fn remember(&mut self, id: TraceId, decision: TraceDecision) {
+        if decision.is_sampled {
+            self.sampled.add(id, decision)
         } else {
-            self.not_sampled.add(id, reason)
+            self.not_sampled
+                .add(id, (decision.reason, decision.late_key))
         }
     }
 
@@ -371,8 +463,15 @@ impl TraceTable {
                 left: Duration::from_secs(trace.due).saturating_sub(passed),
             });
         }
-        let sampled = self.sampled.peek(id).map(|reason| (true, *reason));
-        let not_sampled = || self.not_sampled.peek(id).map(|reason| (false, *reason));
+        let sampled = self
+            .sampled
+            .peek(id)
+            .map(|decision| (true, decision.reason));
+        let not_sampled = || {
+            self.not_sampled
+                .peek(id)
+                .map(|(reason, _)| (false, *reason))
+        };
         let (is_sampled, reason) = sampled.or_else(not_sampled)?;
         Some(TraceStatus::Decided(is_sampled, reason))
     }
@@ -413,14 +512,24 @@ impl TraceTable {
 // === impl Trace ===
 
 impl PendingTrace {
-    fn new(conditions: &PolicyConditions, end: Option<SpanOutcome>, due: u64) -> Self {
+    fn new(
+        conditions: &PolicyConditions,
+        sampled: Option<TraceDecision>,
+        arrival: Duration,
+        due: u64,
+    ) -> Self {
         let summary = TraceSummary {
             answers: conditions.none(),
             ..TraceSummary::default()
         };
         Self {
             summary,
-            end,
+            end: sampled.map(|_| SpanOutcome::Forwarded),
+            threshold: sampled
+                .map(|decision| decision.threshold)
+                .unwrap_or_default(),
+            late_key: sampled.and_then(|decision| decision.late_key),
+            arrival,
             due,
             scope: 0,
             pieces: Vec::new(),
@@ -456,10 +565,6 @@ impl PendingRecord {
             None => self.lost.push((end, spans.into())),
         }
     }
-}
-
-fn is_root(span: Span<'_>) -> bool {
-    span.parent_span_id().iter().all(|byte| *byte == 0)
 }
 
 /// Rounds up to whole seconds.

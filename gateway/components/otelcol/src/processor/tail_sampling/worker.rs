@@ -1,6 +1,8 @@
 //! Processes one tenant's spans: indexes them as they reach the WAL, decides traces when they are
 //! due, and rereads and forwards the sampled spans.
 
+mod budget;
+
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     sync::{
@@ -27,10 +29,15 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use self::budget::TenantBudget;
+pub(super) use self::budget::TenantBudgets;
 use super::{
+    arrival::SpanArrival,
+    decision::decide_traces,
     journal::DecisionJournal,
     metrics::SamplingMetrics,
-    policies::{SamplingPolicies, SamplingVerdict},
+    policies::SamplingPolicies,
+    probability::{ThresholdUpdate, write_thresholds},
     traces::{
         DecisionReason, DecisionSettings, Decisions, PendingRecord, PendingTrace, SpanOutcome,
         TraceStatus, TraceTable,
@@ -72,6 +79,7 @@ pub(super) struct SharedState {
     pub(super) rules: DecisionSettings,
     /// Shared by all tenants, so that rate limits apply to the whole component.
     pub(super) policies: Mutex<SamplingPolicies>,
+    pub(super) budgets: TenantBudgets,
     /// The ledger reason for each policy, by index.
     pub(super) drop_reasons: Vec<String>,
     pub(super) meters: SamplingMetrics,
@@ -95,6 +103,8 @@ pub(super) struct SamplingWorker {
     queue: wal::Queue,
     traces: TraceTable,
     journal: DecisionJournal,
+    /// `None` without adaptive policies.
+    budget: Option<TenantBudget>,
     /// The last record that was read.
     read: wal::Position,
     /// Whether spans were forwarded since the last journal page.
@@ -130,6 +140,14 @@ struct SpanBatch {
     spans: u64,
     /// The records that the spans come from.
     records: Vec<u32>,
+}
+
+/// The spans to reread, and the changes to make to them.
+struct SpanSelection {
+    /// The destination index of each trace.
+    destinations: HashMap<TraceId, u64>,
+    thresholds: HashMap<TraceId, ThresholdUpdate>,
+    attaches_arrival: bool,
 }
 
 /// The destination of spans.
@@ -170,9 +188,16 @@ impl SamplingWorker {
             key.journal_name(common.ctx.id()),
         );
         let keep = rules.sampled_max + rules.not_sampled_max;
-        let (journal, recovered) = DecisionJournal::open(log, name, keep)
+        let (mut journal, mut recovered) = DecisionJournal::open(log, name, keep)
             .await
             .map_err(|error| error.to_string())?;
+
+        let rates = std::mem::take(&mut recovered.rates);
+        let budget = TenantBudget::new(&common, &key.tenant, &rates);
+        if budget.is_none() {
+            journal.delete_rates();
+        }
+
         let rebalance = common.sharing.clone().map(|sharing| {
             let mut owners = sharing.owners();
             owners.mark_changed();
@@ -190,6 +215,7 @@ impl SamplingWorker {
             key,
             queue,
             journal,
+            budget,
             read: wal::Position::default(),
             carried_out: false,
             counted: 0,
@@ -252,8 +278,11 @@ impl SamplingWorker {
 
     /// Indexes the spans of a record.
     fn process_entry(&mut self, entry: &wal::Entry) -> Result<(), ComponentError> {
-        let (_, body) = self.common.backlog.read(&self.key, &entry.record)?;
-        let settled = self.traces.ingest(entry.position, &body, Instant::now());
+        let (context, body) = self.common.backlog.read(&self.key, &entry.record)?;
+        let arrival = SpanArrival::new(entry.record.accepted_at, &context.metadata);
+        let settled = self
+            .traces
+            .ingest(entry.position, &body, arrival, Instant::now());
         self.read = entry.position;
         self.settle(settled);
         self.count();
@@ -291,72 +320,63 @@ impl SamplingWorker {
             self.count();
             ended?;
         }
+        if let Some(budget) = &mut self.budget
+            && budget.is_store_due()
+        {
+            budget.store_rates(&mut self.journal).await;
+        }
         Ok(())
     }
 
-    async fn decide(&mut self, due: Vec<(TraceId, PendingTrace)>) -> Result<(), WorkerStopped> {
-        let (ended, decisions, reasons) = self.evaluate(due);
+    async fn decide(&mut self, mut due: Vec<(TraceId, PendingTrace)>) -> Result<(), WorkerStopped> {
+        let decisions = self.evaluate(&mut due);
         // Continue on failure: the only risk is a second decision on part of a trace after a crash.
         if let Err(error) = self.journal.record(self.read, &decisions).await {
             let component = self.common.ctx.id();
             tracing::warn!(%component, "failed to persist sampling decisions: {error}");
         }
-        let sampled = ended
+        let sampled = due
             .iter()
-            .filter(|(.., end)| *end == SpanOutcome::Forwarded);
-        let sampled: Vec<_> = sampled.map(|(id, trace, _)| (*id, 0, trace)).collect();
+            .filter(|(_, trace)| trace.end == Some(SpanOutcome::Forwarded));
+        let sampled: Vec<_> = sampled.map(|(id, trace)| (*id, 0, trace)).collect();
         self.carried_out = false;
         let failures = self.carry(&sampled, &SpanDestination::On).await?;
         self.carried_out = !sampled.is_empty();
         let failed = ends(&failures);
-        for (_, trace, end) in &ended {
-            self.close(trace, *end, &failed);
+        for (_, trace) in &due {
+            if let Some(end) = trace.end {
+                self.close(trace, end, &failed);
+            }
         }
-        for ((id, is_sampled), reason) in decisions.into_iter().zip(reasons) {
-            self.traces.remember(id, is_sampled, reason);
+        for (id, decision) in decisions {
+            self.traces.remember(id, decision);
         }
         Ok(())
     }
 
-    /// Returns each trace's outcome, and the new decisions with their reasons.
-    fn evaluate(
-        &self,
-        due: Vec<(TraceId, PendingTrace)>,
-    ) -> (
-        Vec<(TraceId, PendingTrace, SpanOutcome)>,
-        Decisions,
-        Vec<DecisionReason>,
-    ) {
-        let now = Instant::now();
+    /// Sets each trace's outcome, and returns the new decisions.
+    fn evaluate(&mut self, due: &mut [(TraceId, PendingTrace)]) -> Decisions {
+        let mut adaptive = self.budget.as_mut().map(TenantBudget::begin_round);
+        if let Some(adaptive) = &mut adaptive {
+            self.traces.report_late_spans(adaptive);
+        }
+
         let mut policies = self
             .common
             .policies
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let (mut decisions, mut reasons) = (Decisions::new(), Vec::new());
-        let mut decide = |(id, trace): (TraceId, PendingTrace)| {
-            let by = |policy| {
-                u16::try_from(policy).map_or(DecisionReason::Unknown, DecisionReason::Policy)
-            };
-            let (end, reason) = match trace.end {
-                Some(SpanOutcome::Forwarded) => return (id, trace, SpanOutcome::Forwarded),
-                Some(end) => (end, DecisionReason::TooLarge),
-                None => match policies.decide(&id, &trace.summary, now) {
-                    SamplingVerdict::Sampled(policy) => (SpanOutcome::Forwarded, by(policy)),
-                    SamplingVerdict::NotSampled => {
-                        (SpanOutcome::NotSampled, DecisionReason::NoPolicy)
-                    }
-                    SamplingVerdict::Dropped(policy) => (SpanOutcome::Dropped(policy), by(policy)),
-                },
-            };
-            reasons.push(reason);
-            decisions.push((id, end == SpanOutcome::Forwarded));
-            self.common.meters.decided(end);
-            (id, trace, end)
-        };
-        let ended = due.into_iter().map(&mut decide).collect();
-        self.common.meters.answered(&policies.take_answers());
-        (ended, decisions, reasons)
+        let decisions = decide_traces(due, &mut policies, adaptive.as_deref_mut(), Instant::now());
+
+        let meters = &self.common.meters;
+        meters.answered(&policies.take_answers());
+        for (_, decision) in &decisions {
+            meters.decided(decision);
+        }
+        if let Some(adaptive) = &mut adaptive {
+            meters.overflow.inc_by(adaptive.take_overflow_traces());
+        }
+        decisions
     }
 
     /// Rereads the spans of `traces` and sends each to its destination index.
@@ -365,8 +385,15 @@ impl SamplingWorker {
         traces: &[(TraceId, u64, &PendingTrace)],
         destination: &SpanDestination,
     ) -> Result<Vec<ForwardFailure>, WorkerStopped> {
-        let wanted: HashMap<TraceId, u64> = traces.iter().map(|(id, to, _)| (*id, *to)).collect();
-        let wanted = Arc::new(wanted);
+        let wanted = Arc::new(SpanSelection {
+            destinations: traces.iter().map(|(id, to, _)| (*id, *to)).collect(),
+            thresholds: traces
+                .iter()
+                .map(|(id, _, trace)| (*id, trace.threshold))
+                .filter(|(_, update)| *update != ThresholdUpdate::Unchanged)
+                .collect(),
+            attaches_arrival: self.budget.is_some() && !matches!(destination, SpanDestination::On),
+        });
         let pieces = traces.iter().flat_map(|(.., trace)| &trace.pieces);
         let numbers: HashSet<u32> = pieces.map(|(record, _)| *record).collect();
         let records = numbers.into_iter().filter_map(|number| {
@@ -401,7 +428,7 @@ impl SamplingWorker {
     async fn gather(
         &self,
         records: BTreeMap<wal::Position, u32>,
-        wanted: Arc<HashMap<TraceId, u64>>,
+        wanted: Arc<SpanSelection>,
         failures: &mut Vec<ForwardFailure>,
     ) -> Result<Vec<SpanBatch>, WorkerStopped> {
         loop {
@@ -597,6 +624,9 @@ impl SamplingWorker {
         if self.carried_out {
             let _ = self.journal.record(self.read, &[]).await;
         }
+        if let Some(budget) = &mut self.budget {
+            budget.store_rates(&mut self.journal).await;
+        }
         self.set_count(0);
     }
 }
@@ -658,6 +688,9 @@ impl SharedState {
             (false, DecisionReason::NoPolicy) => {
                 SamplingDecision::Dropped("did not sample it: no policy matched".to_owned())
             }
+            (false, DecisionReason::OverBudget) => SamplingDecision::Dropped(
+                "did not sample it: its key exceeds its share of the adaptive budget".to_owned(),
+            ),
             (false, DecisionReason::Unknown) => {
                 SamplingDecision::Dropped("did not sample it".to_owned())
             }
@@ -685,7 +718,7 @@ fn gather(
     queue: &wal::Queue,
     key: &QueueKey,
     numbers: &BTreeMap<wal::Position, u32>,
-    wanted: &HashMap<TraceId, u64>,
+    wanted: &SpanSelection,
 ) -> Result<(Vec<SpanBatch>, Option<ForwardFailure>), ComponentError> {
     let positions: Vec<_> = numbers.keys().copied().collect();
     let records = queue
@@ -697,7 +730,15 @@ fn gather(
         let Some(number) = missing.remove(&position) else {
             continue;
         };
-        let batch = batch_of(key, &record)?;
+        let mut batch = batch_of(key, &record)?;
+
+        let metadata = &mut batch.context.metadata;
+        let arrival = SpanArrival::new(record.accepted_at, metadata);
+        *metadata = SpanArrival::detach(metadata);
+        if wanted.attaches_arrival {
+            *metadata = arrival.attach(metadata);
+        }
+
         let otlp = batch
             .payload
             .otlp()
@@ -709,11 +750,14 @@ fn gather(
             SplitGranularity::Entry,
             NO_DESTINATION,
             |span| {
-                let to = wanted.get(&trace_id(Span::new(span)));
+                let to = wanted.destinations.get(&trace_id(Span::new(span)));
                 to.copied().unwrap_or(NO_DESTINATION)
             },
         );
-        for part in parts {
+        for mut part in parts {
+            if let Some(body) = write_thresholds(&part.body, &wanted.thresholds) {
+                part.body = body.into();
+            }
             add(&mut span_batches, &batch.context, number, part);
         }
     }

@@ -11,6 +11,7 @@ use protos::otlp::{
 use super::{
     super::{
         Arguments,
+        arrival::SpanArrival,
         traces::{PendingTrace, RecoveredDecisions, TraceTable},
     },
     *,
@@ -96,7 +97,12 @@ fn summary(
     let position = wal::Position::from_sequence(1);
     assert!(
         traces
-            .ingest(position, &request.encode_to_vec(), now)
+            .ingest(
+                position,
+                &request.encode_to_vec(),
+                SpanArrival::default(),
+                now
+            )
             .is_none()
     );
     let mut due = traces.due(now + Duration::from_secs(60));

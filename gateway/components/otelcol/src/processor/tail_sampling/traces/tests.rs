@@ -13,6 +13,13 @@ fn id(number: u64) -> TraceId {
     id
 }
 
+fn decision(number: u64, is_sampled: bool) -> (TraceId, TraceDecision) {
+    (
+        id(number),
+        TraceDecision::new(is_sampled, DecisionReason::Unknown),
+    )
+}
+
 fn at(sequence: u64) -> wal::Position {
     wal::Position::from_sequence(sequence)
 }
@@ -41,6 +48,7 @@ fn request(traces: &[i64]) -> Vec<u8> {
 
 const RULES: DecisionSettings = DecisionSettings {
     conditions: PolicyConditions::new(),
+    records_probability: false,
     wait: Duration::from_secs(30),
     wait_after_root: None,
     bytes_max: None,
@@ -72,9 +80,12 @@ impl Fixture {
     /// Adds a record. Returns its spans' outcomes if it needs no decision.
     fn ingest(&mut self, traces: &[i64]) -> Option<Vec<(SpanOutcome, u64)>> {
         self.last += 1;
-        let settled = self
-            .traces
-            .ingest(at(self.last), &request(traces), self.now)?;
+        let settled = self.traces.ingest(
+            at(self.last),
+            &request(traces),
+            SpanArrival::default(),
+            self.now,
+        )?;
         assert_eq!(settled.position, at(self.last));
         Some(settled.lost)
     }
@@ -109,8 +120,7 @@ impl Fixture {
             }
             self.traces.remember(
                 id(number),
-                end == SpanOutcome::Forwarded,
-                DecisionReason::Unknown,
+                TraceDecision::new(end == SpanOutcome::Forwarded, DecisionReason::Unknown),
             );
         }
         settled
@@ -220,9 +230,10 @@ fn decision_cache_is_bounded() {
 #[test]
 fn spans_forwarded_before_restart_are_not_repeated() {
     let recovered = || RecoveredDecisions {
-        decisions: vec![(id(1), true), (id(2), false), (id(3), true)],
+        decisions: vec![decision(1, true), decision(2, false), decision(3, true)],
         done: at(2),
         undone: [id(3)].into(),
+        ..RecoveredDecisions::default()
     };
     let mut fixture = Fixture::after(RULES, recovered());
     assert_eq!(

@@ -11,6 +11,7 @@ use engine::{
     graph::{Component as _, ComponentError},
     services::Services,
     telemetry::LogHandle,
+    tenancy::{NamePatterns, TenantLimits, TenantPolicy},
 };
 use protos::{
     Signal,
@@ -36,6 +37,8 @@ const ERRORS: &str = "policy {
 struct CountingOutput {
     is_full: AtomicBool,
     spans: Mutex<BTreeMap<u64, u64>>,
+    /// The trace state of each trace's last span.
+    trace_states: Mutex<BTreeMap<u64, String>>,
 }
 
 impl Consumer for CountingOutput {
@@ -50,6 +53,10 @@ impl Consumer for CountingOutput {
             for span in scopes.flat_map(|scope| scope.entries()).map(Span::new) {
                 let trace = u64::from_be_bytes(span.trace_id()[8..].try_into().unwrap());
                 *spans.entry(trace).or_default() += 1;
+                self.trace_states
+                    .lock()
+                    .unwrap()
+                    .insert(trace, span.trace_state().to_owned());
             }
             Ok(StagedWrites::nothing())
         })
@@ -344,5 +351,79 @@ async fn overflow_spares_tenants_below_their_share() {
     fixture.send_as("quiet", &[-101, -102, -103]).await;
     let complete = [(101, 2), (102, 2), (103, 2)];
     later("the errors are sampled", || fixture.forwarded() == complete).await;
+    fixture.end(true).await;
+}
+
+const ADAPTIVE: &str = "policy {
+    name = \"budget\"
+    type = \"adaptive\"
+    adaptive { spans_per_second = 16 }
+}";
+
+/// Returns trace IDs with evenly spread randomness, and `group` in their lowest byte.
+fn spread_traces(count: i64, group: i64) -> Vec<i64> {
+    (0..count)
+        .map(|index| (1 << 56) / count * index + group)
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_tenant_has_its_own_adaptive_budget() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&directory, ADAPTIVE);
+    let mut policy = TenantPolicy::default();
+    for (tenant, budget) in [("large", 64), ("unlimited", 0)] {
+        let limits = TenantLimits {
+            sampled_spans_per_second: Some(budget),
+            ..TenantLimits::default()
+        };
+        policy
+            .limits
+            .overrides
+            .push((NamePatterns(vec![tenant.to_owned()]), limits));
+    }
+    fixture.services.tenants().install(&Arc::new(policy));
+
+    for (group, tenant, count) in [
+        (0, "noisy", 1024),
+        (1, "quiet", 8),
+        (2, "large", 1024),
+        (3, "unlimited", 1024),
+    ] {
+        fixture.send_as(tenant, &spread_traces(count, group)).await;
+    }
+    until("all are read", || fixture.open() == 3080).await;
+    later("all are decided", || fixture.open() == 0).await;
+
+    let mut sampled = [0; 4];
+    for (trace, spans) in fixture.forwarded() {
+        sampled[trace as usize % 256] += spans;
+    }
+    assert_eq!(sampled, [16, 8, 64, 1024]);
+    fixture.end(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rates_and_thresholds_survive_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let traces = spread_traces(256, 1);
+    let fixture = Fixture::new(&directory, ADAPTIVE);
+    fixture.send(&traces).await;
+    later("all are decided", || fixture.queue().unwrap().items == 0).await;
+
+    let keys = fixture.component.debug_info();
+    let states = fixture.output.trace_states.lock().unwrap().clone();
+    assert_eq!(keys[0].1.get("probability"), Some(&0.0625.into()));
+    assert_eq!(Vec::from_iter(states.values()), ["ot=th:f"; 16]);
+    fixture.end(true).await;
+
+    let fixture = Fixture::new(&directory, ADAPTIVE);
+    until("the rates are restored", || {
+        fixture.component.debug_info() == keys
+    })
+    .await;
+    fixture.send(&traces).await;
+    later("late spans follow", || fixture.queue().unwrap().items == 0).await;
+    assert_eq!(*fixture.output.trace_states.lock().unwrap(), states);
     fixture.end(true).await;
 }

@@ -1,0 +1,125 @@
+//! The `adaptive` block, and the keys that it derives from spans.
+
+use engine::graph::ComponentError;
+use ottl::{EvalError, SpanEvaluator, SpanExpressions};
+use protos::Span;
+use syntax::decode::Invalid;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::{
+    processor::threshold::RejectionThreshold,
+    rate_limited_log::RateLimitedLog,
+    statements::{explain, pattern, report_failures, sentence},
+};
+
+/// Longer values are truncated for display. The hash covers them in full.
+const LABEL_BYTES_MAX: usize = 128;
+
+/// Keeps all traces of rare keys and samples frequent keys, so that each tenant stays within a
+/// budget. This block is specific to Corten.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub(crate) struct AdaptiveBlock {
+    /// Spans per second to keep for each tenant, in the whole cluster. The tenant limit
+    /// `sampled_spans_per_second` overrides it.
+    #[attr]
+    spans_per_second: u64,
+    /// OpenTelemetry Transformation Language (OTTL) values that together form a trace's key. They
+    /// are read from the root span, or else from the earliest span. The default is
+    /// `resource.attributes["service.name"]` and `span.name`.
+    #[attr]
+    keys: Option<Vec<String>>,
+    /// Maximum number of keys for each tenant. Further keys are sampled together as one key.
+    #[attr(default = 2000)]
+    max_keys: u32,
+}
+
+impl AdaptiveBlock {
+    fn check(&self) -> Result<(), Invalid> {
+        if self.spans_per_second == 0 {
+            return Err(("spans_per_second", "must be greater than 0").into());
+        }
+        if self.max_keys == 0 {
+            return Err(("max_keys", "must be greater than 0").into());
+        }
+
+        let sources = self.key_sources();
+        SpanExpressions::new(&sources, pattern)
+            .map(drop)
+            .map_err(|errors| explain(&errors, &[("keys", &sources)]))
+    }
+
+    fn key_sources(&self) -> Vec<String> {
+        let defaults = [r#"resource.attributes["service.name"]"#, "span.name"];
+        self.keys
+            .clone()
+            .unwrap_or_else(|| defaults.map(String::from).into())
+    }
+
+    pub(crate) fn build(&self, name: &str) -> Result<AdaptivePolicy, ComponentError> {
+        let sources = self.key_sources();
+        Ok(AdaptivePolicy {
+            name: name.to_owned(),
+            fingerprint: xxh3_64(format!("{name}\0{}", sources.join("\0")).as_bytes()),
+            spans_per_second: self.spans_per_second,
+            max_keys: self.max_keys as usize,
+            expressions: SpanExpressions::new(&sources, pattern)
+                .map_err(|errors| sentence(&errors))?,
+            failures: RateLimitedLog::default(),
+        })
+    }
+}
+
+/// The settings of an adaptive policy, which all tenants share.
+#[derive(Debug)]
+pub(crate) struct AdaptivePolicy {
+    pub(crate) name: String,
+    /// Identifies the policy's stored rates. It also seeds key hashes, so that policies share none.
+    pub(super) fingerprint: u64,
+    pub(super) spans_per_second: u64,
+    pub(super) max_keys: usize,
+    expressions: SpanExpressions,
+    failures: RateLimitedLog,
+}
+
+/// A trace's key in one adaptive policy.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct SamplingKey {
+    pub(super) hash: u64,
+    /// The values, for the web UI.
+    pub(super) label: String,
+    /// Set just before the decision, unless the trace is outside the policy's budget.
+    pub(in crate::processor) threshold: Option<RejectionThreshold>,
+}
+
+impl AdaptivePolicy {
+    pub(crate) fn evaluate_key<'a>(
+        &self,
+        span: Span<'a>,
+        evaluator: &mut SpanEvaluator<'a>,
+    ) -> SamplingKey {
+        let mut report = |source: &str, error: &EvalError| {
+            report_failures(&self.failures, &self.name, source, error);
+        };
+
+        let mut hash = self.fingerprint;
+        let mut label = String::with_capacity(LABEL_BYTES_MAX / 2);
+        let mut separator = "";
+        evaluator.visit_strings(&self.expressions, span, &mut report, |value| {
+            hash = xxh3_64_with_seed(value.as_bytes(), hash);
+
+            label.push_str(separator);
+            separator = ", ";
+            let mut length = value.len().min(LABEL_BYTES_MAX.saturating_sub(label.len()));
+            while !value.is_char_boundary(length) {
+                length -= 1;
+            }
+            label.push_str(&value[..length]);
+        });
+        SamplingKey {
+            hash,
+            label,
+            threshold: None,
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Connects a tenant's adaptive sampler to its limits, the cluster, the journal and the web UI.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use engine::batch::Tenant;
+use syntax::Object;
+use tokio::time::Instant;
+
+use super::{
+    super::{
+        adaptive::{AdaptiveSampler, BudgetContext, RatesSnapshot},
+        journal::DecisionJournal,
+    },
+    SharedState,
+};
+
+/// The longest time for which changed rates are only in memory.
+const STORE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The number of keys per policy in the debug information, which the tenants share equally.
+const DESCRIBED_KEYS_MAX: usize = 20_000;
+
+/// The samplers of the running workers.
+#[derive(Default)]
+pub(crate) struct TenantBudgets(Mutex<BTreeMap<Tenant, Arc<Mutex<AdaptiveSampler>>>>);
+
+impl TenantBudgets {
+    pub(crate) fn debug_info(&self) -> Vec<(&'static str, Object)> {
+        let samplers = lock(&self.0).clone();
+        let limit = DESCRIBED_KEYS_MAX.div_ceil(samplers.len().max(1));
+        samplers
+            .iter()
+            .flat_map(|(tenant, sampler)| lock(sampler).describe_keys(tenant, limit))
+            .map(|row| ("adaptive_key", row))
+            .collect()
+    }
+}
+
+pub(super) struct TenantBudget {
+    common: Arc<SharedState>,
+    tenant: Tenant,
+    sampler: Arc<Mutex<AdaptiveSampler>>,
+    /// The first change since the rates were stored.
+    changed_at: Option<Instant>,
+}
+
+impl TenantBudget {
+    /// Returns `None` if there is no adaptive policy.
+    pub(super) fn new(
+        common: &Arc<SharedState>,
+        tenant: &Tenant,
+        rates: &RatesSnapshot,
+    ) -> Option<Self> {
+        if common.rules.conditions.adaptive_policies().is_empty() {
+            return None;
+        }
+
+        let sampler =
+            AdaptiveSampler::new(&common.rules, rates, || common.ctx.state_charge(tenant));
+        let sampler = Arc::new(Mutex::new(sampler));
+        lock(&common.budgets.0).insert(tenant.clone(), sampler.clone());
+        Some(Self {
+            common: common.clone(),
+            tenant: tenant.clone(),
+            sampler,
+            changed_at: None,
+        })
+    }
+
+    /// Returns the sampler, updated with the current limits and cluster size.
+    pub(super) fn begin_round(&mut self) -> MutexGuard<'_, AdaptiveSampler> {
+        self.changed_at.get_or_insert_with(Instant::now);
+
+        let services = self.common.ctx.services();
+        let owners = services.cluster().owners().borrow().clone();
+        // A node that is joining or leaving decides traces without being in the ring.
+        let peers = owners.shared().map_or(0, |(me, ring)| {
+            ring.members().iter().filter(|name| *name != me).count()
+        });
+
+        let mut sampler = lock(&self.sampler);
+        sampler.set_context(BudgetContext {
+            spans_per_second: services
+                .tenants()
+                .limits(&self.tenant)
+                .sampled_spans_per_second,
+            nodes: peers + 1,
+            now: UNIX_EPOCH.elapsed().unwrap_or_default(),
+        });
+        sampler
+    }
+
+    pub(super) fn is_store_due(&self) -> bool {
+        self.changed_at
+            .is_some_and(|time| time.elapsed() >= STORE_INTERVAL)
+    }
+
+    /// Stores the rates if they have changed.
+    pub(super) async fn store_rates(&mut self, journal: &mut DecisionJournal) {
+        if self.changed_at.take().is_none() {
+            return;
+        }
+
+        let rates = lock(&self.sampler).snapshot();
+        if let Err(error) = journal.store_rates(rates).await {
+            let component = self.common.ctx.id();
+            tracing::warn!(%component, "failed to persist adaptive sampling rates: {error}");
+        }
+    }
+}
+
+impl Drop for TenantBudget {
+    fn drop(&mut self) {
+        lock(&self.common.budgets.0).remove(&self.tenant);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Rates are estimates, so they stay usable after a panic.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
