@@ -25,6 +25,10 @@ pub enum Pipeline {
     TracesEnrich,
     /// Derive span metrics, and keep 10% of the traces by tail sampling.
     TracesSample,
+    /// Keep 10% of the traces with a `probabilistic` policy.
+    TracesProbabilistic,
+    /// Keep 10% of the span rate with an `adaptive` policy. Alloy has no such policy.
+    TracesAdaptive,
 }
 
 impl Pipeline {
@@ -40,7 +44,11 @@ impl Pipeline {
         match self {
             Self::LogsForward | Self::LogsEnrich | Self::LogsToLoki => Signal::Logs,
             Self::MetricsForward | Self::MetricsToRemoteWrite => Signal::Metrics,
-            Self::TracesForward | Self::TracesEnrich | Self::TracesSample => Signal::Traces,
+            Self::TracesForward
+            | Self::TracesEnrich
+            | Self::TracesSample
+            | Self::TracesProbabilistic
+            | Self::TracesAdaptive => Signal::Traces,
         }
     }
 
@@ -50,6 +58,7 @@ impl Pipeline {
         receiver: SocketAddr,
         sink: SocketAddr,
         metrics_sink: SocketAddr,
+        items_per_second: f64,
     ) -> String {
         let (inputs, components): (&str, &[&str]) = match self {
             Self::LogsForward | Self::MetricsForward | Self::TracesForward => {
@@ -64,12 +73,25 @@ impl Pipeline {
             }
             Self::TracesSample => (
                 "otelcol.processor.tail_sampling.load.input, otelcol.connector.spanmetrics.load.input",
+                &[SAMPLE, SPAN_METRICS, OTLP],
+            ),
+            Self::TracesProbabilistic | Self::TracesAdaptive => (
+                "otelcol.processor.tail_sampling.load.input",
                 &[SAMPLE, OTLP],
             ),
+        };
+        let (policy, argument) = match self {
+            Self::TracesAdaptive => (
+                "adaptive",
+                format!("spans_per_second = {}", (items_per_second / 10.0).ceil()),
+            ),
+            _ => ("probabilistic", "sampling_percentage = 10".to_owned()),
         };
         let signal = self.signal().to_string();
         format!("{RECEIVER}{}", components.concat())
             .replace("$INPUTS", inputs)
+            .replace("$POLICY", policy)
+            .replace("$ARGUMENT", &argument)
             .replace("$SIGNAL", &signal)
             .replace(
                 "$STATEMENTS",
@@ -141,12 +163,14 @@ otelcol.processor.tail_sampling "load" {
 
     policy {
         name = "tenth"
-        type = "probabilistic"
-        probabilistic { sampling_percentage = 10 }
+        type = "$POLICY"
+        $POLICY { $ARGUMENT }
     }
     output { traces = [otelcol.exporter.otlphttp.sink.input] }
 }
+"#;
 
+const SPAN_METRICS: &str = r#"
 otelcol.connector.spanmetrics "load" {
     metrics_flush_interval = "2s"
 

@@ -28,7 +28,7 @@ pub(super) struct PreparedInput {
     generator: Arc<RequestGenerator>,
     /// The requests of each sender.
     requests: Vec<Arc<Vec<PreparedBody>>>,
-    rate: f64,
+    pub(super) rate: f64,
 }
 
 impl PreparedInput {

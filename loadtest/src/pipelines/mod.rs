@@ -23,7 +23,7 @@ use crate::{
     process::{ChildProcess, ReadinessCheck},
     scenario::print_progress,
     sink::CountingSink,
-    system::SystemUnderTest,
+    system::{SystemKind, SystemUnderTest},
 };
 
 /// How long a system may take to start, or to deliver its next item.
@@ -67,6 +67,11 @@ pub async fn run(
         for _ in 0..options.repeats {
             for &pipeline in &pipelines {
                 for system in &options.systems {
+                    if pipeline == Pipeline::TracesAdaptive
+                        && !matches!(system.kind, SystemKind::Corten)
+                    {
+                        continue;
+                    }
                     let name = system.name();
                     let sample = measure(pipeline, system, &input).await;
                     let sample = sample.context(|| format!("measure {pipeline} with {name}"))?;
@@ -93,7 +98,7 @@ async fn measure(
         return Err(Error::new("cannot find four free ports"));
     };
     let directory = tempfile::tempdir().context(|| "create a temporary directory".to_owned())?;
-    let configuration = pipeline.configuration(receiver, sink, metrics_sink);
+    let configuration = pipeline.configuration(receiver, sink, metrics_sink, input.rate);
     let sink = CountingSink::start(sink, move |body| count::items(pipeline, body)).await?;
     let metrics_sink = CountingSink::start(metrics_sink, |body| {
         count::items(Pipeline::MetricsForward, body)
@@ -111,6 +116,11 @@ async fn measure(
     if pipeline == Pipeline::TracesSample {
         wait_for_items(&sink, sent.items / 20, SAMPLING_IDLE).await?;
         wait_for_items(&metrics_sink, 1, Duration::ZERO).await?;
+    } else if matches!(
+        pipeline,
+        Pipeline::TracesProbabilistic | Pipeline::TracesAdaptive
+    ) {
+        wait_for_items(&sink, sent.items / 20, SAMPLING_IDLE).await?;
     } else {
         wait_for_items(&sink, sent.items, Duration::ZERO).await?;
     }
