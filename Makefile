@@ -30,7 +30,7 @@ ARGS ?=
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
 SUITES := azure-gcp bench-pipelines chart chart-install clients compare discovery edge elastic exporters \
   handoff-faults kafka kafka-scenarios kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
-  sdk stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
+  sampling sdk stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
@@ -193,6 +193,13 @@ rebalance: build
 	python3 -m venv target/rebalance
 	target/rebalance/bin/pip install --quiet -r gateway/tests/sdk/python/requirements.txt
 	PYTHONPATH=gateway/tests target/rebalance/bin/python -B gateway/tests/edge/rebalance.py $(CORTEN)
+
+.PHONY: sampling
+SAMPLING_VENV := $(CARGO_TARGET_DIR)/tools/sampling
+sampling: tested
+	python3 -m venv $(SAMPLING_VENV)
+	$(SAMPLING_VENV)/bin/pip install --quiet -r gateway/tests/sdk/python/requirements.txt
+	$(SAMPLING_VENV)/bin/python -B gateway/tests/sampling/adaptive.py $(TESTED)
 
 scaling: build
 	python3 -m venv target/scaling
