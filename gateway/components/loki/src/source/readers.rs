@@ -6,6 +6,8 @@
 //!                     -> other targets: positions are handed off to their owners
 //! ```
 
+mod checkpoints;
+
 use std::{
     collections::{HashMap, HashSet},
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
@@ -23,11 +25,12 @@ use engine::{
 use protos::Signal;
 use tokio::{
     task::{JoinError, JoinSet},
-    time::Instant,
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
 
+use self::checkpoints::{CHECKPOINT_INTERVAL, PeerCheckpoints};
 use super::positions::{PositionStore, TargetPosition};
 
 /// Maximum number of targets per component. Each has a task and usually a connection.
@@ -37,9 +40,9 @@ const TARGETS_MAX: usize = 100_000;
 /// change within two seconds and retries the handoff for five.
 const HANDOFF_WAIT: Duration = Duration::from_secs(10);
 
-/// The assumed lag of a node that died without a handoff. The new owner starts this long before the
-/// change.
-const ASSUMED_LAG: Duration = Duration::from_secs(60);
+/// After a crash, the new owner rereads at least this period before the change. The crashed node may
+/// not have delivered those lines, and may never return.
+const CRASH_OVERLAP: Duration = Duration::from_secs(60);
 
 /// Number of removed targets whose positions are retained, in case discovery lost them temporarily.
 const REMOVED_MAX: usize = 10_000;
@@ -65,6 +68,11 @@ pub(super) trait ReaderFactory<const N: usize>: Send + Sync + 'static {
         rest: Option<<Self::Reader as TargetReader>::ReusableState>,
         load: LoadMeter,
     ) -> Self::Reader;
+
+    /// Whether a target that no node has read is read from its end.
+    fn skips_history(&self) -> bool {
+        false
+    }
 }
 
 /// Reads one target.
@@ -89,6 +97,7 @@ pub(super) struct ReaderState<S: ReaderFactory<N>, const N: usize> {
     /// The time of the last ownership change.
     since: Mutex<Instant>,
     handoffs: Arc<Handoffs>,
+    checkpoints: Arc<PeerCheckpoints<N>>,
 }
 
 /// Which node reads a target.
@@ -107,6 +116,7 @@ impl<S: ReaderFactory<N>, const N: usize> Default for ReaderState<S, N> {
             seen: Mutex::default(),
             since: Mutex::new(Instant::now()),
             handoffs: Arc::default(),
+            checkpoints: Arc::default(),
         }
     }
 }
@@ -132,7 +142,8 @@ pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     tasks: JoinSet<(u64, S::Reader)>,
     /// Handoffs in flight.
     leaving: JoinSet<(u64, HandoffOutcome)>,
-    _inbox: Option<HandlerGuard>,
+    next_checkpoint: Instant,
+    _handlers: Option<[HandlerGuard; 2]>,
 }
 
 impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
@@ -155,9 +166,15 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             }
         };
         let clustering = clustering.filter(|clustering| clustering.enabled);
-        let inbox = clustering.map(|_| {
+        let handlers = clustering.map(|_| {
             let inbox = Arc::new(HandoffInbox(kept.handoffs.clone()));
-            services.cluster().register_handler(ctx.id(), inbox)
+            let name = checkpoints::handler_name(ctx.id());
+            [
+                services.cluster().register_handler(ctx.id(), inbox),
+                services
+                    .cluster()
+                    .register_handler(&name, kept.checkpoints.clone()),
+            ]
         });
         Ok(Self {
             ctx: ctx.clone(),
@@ -170,7 +187,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             running: HashMap::new(),
             tasks: JoinSet::new(),
             leaving: JoinSet::new(),
-            _inbox: inbox,
+            next_checkpoint: Instant::now(),
+            _handlers: handlers,
         })
     }
 
@@ -194,6 +212,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         lock(&self.kept.seen).retain(|number, _| targets.contains_key(number));
         lock(&self.kept.reusable).retain(|number, _| targets.contains_key(number));
         let is_there = |number| targets.contains_key(&number);
+        self.kept.checkpoints.retain(is_there);
         self.positions.retain_latest(REMOVED_MAX, is_there);
         self.settle().await;
     }
@@ -225,8 +244,20 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                     Err(error) => return format!("a reader failed: {error}"),
                 },
                 Some(left) = self.leaving.join_next() => self.left(left),
+                () = sleep_until(self.next_checkpoint), if self.share.has_others() => {
+                    self.send_checkpoint();
+                }
             }
         }
+    }
+
+    fn send_checkpoint(&mut self) {
+        self.next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
+
+        let position_of = |number: &u64| Some((*number, self.positions.of(*number).ok()?.get()?));
+        let body = checkpoints::encode(self.running.keys().filter_map(position_of));
+        let cluster = self.ctx.services().cluster().clone();
+        tokio::spawn(checkpoints::broadcast(cluster, self.ctx.id().clone(), body));
     }
 
     /// Stops all readers and waits for the handoffs in flight.
@@ -302,6 +333,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             position,
             handoffs: self.kept.handoffs.clone(),
             since: *lock(&self.kept.since),
+            checkpoint: self.kept.checkpoints.get(number),
+            skips_history: self.source.skips_history(),
             was_read: seen == Some(TargetOwnership::Others),
         });
         let stop = CancellationToken::new();
@@ -370,7 +403,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                 tracing::warn!(
                     component = %self.ctx.id(),
                     "failed to hand off a target's read position; its new owner resumes from \
-                     {ASSUMED_LAG:?} ago or from its own last position"
+                     an earlier one, and sends some lines again"
                 );
             }
             _ => {}
@@ -387,12 +420,14 @@ struct PositionHandoff<const N: usize> {
     since: Instant,
     /// Whether this node saw another node own the target.
     was_read: bool,
+    /// The last position that an owner sent while it was reading.
+    checkpoint: Option<[u64; N]>,
+    skips_history: bool,
 }
 
 impl<const N: usize> PositionHandoff<N> {
-    /// Chooses the starting position. In order of preference: the previous owner's position, this
-    /// node's last position, shortly before the ownership change, or the beginning if no node has
-    /// read the target.
+    /// Moves the position forward to the one that the previous owner hands off, or else to one that
+    /// the previous owner is known to have reached.
     async fn take(self) {
         let received = self
             .handoffs
@@ -400,14 +435,26 @@ impl<const N: usize> PositionHandoff<N> {
         let received = received.await;
         let is_silent = received.is_none();
         adopt(&self.position, received);
-        if is_silent && self.was_read && self.position.get().is_none() {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH);
-            let start = now
-                .unwrap_or_default()
-                .saturating_sub(self.since.elapsed() + ASSUMED_LAG);
-            let mut numbers = [0; N];
-            numbers[0] = u64::try_from(start.as_nanos()).unwrap_or_default();
-            self.position.set(numbers);
+        if !is_silent || !(self.was_read || self.checkpoint.is_some()) {
+            return;
+        }
+
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let overlap_start = now
+            .unwrap_or_default()
+            .saturating_sub(self.since.elapsed() + CRASH_OVERLAP);
+        let overlap_start = u64::try_from(overlap_start.as_nanos()).unwrap_or_default();
+        let at_time = |time| std::array::from_fn(|index| if index == 0 { time } else { 0 });
+
+        let local = self.position.get();
+        let resume = match self.checkpoint {
+            Some(checkpoint) if checkpoint[0] < overlap_start => checkpoint,
+            Some(_) => at_time(overlap_start),
+            None if self.skips_history && local.is_none() => at_time(overlap_start),
+            None => at_time(0),
+        };
+        if local.is_none_or(|local| local[0] < resume[0]) {
+            self.position.set(resume);
         }
     }
 }

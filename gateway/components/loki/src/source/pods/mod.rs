@@ -197,6 +197,10 @@ impl ReaderFactory<3> for PodLogSource {
     type Target = Container;
     type Reader = ContainerTailer;
 
+    fn skips_history(&self) -> bool {
+        self.from_end
+    }
+
     fn reader(
         self: &Arc<Self>,
         container: &Container,
