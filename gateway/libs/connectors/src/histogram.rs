@@ -77,20 +77,49 @@ pub(crate) fn data<'a>(
     let aggregation_temporality = temporality.into();
     match buckets {
         BucketLayout::Explicit(bounds) => {
-            let data_points = series.map(|series| explicit(series, bounds, interval));
+            let data_points = points(
+                series,
+                buckets,
+                temporality,
+                interval,
+                |series, interval| explicit(series, bounds, interval),
+            );
             Data::Histogram(protos::otlp::metrics::v1::Histogram {
-                data_points: data_points.collect(),
+                data_points,
                 aggregation_temporality,
             })
         }
         BucketLayout::Exponential(_) => {
-            let data_points = series.map(|series| exponential(series, interval));
+            let data_points = points(series, buckets, temporality, interval, exponential);
             Data::ExponentialHistogram(ExponentialHistogram {
-                data_points: data_points.collect(),
+                data_points,
                 aggregation_temporality,
             })
         }
     }
+}
+
+/// Builds the data points, including the initial zeros of an instance's cumulative series.
+fn points<'a, P>(
+    all: impl Iterator<Item = &'a mut SeriesState<Histogram>>,
+    buckets: &BucketLayout,
+    temporality: AggregationTemporality,
+    interval: FlushInterval,
+    point: impl Fn(&mut SeriesState<Histogram>, FlushInterval) -> P,
+) -> Vec<P> {
+    let mut points = Vec::new();
+    for series in all {
+        if temporality == AggregationTemporality::Cumulative
+            && let Some(now) = series.take_zero_time(interval)
+            && series.is_per_instance()
+        {
+            let attributes = series.attributes.clone();
+            let mut zero = SeriesState::new(attributes, now, Histogram::new(buckets));
+            points.push(point(&mut zero, FlushInterval { now, ..interval }));
+        }
+        points.push(point(series, interval));
+    }
+    points
 }
 
 fn explicit(

@@ -13,7 +13,7 @@ use protos::{
     },
 };
 
-use crate::labels::{UniqueLabels, attribute};
+use crate::labels::{INSTANCE, UniqueLabels, attribute};
 
 /// Maximum number of series per connector and tenant, at about 1 KiB each. Beyond it, spans go to
 /// the overflow series, as with `aggregation_cardinality_limit`.
@@ -81,6 +81,23 @@ impl<V> SeriesState<V> {
             exemplars: Vec::new(),
             value,
         }
+    }
+
+    /// Returns the time of the zero that starts a cumulative series, at its first flush. Prometheus
+    /// only sees increases, so without it the first error of a kind would not fire an alert.
+    pub(crate) fn take_zero_time(&mut self, interval: FlushInterval) -> Option<u64> {
+        if !std::mem::take(&mut self.is_new) || interval.since.is_some() {
+            return None;
+        }
+        if self.is_per_instance() {
+            self.start = self.start.min(interval.now.saturating_sub(MILLISECOND));
+        }
+        (interval.now / MILLISECOND > self.start / MILLISECOND).then_some(self.start)
+    }
+
+    /// Whether the series is one instance's part of a total, which must include its first value.
+    pub(crate) fn is_per_instance(&self) -> bool {
+        self.attributes.iter().any(|label| label.key == INSTANCE)
     }
 
     /// Records the span as an exemplar, unless the limit is reached or it has no trace ID.
@@ -224,6 +241,7 @@ impl SeriesTable<u64> {
     ) -> Data {
         let mut data_points = Vec::with_capacity(self.0.len());
         for series in self.0.values_mut() {
+            let zero_time = series.take_zero_time(interval);
             let point = |time, count: u64| NumberDataPoint {
                 attributes: series.attributes.clone(),
                 start_time_unix_nano: interval.start(series.start),
@@ -231,12 +249,7 @@ impl SeriesTable<u64> {
                 value: Some(number_data_point::Value::AsInt(count as i64)),
                 ..NumberDataPoint::default()
             };
-            // Prometheus only sees increases of a counter. Without an initial zero, the first error
-            // of a kind would not fire an alert.
-            let is_new = std::mem::take(&mut series.is_new) && interval.since.is_none();
-            if is_new && interval.now / MILLISECOND > series.start / MILLISECOND {
-                data_points.push(point(series.start, 0));
-            }
+            data_points.extend(zero_time.map(|time| point(time, 0)));
             let last = point(interval.now, series.value);
             data_points.push(NumberDataPoint {
                 exemplars: series.exemplars(interval.now),
