@@ -9,6 +9,7 @@ mod nodes;
 mod otlp;
 mod push;
 mod scraping;
+mod state;
 mod targets;
 mod tenants;
 mod traces;

@@ -8,6 +8,7 @@ pub mod exporter;
 pub mod extension;
 #[cfg(feature = "kafka")]
 pub mod kafka;
+mod keyed_output;
 pub mod logfmt;
 pub mod output;
 pub mod processor;
@@ -16,6 +17,7 @@ pub mod receiver;
 pub mod severity;
 pub mod sharding;
 mod span_backlog;
+mod span_transfer;
 pub mod statements;
 pub mod storage;
 mod string_value;

@@ -38,6 +38,13 @@ pub enum ShardingKey {
 }
 
 impl ShardingKeys {
+    /// The keys of a component that needs whole traces.
+    pub(crate) const BY_TRACE: Self = Self {
+        logs: ShardingKey::Resource,
+        metrics: ShardingKey::Resource,
+        traces: ShardingKey::TraceId,
+    };
+
     fn of(self, signal: Signal) -> ShardingKey {
         match signal {
             Signal::Logs => self.logs,
@@ -56,7 +63,7 @@ impl ShardingKey {
     }
 
     /// The ring key of an encoded resource or span.
-    fn of(self, piece: &[u8]) -> RingKey {
+    pub(crate) fn of(self, piece: &[u8]) -> RingKey {
         match self {
             Self::Resource => RingKey::from_hash(resource(piece)),
             Self::Service => service(piece),

@@ -21,7 +21,7 @@ use crate::{
 static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
 
 /// The label that distinguishes instances writing to the same backend.
-pub(crate) const INSTANCE: &str = "collector.instance.id";
+pub const INSTANCE: &str = "collector.instance.id";
 
 /// Labels with unique names. The first value for a name wins.
 #[derive(Clone, Debug, Default)]

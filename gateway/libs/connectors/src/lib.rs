@@ -19,8 +19,9 @@ mod testing;
 
 pub use dimension::{Dimension, matches as matches_glob};
 pub use histogram::BucketLayout;
+pub use labels::INSTANCE;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use protos::StateCharge;
 
@@ -28,6 +29,9 @@ use protos::StateCharge;
 pub trait SpanAggregator: Send + 'static {
     /// The configuration. State can be kept across a reload if the settings are equal.
     type Settings: PartialEq + Send + Sync + 'static;
+
+    /// Whether spans wait for other spans of their trace.
+    const PAIRS_SPANS: bool = false;
 
     /// Creates an empty aggregate. All times are Unix times in nanoseconds.
     fn new(settings: Arc<Self::Settings>, now: u64) -> Self;
@@ -40,4 +44,16 @@ pub trait SpanAggregator: Send + 'static {
 
     /// Returns the current metrics as an encoded request, which is empty if there are none.
     fn flush(&mut self, now: u64) -> Vec<u8>;
+
+    /// Lets unpaired spans wait this much longer than configured, while there is space for them.
+    fn extend_wait(&mut self, _grace: Duration) {}
+
+    /// Removes the unpaired spans whose trace ID has a new owner, and returns an encoded request for
+    /// each owner to ingest.
+    fn take_unpaired(
+        &mut self,
+        _new_owner: &dyn Fn(&[u8]) -> Option<String>,
+    ) -> Vec<(String, Vec<u8>)> {
+        Vec::new()
+    }
 }

@@ -22,7 +22,7 @@ use crate::{
     labels::UniqueLabels,
     series::{FlushInterval, SERIES_MAX, SeriesBudget, SeriesTable, request},
 };
-use edge::{DATABASE, EdgeSide, Key, MESSAGING, ServiceEdge, VIRTUAL, first, key};
+use edge::{DATABASE, EdgeSide, Key, MESSAGING, ServiceEdge, TRACE_ID_BYTES, VIRTUAL, first, key};
 
 /// Spans are ignored unless their resource has this attribute.
 const SERVICE_NAME: &str = "service.name";
@@ -70,6 +70,7 @@ pub struct ServiceGraph {
     order: BTreeMap<u64, Key>,
     /// The last sequence number given to a pending edge.
     number: u64,
+    grace: Duration,
     requests: SeriesTable<u64>,
     failed: SeriesTable<u64>,
     dropped: SeriesTable<u64>,
@@ -81,6 +82,8 @@ pub struct ServiceGraph {
 
 impl SpanAggregator for ServiceGraph {
     type Settings = ServiceGraphSettings;
+
+    const PAIRS_SPANS: bool = true;
 
     fn new(settings: Arc<ServiceGraphSettings>, _now: u64) -> Self {
         let room = SeriesBudget {
@@ -94,6 +97,7 @@ impl SpanAggregator for ServiceGraph {
             edges: HashMap::default(),
             order: BTreeMap::new(),
             number: 0,
+            grace: Duration::ZERO,
             requests: SeriesTable::default(),
             failed: SeriesTable::default(),
             dropped: SeriesTable::default(),
@@ -109,7 +113,7 @@ impl SpanAggregator for ServiceGraph {
     }
 
     fn ingest(&mut self, body: &[u8], now: u64) {
-        self.expire(now);
+        self.expire(now, self.grace);
         for resource in resources(body) {
             let attributes: Vec<_> = resource.attributes().collect();
             let service = attributes.iter().find(|it| it.key == SERVICE_NAME);
@@ -124,7 +128,7 @@ impl SpanAggregator for ServiceGraph {
     }
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
-        self.expire(now);
+        self.expire(now, self.grace);
         let interval = FlushInterval { since: None, now };
         let temporality = AggregationTemporality::Cumulative;
         let metric = |name: &str, unit: &str, data: Data| Metric {
@@ -160,6 +164,32 @@ impl SpanAggregator for ServiceGraph {
         } else {
             request(SCOPE, metrics)
         }
+    }
+
+    fn extend_wait(&mut self, grace: Duration) {
+        self.grace = grace;
+    }
+
+    fn take_unpaired(
+        &mut self,
+        new_owner: &dyn Fn(&[u8]) -> Option<String>,
+    ) -> Vec<(String, Vec<u8>)> {
+        let moved: Vec<_> = self
+            .order
+            .values()
+            .filter_map(|key| Some((*key, new_owner(&key[..TRACE_ID_BYTES])?)))
+            .collect();
+
+        let mut requests = BTreeMap::<_, Vec<u8>>::new();
+        for (key, owner) in moved {
+            let edge = self.remove(&key);
+            let request = edge.and_then(|edge| edge.encode_span(&key, &self.settings.peers));
+            requests
+                .entry(owner)
+                .or_default()
+                .extend(request.unwrap_or_default());
+        }
+        requests.into_iter().collect()
     }
 }
 
@@ -197,7 +227,9 @@ impl ServiceGraph {
                 edge.connection = DATABASE;
                 edge.server = Some(EdgeSide::silent(name, side.seconds));
             }
-            edge.peer = first(&settings.peers, &sources[1..]);
+            edge.peer = settings.peers.iter().enumerate().find_map(|(index, name)| {
+                Some((index, first(std::slice::from_ref(name), &sources[1..])?))
+            });
             edge.client = Some(side);
         } else {
             edge.server = Some(side);
@@ -214,6 +246,9 @@ impl ServiceGraph {
 
     /// Stores an incomplete edge, or counts it as dropped if the store is full.
     fn wait(&mut self, key: Key, mut edge: ServiceEdge, now: u64) {
+        if self.edges.len() >= self.settings.waiting_max {
+            self.expire(now, Duration::ZERO);
+        }
         if self.edges.len() >= self.settings.waiting_max
             || !self.room.charge.grow(edge.memory_size())
         {
@@ -242,8 +277,8 @@ impl ServiceGraph {
     }
 
     /// Expires edges that have waited too long.
-    fn expire(&mut self, now: u64) {
-        let wait = self.settings.wait.as_nanos() as u64;
+    fn expire(&mut self, now: u64, grace: Duration) {
+        let wait = self.settings.wait.saturating_add(grace).as_nanos() as u64;
         while let Some((_, key)) = self.order.first_key_value() {
             let key = *key;
             let since = self.edges.get(&key).map_or(0, |edge| edge.since);
@@ -272,7 +307,10 @@ impl ServiceGraph {
         edge.connection = VIRTUAL;
         match (&edge.client, &edge.server) {
             (Some(_), None) => {
-                let peer = edge.peer.take().unwrap_or_else(|| UNKNOWN.to_owned());
+                let peer = edge
+                    .peer
+                    .take()
+                    .map_or_else(|| UNKNOWN.to_owned(), |(_, name)| name);
                 edge.server = Some(EdgeSide::silent(peer, 0.0));
                 self.count(&edge, "server", now);
             }

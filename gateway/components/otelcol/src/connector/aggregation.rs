@@ -6,12 +6,16 @@
 //! memory and survive reloads.
 
 mod component;
+mod transfer;
 
 use std::{
     collections::{HashMap, VecDeque},
     fmt, mem,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -22,12 +26,12 @@ use tokio_util::sync::CancellationToken;
 
 pub use component::{AggregationArguments, Component};
 
-use crate::span_backlog::SpanBacklog;
+use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
 use common::{clock, uuid::uuid};
 use engine::{
     batch::{
-        Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, QueueLocation, Refusal,
-        RefusalKind, RequestMetadata, StagedWrites, Tenant, offload,
+        Batch, BatchContext, BatchRouting, Consumer, OtlpPayload, Payload, QueueKey, QueueLocation,
+        Refusal, RefusalKind, RequestMetadata, StagedWrites, Tenant, offload,
     },
     delivery::Intake,
     graph::{ComponentContext, ComponentError},
@@ -64,12 +68,15 @@ struct SharedState<A: SpanAggregator> {
     intake: Intake,
     output: Arc<dyn Consumer>,
     state: Arc<ReloadState<A>>,
+    transfer: Option<Arc<SpanTransfer>>,
 }
 
 /// State that is kept across reloads.
 struct ReloadState<A: SpanAggregator> {
     /// A unique instance ID, for labels.
     instance: String,
+    /// Whether spans reach this node by their trace ID, so that unpaired ones must follow the ring.
+    is_sharded: AtomicBool,
     counts: Mutex<HashMap<Tenant, TenantAggregate<A>>>,
 }
 
@@ -77,6 +84,7 @@ impl<A: SpanAggregator> Default for ReloadState<A> {
     fn default() -> Self {
         Self {
             instance: uuid(),
+            is_sharded: AtomicBool::new(false),
             counts: Mutex::default(),
         }
     }
@@ -105,10 +113,13 @@ impl<A: SpanAggregator> SpanAggregation<A> {
         interval: Duration,
         output: Arc<dyn Consumer>,
     ) -> Self {
+        let backlog = Arc::new(SpanBacklog::new(ctx.clone()));
+        let transfer = A::PAIRS_SPANS.then(|| SpanTransfer::new(ctx, &backlog));
         Self {
             shared: Arc::new(SharedState {
                 ctx: ctx.clone(),
-                backlog: Arc::new(SpanBacklog::new(ctx.clone())),
+                backlog,
+                transfer: transfer.flatten(),
                 settings: Arc::new(settings),
                 interval,
                 intake: Intake::new(ctx).transferring(),
@@ -125,13 +136,18 @@ impl<A: SpanAggregator> SpanAggregation<A> {
             let message = format!("{component} accepts only traces, not {}", batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
+        if batch.context.routing == BatchRouting::TraceId {
+            self.shared.state.is_sharded.store(true, Ordering::Relaxed);
+        }
         self.shared.backlog.consume(batch.clone()).await
     }
 
     /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = |key, queue, stop| AggregationWorker::run(self.shared.clone(), key, queue, stop);
-        let mut workers = pin!(self.shared.backlog.queues.run(stop, work));
+        let queues = self.shared.backlog.queues.run(stop, work);
+        let transfer = self.shared.transfer.as_ref();
+        let mut workers = pin!(SpanTransfer::run_beside(transfer, || 0, queues));
         loop {
             tokio::select! {
                 ended = &mut workers => return ended,
@@ -189,6 +205,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let services = shared.ctx.services().clone();
+        let mut exports = SpanTransfer::subscribe(shared.transfer.as_deref());
         let mut worker = Self {
             shared,
             key,
@@ -204,6 +221,9 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                 biased;
                 () = stop.cancelled() => break,
                 _ = ticks.tick(), if !is_immediate => worker.forward().await?,
+                Some(request) = exports.recv() => {
+                    worker.export_unpaired(&request.export, &mut reader).await?;
+                }
                 entry = reader.next() => {
                     let entry = entry.map_err(|error| error.to_string())?;
                     worker.count(entry, &mut reader).await?;
@@ -345,6 +365,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             .counts
             .take()
             .ok_or_else(|| failed("span aggregation state was lost"))?;
+        counts.aggregate.extend_wait(self.shared.pairing_grace());
         let worked = offload(bytes, move || {
             let result = work(&mut counts);
             (counts, result)

@@ -1,6 +1,9 @@
 //! Forwards data derived from a request as part of the same acknowledgement.
 
-use engine::batch::{Batch, Consumer, OtlpPayload, Payload, Refusal, StagedWrites, WorkingMemory};
+use engine::batch::{
+    Batch, BatchRouting, Consumer, OtlpPayload, Payload, Refusal, SeriesTakeover, StagedWrites,
+    WorkingMemory,
+};
 use protos::Signal;
 
 /// Forwards an encoded request of `items` items that was derived from `batch` within `memory`.
@@ -15,6 +18,9 @@ pub(super) async fn forward(
     }
     memory.attach(&mut batch.context, body.len())?;
     batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, body.into()));
+    // Derived series belong to this node, whatever the keys of their input.
+    batch.context.routing = BatchRouting::Untracked;
+    batch.context.takeover = SeriesTakeover::default();
     let mut staged = output.consume(batch).await?;
     staged.mark_as_subset();
 

@@ -2,7 +2,7 @@
 //!
 //! A value becomes the new baseline only once its request is durable. If a request is refused, the
 //! next delta includes the missed increase. Baselines are stored in the WAL, so conversion
-//! continues across restarts.
+//! continues across restarts. In a cluster, they move to the new owner of their series.
 //!
 //! ```alloy
 //! otelcol.processor.cumulativetodelta "default" {
@@ -32,9 +32,13 @@ use bytes::Bytes;
 use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, Tenant},
+    cluster::{KeyedState, StateChunk, StateExport, StateTransfer},
     graph::{self, ComponentContext, ComponentError},
 };
-use protos::{DeltaState, ExpiringState, FirstPointPolicy, Metric, MetricKind, totals};
+use futures::future::{BoxFuture, join};
+use protos::{
+    DeltaState, ExpiringState, FirstPointPolicy, Metric, MetricKind, MovableState, totals,
+};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +46,7 @@ use self::journal::TenantJournals;
 use super::{
     super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
     matching::{MatchType, StringMatcher},
-    series::{PendingChange, SWEEP, SeriesLimit, TenantStates, convert, forward, lock},
+    series::{PendingChange, SWEEP, SeriesLimit, TenantStates, convert, forward, lock, transfer},
 };
 
 /// Arguments of `otelcol.processor.cumulativetodelta`. Only monotonic cumulative sums and
@@ -187,6 +191,7 @@ pub struct Component {
     /// The include and exclude selectors.
     matchers: Arc<(MetricMatcher, MetricMatcher)>,
     state: Arc<ReloadState>,
+    transfer: StateTransfer,
     output: Arc<dyn Consumer>,
 }
 
@@ -248,7 +253,10 @@ impl graph::Component for Component {
                 }
             }
         };
-        tokio::join!(journals, sweep);
+        tokio::select! {
+            _ = join(journals, sweep) => {}
+            () = self.transfer.run(self.clone()) => {}
+        }
         Ok(())
     }
 }
@@ -256,6 +264,33 @@ impl graph::Component for Component {
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.accept(batch))
+    }
+}
+
+impl KeyedState for Component {
+    fn export(&self, export: StateExport) -> BoxFuture<'_, ()> {
+        let on_release = |tenant: &Tenant| {
+            // With "keep", a stale baseline overcounts less than a missing one.
+            if self.initial_value != InitialValue::Keep {
+                self.state.journals.mark_stale(tenant);
+            }
+        };
+        Box::pin(async move { transfer::export(&self.state.tenants, &export, on_release).await })
+    }
+
+    fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(async move {
+            let tenant = &chunk.tenant;
+            let deltas = self.state.tenants.of(tenant);
+            let journal = self.state.journals.of(&self.ctx, tenant, &deltas).await?;
+            journal
+                .append(self.ctx.services().wal(), chunk.body.clone())
+                .await
+                .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
+
+            self.ctx.limit_state(lock(&deltas).charge(), tenant);
+            transfer::import(deltas, chunk).await
+        })
     }
 }
 
@@ -272,12 +307,14 @@ impl Component {
             initial_value: arguments.initial_value,
             matchers: Arc::new((include, exclude)),
             state: ctx.reload_state(),
+            transfer: transfer::create(&ctx),
             output,
             ctx,
         })
     }
 
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+        let ring_key = transfer::admit(&self.transfer, &batch.context).await?;
         let tenant = batch.context.tenant.clone();
         let deltas = self.state.tenants.of(&tenant);
         let journal = self.state.journals.of(&self.ctx, &tenant, &deltas).await?;
@@ -285,7 +322,9 @@ impl Component {
         if self.initial_value != InitialValue::Keep {
             self.state.tenants.forget_moved(&batch.context);
         }
-        let tracked_since = journal.begun().max(batch.context.takeover.time);
+        // Other members may have owned any key before this process started.
+        let begun = ring_key.map_or(journal.begun(), |_| journal.opened());
+        let tracked_since = begun.max(batch.context.takeover.time);
         let first = match self.initial_value {
             InitialValue::Auto => FirstPointPolicy::Since(tracked_since),
             InitialValue::Keep => FirstPointPolicy::Kept,
@@ -299,6 +338,7 @@ impl Component {
             let totals = totals(&body, is_selected).map_or(body.clone(), Bytes::from);
             let mut series = lock(&deltas);
             limit.begin(series.charge());
+            series.set_ring_key(ring_key);
             let (converted, parts) = series.convert(&body, first, is_selected);
             let checked = limit.check(series.charge());
             if series.charge().is_over_limit() {

@@ -1,7 +1,7 @@
 //! Converts metrics from delta to cumulative temporality.
 //!
 //! The running totals are kept in memory. They survive a reload but not a restart, after which
-//! backends see a counter reset.
+//! backends see a counter reset. In a cluster, they move to the new owner of their series.
 //!
 //! ```alloy
 //! otelcol.processor.deltatocumulative "default" {
@@ -24,14 +24,16 @@ use std::{sync::Arc, time::Duration};
 use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
+    cluster::{KeyedState, StateChunk, StateExport, StateTransfer},
     graph::{self, ComponentContext, ComponentError},
 };
-use protos::RunningTotals;
+use futures::future::BoxFuture;
+use protos::{MovableState, RunningTotals};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
-    series::{PendingChange, SeriesLimit, TenantStates, convert, forward, lock},
+    series::{PendingChange, SeriesLimit, TenantStates, convert, forward, lock, transfer},
 };
 
 /// Arguments of `otelcol.processor.deltatocumulative`. Cumulative metrics pass through unchanged.
@@ -82,6 +84,7 @@ pub struct Component {
     series_max: usize,
     requires_order: bool,
     tenants: Arc<TenantStates<RunningTotals>>,
+    transfer: StateTransfer,
     output: Arc<dyn Consumer>,
 }
 
@@ -105,7 +108,10 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        self.tenants.sweep(self.max_stale, stop).await;
+        tokio::select! {
+            () = self.tenants.sweep(self.max_stale, stop) => {}
+            () = self.transfer.run(self.clone()) => {}
+        }
         Ok(())
     }
 }
@@ -113,6 +119,18 @@ impl graph::Component for Component {
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.accept(batch))
+    }
+}
+
+impl KeyedState for Component {
+    fn export(&self, export: StateExport) -> BoxFuture<'_, ()> {
+        Box::pin(async move { transfer::export(&self.tenants, &export, |_| {}).await })
+    }
+
+    fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
+        let totals = self.tenants.of(&chunk.tenant);
+        self.ctx.limit_state(lock(&totals).charge(), &chunk.tenant);
+        Box::pin(transfer::import(totals, chunk))
     }
 }
 
@@ -127,20 +145,28 @@ impl Component {
             requires_order: !arguments.accept_out_of_order,
             series_max,
             tenants: ctx.reload_state(),
+            transfer: transfer::create(&ctx),
             output,
             ctx,
         }
     }
 
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+        let ring_key = transfer::admit(&self.transfer, &batch.context).await?;
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
-        self.tenants.forget_moved(&batch.context);
+        if ring_key.is_none() {
+            self.tenants.forget_moved(&batch.context);
+        }
+        // A connector's series are per node, so they begin again at every restart and scale-out.
+        let is_per_node = ring_key.is_none() && self.ctx.services().cluster().is_clustered();
         let requires_order = self.requires_order;
         let limit = SeriesLimit::new(&self.ctx, &batch);
         let converted = convert(&self.ctx, &batch, move |body| {
             let mut series = lock(&totals);
             limit.begin(series.charge());
+            series.set_ring_key(ring_key);
             series.require_order(requires_order);
+            series.start_with_zero(is_per_node.then_some(connectors::INSTANCE));
             let (converted, applied) = series.convert(&body, series_max, clock::nanoseconds());
             let checked = limit.check(series.charge());
             drop(series);

@@ -1,5 +1,7 @@
 //! Per-tenant series state for the processors that convert temporality.
 
+pub(super) mod transfer;
+
 use std::{
     collections::HashMap,
     mem,
@@ -16,7 +18,9 @@ use engine::{
     batch::{Batch, BatchContext, Consumer, Refusal, StagedWrites, Tenant, offload},
     graph::ComponentContext,
 };
-use protos::{Converted, ExpiringState, Signal, StateCharge, UndoableState, count_items};
+use protos::{
+    Converted, ExpiringState, MovableState, Signal, StateCharge, UndoableState, count_items,
+};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -52,14 +56,18 @@ impl<S: ExpiringState> TenantStates<S> {
     }
 
     /// Evicts the tenant's series that another cluster member may have processed since this node
-    /// last saw them. It does so once per takeover, because a sender's timestamps can lag.
-    pub(super) fn forget_moved(&self, context: &BatchContext) {
+    /// last saw them, unless their state moves with a ring key. It does so once per takeover, because
+    /// a sender's timestamps can lag.
+    pub(super) fn forget_moved(&self, context: &BatchContext)
+    where
+        S: MovableState,
+    {
         let stale_before = context.takeover.stale_before;
         if let Some(state) = lock(&self.0).get_mut(&context.tenant)
             && state.stale_before < stale_before
         {
             state.stale_before = stale_before;
-            lock(&state.series).forget(stale_before);
+            lock(&state.series).forget_unkeyed(stale_before);
         }
     }
 

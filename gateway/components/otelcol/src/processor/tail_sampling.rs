@@ -70,8 +70,9 @@ use self::{
 };
 use super::super::{
     ConsumerHandle, DebugMetrics, OutputBlock,
-    sharding::{ShardingKey, ShardingKeys, Sharing},
+    sharding::{ShardingKeys, Sharing},
     span_backlog::SpanBacklog,
+    span_transfer::SpanTransfer,
 };
 
 /// Arguments of `otelcol.processor.tail_sampling`.
@@ -280,7 +281,14 @@ impl graph::Component for Component {
                     .await
             }
         };
-        self.common.backlog.queues.run(stop, work).await
+        let workers = self.common.backlog.queues.run(stop, work);
+        let failovers = || {
+            self.common
+                .sharing
+                .as_ref()
+                .map_or(0, Sharing::failover_items)
+        };
+        SpanTransfer::run_beside(self.common.transfer.as_ref(), failovers, workers).await
     }
 }
 
@@ -298,13 +306,8 @@ impl Component {
         let sharing = clustering
             .filter(|clustering| clustering.enabled)
             .and_then(|_| {
-                let keys = ShardingKeys {
-                    logs: ShardingKey::Resource,
-                    metrics: ShardingKey::Resource,
-                    traces: ShardingKey::TraceId,
-                };
                 Sharing::new(
-                    keys,
+                    ShardingKeys::BY_TRACE,
                     &ctx,
                     intake.clone(),
                     backlog.clone(),
@@ -325,6 +328,9 @@ impl Component {
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
             ctx: ctx.clone(),
+            transfer: sharing
+                .as_ref()
+                .and_then(|_| SpanTransfer::new(&ctx, &backlog)),
             backlog,
             intake,
             sharing,

@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::http::HttpService;
 use super::{
-    super::{AuthHandler, output::SignalRouter, sharding::Sharing},
+    super::{AuthHandler, keyed_output::KeyedOutput, output::SignalRouter, sharding::Sharing},
     admission::{BodyFormat, RequestAdmission},
     grpc::{GrpcService, UnaryMethod},
     http::HttpIngest,
@@ -217,8 +217,12 @@ impl Component {
         let keys = self.arguments.clustering.as_ref()?.keys()?;
         let signals = Signal::ALL.into_iter();
         let signals = signals.filter(|signal| !outputs.of(*signal).is_empty());
-        let (intake, to) = (Intake::new(&self.ctx), Arc::new(outputs.clone()));
-        Sharing::new(keys, &self.ctx, intake, to, signals)
+        let output = Arc::new(KeyedOutput {
+            keys,
+            cluster: self.ctx.services().cluster().clone(),
+            output: Arc::new(outputs.clone()),
+        });
+        Sharing::new(keys, &self.ctx, Intake::new(&self.ctx), output, signals)
     }
 
     fn identification(

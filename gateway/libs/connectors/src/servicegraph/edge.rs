@@ -2,20 +2,30 @@
 
 use std::time::Duration;
 
-use protos::{Attribute, Span};
+use protos::{
+    Attribute, AttributeValue, Span,
+    otlp::{
+        ExportTraceServiceRequest, Message,
+        resource::v1::Resource,
+        trace::v1::{self, ResourceSpans, ScopeSpans, Status, span::SpanKind, status::StatusCode},
+    },
+};
 
-use crate::labels::{INSTANCE, UniqueLabels};
+use super::SERVICE_NAME;
+use crate::labels::{INSTANCE, UniqueLabels, attribute};
 
 pub(super) const MESSAGING: &str = "messaging_system";
 pub(super) const DATABASE: &str = "database";
 pub(super) const VIRTUAL: &str = "virtual_node";
+
+pub(super) const TRACE_ID_BYTES: usize = 16;
 
 /// The trace ID followed by the ID of the client span.
 pub(super) type Key = [u8; 24];
 
 pub(super) fn key(trace: &[u8], span: &[u8]) -> Key {
     let mut key = Key::default();
-    let (trace_part, span_part) = key.split_at_mut(16);
+    let (trace_part, span_part) = key.split_at_mut(TRACE_ID_BYTES);
     for (part, id) in [(trace_part, trace), (span_part, span)] {
         part.iter_mut().zip(id).for_each(|(to, from)| *to = *from);
     }
@@ -29,8 +39,8 @@ pub(super) struct ServiceEdge {
     pub(super) since: u64,
     pub(super) client: Option<EdgeSide>,
     pub(super) server: Option<EdgeSide>,
-    /// The server name according to the client span's attributes.
-    pub(super) peer: Option<String>,
+    /// The server name according to the client span, after the index of its peer attribute.
+    pub(super) peer: Option<(usize, String)>,
     /// The connection type, which is empty for a direct request.
     pub(super) connection: &'static str,
     pub(super) has_failed: bool,
@@ -39,7 +49,8 @@ pub(super) struct ServiceEdge {
 impl ServiceEdge {
     /// The estimated memory of a pending edge.
     pub(super) fn memory_size(&self) -> usize {
-        let mut bytes = 2 * size_of::<(Key, Self)>() + self.peer.as_ref().map_or(0, String::len);
+        let mut bytes =
+            2 * size_of::<(Key, Self)>() + self.peer.as_ref().map_or(0, |(_, name)| name.len());
         for side in self.client.iter().chain(&self.server) {
             let labels = side
                 .labels
@@ -48,6 +59,57 @@ impl ServiceEdge {
             bytes += side.service.len() + size_of_val(&side.labels[..]) + labels.sum::<usize>();
         }
         bytes
+    }
+
+    /// Encodes a request with one span, from which the same pending edge is derived.
+    pub(super) fn encode_span(&self, key: &Key, peers: &[String]) -> Option<Vec<u8>> {
+        let side = self.client.as_ref().or(self.server.as_ref())?;
+        let kind = match (self.client.is_some(), self.connection == MESSAGING) {
+            (true, false) => SpanKind::Client,
+            (true, true) => SpanKind::Producer,
+            (false, false) => SpanKind::Server,
+            (false, true) => SpanKind::Consumer,
+        };
+        let text = |name: &str, value: &str| attribute(name, &AttributeValue::Text(value));
+
+        let (trace_id, client_id) = key.split_at(TRACE_ID_BYTES);
+        let span = v1::Span {
+            trace_id: trace_id.to_vec(),
+            // A client span is matched by the first of these, and a server span by the second.
+            span_id: client_id.to_vec(),
+            parent_span_id: client_id.to_vec(),
+            kind: kind.into(),
+            end_time_unix_nano: (side.seconds * 1e9).round() as u64,
+            attributes: self
+                .peer
+                .iter()
+                .map(|(index, name)| text(&peers[*index], name))
+                .collect(),
+            status: self.has_failed.then(|| Status {
+                code: StatusCode::Error.into(),
+                ..Status::default()
+            }),
+            ..v1::Span::default()
+        };
+
+        let mut attributes = vec![text(SERVICE_NAME, &side.service)];
+        for (label, value) in &side.labels {
+            let (_side, dimension) = label.split_once('_')?;
+            attributes.push(text(dimension, value));
+        }
+
+        let resource_spans = vec![ResourceSpans {
+            resource: Some(Resource {
+                attributes,
+                ..Resource::default()
+            }),
+            scope_spans: vec![ScopeSpans {
+                spans: vec![span],
+                ..ScopeSpans::default()
+            }],
+            ..ResourceSpans::default()
+        }];
+        Some(ExportTraceServiceRequest { resource_spans }.encode_to_vec())
     }
 
     /// The labels common to all metrics.

@@ -240,3 +240,42 @@ fn each_request_is_counted_once_in_any_order() {
         assert!(graph.edges.is_empty() && graph.order.is_empty());
     }
 }
+
+#[test]
+fn moved_spans_count_like_spans_that_stayed() {
+    let settings = ServiceGraphSettings {
+        dimensions: vec!["http_method".to_owned(), "peer.service".to_owned()],
+        ..settings()
+    };
+    let failed = v1::Span {
+        status: Some(Status {
+            code: 2,
+            ..Status::default()
+        }),
+        ..raw(CONSUMER, [4, 3], 10, &[])
+    };
+    let before = [
+        one("shop", CLIENT, [1, 9], 500, &[("http_method", "GET")]),
+        body(&[("service.name", "mail")], vec![failed]),
+        one("shop", CLIENT, [5, 9], 1000, &[("db.system", "redis")]),
+    ]
+    .concat();
+    let after = [
+        one("stock", SERVER, [2, 1], 5, &[]),
+        one("shop", PRODUCER, [3, 9], 5, &[]),
+    ]
+    .concat();
+
+    let mut old_owner = ServiceGraph::new(Arc::new(settings.clone()), 0);
+    old_owner.extend_wait(Duration::from_secs(3));
+    old_owner.ingest(&before, SECOND);
+    assert!(old_owner.flush(5 * SECOND).is_empty());
+    assert!(old_owner.take_unpaired(&|_| None).is_empty());
+    let (_, moved) = old_owner.take_unpaired(&|_| Some("b".to_owned())).remove(0);
+
+    assert!(old_owner.flush(60 * SECOND).is_empty());
+    assert_eq!(
+        counted(settings.clone(), &[after.clone(), moved], 9),
+        counted(settings, &[before, after], 9)
+    );
+}

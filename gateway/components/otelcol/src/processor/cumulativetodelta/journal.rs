@@ -2,6 +2,8 @@
 //!
 //! A request's cumulative values are written in the same commit as its deltas, so a crash neither
 //! double-counts nor loses an increase. The queue is periodically compacted into one record.
+//!
+//! Baselines from other cluster members are stored as they arrived, in a field that OTLP does not use.
 
 use std::{
     collections::HashMap,
@@ -16,7 +18,7 @@ use engine::{
     delivery::{body_of, record_of},
     graph::{ComponentContext, ComponentError},
 };
-use protos::{DeltaState, FirstPointPolicy, LatestPoints};
+use protos::{DeltaState, ExpiringState, Fields, FirstPointPolicy, LatestPoints, MovableState};
 use tokio::{
     sync::OnceCell,
     time::{sleep, timeout},
@@ -46,6 +48,32 @@ pub(super) struct CumulativeJournal {
     queue: wal::Queue,
     /// When the journal was created, as Unix time in nanoseconds.
     begun: u64,
+    /// When this process opened it.
+    opened: u64,
+    /// When series last moved to another node. Older values may have been superseded there.
+    stale_before: wal::PersistentCounter,
+}
+
+/// The last value of each series in a journal.
+#[derive(Default)]
+struct StoredValues {
+    received: LatestPoints,
+    imported: DeltaState,
+}
+
+impl StoredValues {
+    fn forget(&mut self, before: u64) {
+        self.received.forget(before);
+        self.imported.forget(before);
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut encoded = self.received.encode();
+        for series in self.imported.select_series(|_| true) {
+            self.imported.export(&series, &mut encoded);
+        }
+        encoded
+    }
 }
 
 impl TenantJournals {
@@ -62,14 +90,29 @@ impl TenantJournals {
         let place = lock(&self.0).entry(tenant.clone()).or_default().clone();
         let journal = place.get_or_try_init(|| async {
             let journal = CumulativeJournal::open(ctx, tenant).await?;
-            let (latest, _) = journal.read().await?;
-            lock(deltas).convert(&latest.encode(), FirstPointPolicy::Dropped, |_| true);
+            let (mut latest, _) = journal.read().await?;
+            latest.forget(journal.stale_before.get());
+            let encoded = latest.encode();
+
+            let mut deltas = lock(deltas);
+            deltas.convert(&encoded, FirstPointPolicy::Dropped, |_| true);
+            deltas.import(&encoded).map_err(|error| error.to_string())?;
+            deltas.clear_ring_keys();
             Ok(journal)
         });
         let journal = journal.await.cloned();
         journal.map_err(|error: ComponentError| {
             Refusal::unavailable("log_unavailable", error.to_string())
         })
+    }
+
+    /// Keeps a restart from loading the values that are stored so far, because some of them are
+    /// moving to another node. The series that stay are stored again with their next data point.
+    pub(super) fn mark_stale(&self, tenant: &Tenant) {
+        if let Some(journal) = lock(&self.0).get(tenant).and_then(|cell| cell.get()) {
+            let stale_before = &journal.stale_before;
+            stale_before.add(clock::nanoseconds().saturating_sub(stale_before.get()));
+        }
     }
 
     /// Compacts all journals periodically until cancelled.
@@ -107,10 +150,11 @@ impl CumulativeJournal {
         // Creating a queue does an fsync.
         let opened = tokio::task::spawn_blocking(move || {
             let queue = log.queue(&name, wal::QueueLimits::default())?;
-            Ok::<_, wal::Error>((queue, log.tally(&name)?))
+            let stale_before = log.tally(&format!("stale:{name}"))?;
+            Ok::<_, wal::Error>((queue, log.tally(&name)?, stale_before))
         });
         let opened = opened.await.map_err(|error| error.to_string())?;
-        let (queue, begun) = opened.map_err(|error| error.to_string())?;
+        let (queue, begun, stale_before) = opened.map_err(|error| error.to_string())?;
         if begun.get() == 0 {
             begun.add(clock::nanoseconds());
         }
@@ -118,6 +162,8 @@ impl CumulativeJournal {
             key,
             queue,
             begun: begun.get(),
+            opened: clock::nanoseconds(),
+            stale_before,
         })
     }
 
@@ -126,17 +172,35 @@ impl CumulativeJournal {
         self.begun
     }
 
+    /// The time since which this process has tracked all series that it received.
+    pub(super) fn opened(&self) -> u64 {
+        self.opened
+    }
+
     /// Stages the record that persists `totals`.
     pub(super) fn stage(&self, tenant: &Tenant, totals: Bytes) -> StagedWrites {
+        let totals = without_unknown_fields(totals);
         if totals.is_empty() {
             return StagedWrites::nothing();
         }
         StagedWrites::append(self.queue.clone(), record(tenant, totals))
     }
 
+    /// Commits a record.
+    pub(super) async fn append(&self, wal: &wal::Wal, values: Bytes) -> Result<(), ComponentError> {
+        let append = wal::Append {
+            queues: (&self.queue).into(),
+            record: record(&self.key.tenant, values),
+        };
+        wal.commit(vec![append])
+            .await
+            .map_err(|error| error.to_string())?;
+        Ok(())
+    }
+
     /// Returns the last data point of each series, and the positions of all records.
-    async fn read(&self) -> Result<(LatestPoints, Vec<wal::Position>), ComponentError> {
-        let (mut latest, mut records) = (LatestPoints::default(), Vec::new());
+    async fn read(&self) -> Result<(StoredValues, Vec<wal::Position>), ComponentError> {
+        let (mut latest, mut records) = (StoredValues::default(), Vec::new());
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         while (records.len() as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, reader.next()).await else {
@@ -144,7 +208,9 @@ impl CumulativeJournal {
             };
             let entry = entry.map_err(|error| error.to_string())?;
             let (_, totals) = body_of(&self.key, &entry.record)?;
-            latest.take(records.len(), &totals, |_| {});
+            latest.received.take(records.len(), &totals, |_| {});
+            // An invalid chunk was refused after it had been stored.
+            let _ = latest.imported.import(&totals);
             records.push(entry.position);
         }
         Ok((latest, records))
@@ -159,18 +225,24 @@ impl CumulativeJournal {
         latest.forget(before);
         let totals = latest.encode();
         if !totals.is_empty() {
-            let append = wal::Append {
-                queues: (&self.queue).into(),
-                record: record(&self.key.tenant, totals.into()),
-            };
-            let committed = log.commit(vec![append]).await;
-            committed.map_err(|error| error.to_string())?;
+            self.append(log, totals.into()).await?;
         }
         for position in records {
             self.queue.ack(position, wal::Outcome::Delivered);
         }
         Ok(())
     }
+}
+
+/// Keeps a client's unknown fields from being loaded as imported baselines.
+fn without_unknown_fields(request: Bytes) -> Bytes {
+    const RESOURCE_METRICS: u32 = 1;
+    if Fields::new(&request).all(|field| field.number == RESOURCE_METRICS) {
+        return request;
+    }
+
+    let known = Fields::new(&request).filter(|field| field.number == RESOURCE_METRICS);
+    known.flat_map(|field| field.raw).copied().collect()
 }
 
 /// The record has an item count of 0, because its data points are counted in the output.

@@ -211,3 +211,23 @@ async fn tenant_at_its_memory_limit_recovers_without_max_staleness() {
         format!("active{{}}=+2@{}", now + 1)
     );
 }
+
+#[tokio::test]
+async fn imported_baseline_survives_a_restart_unless_it_has_moved_on() {
+    let mut previous_owner = DeltaState::default();
+    previous_owner.set_ring_key(Some(1));
+    let request = total("a", 10, 2).payload.otlp_body().unwrap();
+    previous_owner.convert(&request, FirstPointPolicy::Dropped, |_| true);
+    let mut encoded = Vec::new();
+    previous_owner.export(&previous_owner.select_series(|_| true)[0], &mut encoded);
+
+    let node = Fixture::new("");
+    let chunk = StateChunk::new(Tenant::default(), encoded.into());
+    node.component.import(chunk).await.unwrap();
+    let node = node.again("");
+    assert_eq!(node.send(total("a", 13, 3)).await.unwrap(), "a{}=+3");
+
+    node.component.state.journals.mark_stale(&Tenant::default());
+    let node = node.again("");
+    assert_eq!(node.send(total("a", 90, 4)).await.unwrap(), "");
+}

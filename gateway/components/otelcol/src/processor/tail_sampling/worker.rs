@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use engine::{
     batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, RefusalKind},
-    cluster::OwnershipSnapshot,
+    cluster::{StateChunk, StateExport, TransferError},
     delivery::{Intake, batch_of},
     graph::{ComponentContext, ComponentError},
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId, trace_id},
@@ -43,7 +43,7 @@ use super::{
         TraceStatus, TraceTable,
     },
 };
-use crate::{sharding::Sharing, span_backlog::SpanBacklog};
+use crate::{sharding::Sharing, span_backlog::SpanBacklog, span_transfer::SpanTransfer};
 
 /// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
@@ -61,10 +61,6 @@ const BATCHES_AT_ONCE: usize = 8;
 /// fsync.
 const EARLY_PART: usize = 10;
 
-/// How long to keep handing off other nodes' traces after a membership change or a failed forward,
-/// until all nodes agree on ownership.
-const REBALANCE_WINDOW: Duration = Duration::from_secs(10);
-
 /// Delay before retrying a failed WAL read.
 const READ_RETRY: Duration = Duration::from_secs(1);
 
@@ -76,6 +72,7 @@ pub(super) struct SharedState {
     /// Where to send the spans of sampled traces.
     pub(super) output: Arc<dyn Consumer>,
     pub(super) sharing: Option<Sharing>,
+    pub(super) transfer: Option<Arc<SpanTransfer>>,
     pub(super) rules: DecisionSettings,
     /// Shared by all tenants, so that rate limits apply to the whole component.
     pub(super) policies: Mutex<SamplingPolicies>,
@@ -113,21 +110,7 @@ pub(super) struct SamplingWorker {
     counted: usize,
     /// This tenant's contribution to `SharedState::weights`.
     weight: usize,
-    rebalance: Option<RebalanceTracker>,
     stop: CancellationToken,
-}
-
-/// Tracks when traces need to be handed off to other nodes.
-struct RebalanceTracker {
-    sharing: Sharing,
-    owners: watch::Receiver<Arc<OwnershipSnapshot>>,
-    /// The end of the current handoff period.
-    until: Option<Instant>,
-    /// The number of spans accepted on behalf of other nodes, as of the last check.
-    failover_items: u64,
-    /// Whether this node has been a ring member yet. Traces recovered at startup may soon be its
-    /// own again.
-    was_member: bool,
 }
 
 /// A batch of spans with the same destination and context.
@@ -155,7 +138,7 @@ enum SpanDestination {
     /// The component's output, regardless of the destination index.
     On,
     /// The cluster member at the destination index.
-    Members(Vec<String>),
+    Members(StateExport, Vec<String>),
 }
 
 /// Spans that could not be delivered.
@@ -198,17 +181,6 @@ impl SamplingWorker {
             journal.delete_rates();
         }
 
-        let rebalance = common.sharing.clone().map(|sharing| {
-            let mut owners = sharing.owners();
-            owners.mark_changed();
-            RebalanceTracker {
-                sharing,
-                owners,
-                until: None,
-                failover_items: 0,
-                was_member: false,
-            }
-        });
         Ok(Self {
             traces: TraceTable::new(rules, recovered, Instant::now()),
             common,
@@ -220,7 +192,6 @@ impl SamplingWorker {
             carried_out: false,
             counted: 0,
             weight: 0,
-            rebalance,
             stop,
         })
     }
@@ -237,12 +208,17 @@ impl SamplingWorker {
         let ctx = &self.common.ctx;
         let mut questions = ctx.services().trail().decider(ctx.id());
         let services = ctx.services().clone();
+        let mut exports = SpanTransfer::subscribe(self.common.transfer.as_deref());
         let mut overflow = self.common.overflow.subscribe();
         loop {
             let ended = tokio::select! {
                 biased;
                 () = stop.cancelled() => Err(WorkerStopped),
-                _ = ticks.tick() => self.round().await,
+                _ = ticks.tick() => self.tick().await,
+                Some(request) = exports.recv() => {
+                    self.read_queued(&mut reader)?;
+                    self.hand_off(&request.export).await
+                }
                 Some(question) = questions.recv() => {
                     self.answer(question);
                     Ok(())
@@ -289,6 +265,27 @@ impl SamplingWorker {
         Ok(())
     }
 
+    /// Indexes the records that are in the queue now, as far as `num_traces` allows.
+    fn read_queued(&mut self, reader: &mut wal::Reader) -> Result<(), ComponentError> {
+        let mut remaining = self.queue.pending_records();
+        while remaining > 0
+            && self.common.open.load(Ordering::Relaxed) < self.common.open_max
+            && let Some(entry) = reader.try_next().map_err(|error| error.to_string())?
+        {
+            self.process_entry(&entry)?;
+            remaining -= 1;
+        }
+        Ok(())
+    }
+
+    /// Starts a round, unless spans of the due traces may still arrive from their previous owners.
+    async fn tick(&mut self) -> Result<(), WorkerStopped> {
+        match &self.common.transfer {
+            Some(transfer) if !transfer.is_settled() => Ok(()),
+            _ => self.round().await,
+        }
+    }
+
     /// Whether reading is paused until traces are decided.
     fn is_blocked(&self) -> bool {
         self.common.blocks && self.common.open.load(Ordering::Relaxed) >= self.common.open_max
@@ -312,7 +309,6 @@ impl SamplingWorker {
 
     /// Decides the due traces and forwards the sampled ones.
     async fn round(&mut self) -> Result<(), WorkerStopped> {
-        self.hand_off().await?;
         let due = self.traces.due(Instant::now());
         if !due.is_empty() || self.carried_out {
             let ended = self.decide(due).await;
@@ -451,7 +447,7 @@ impl SamplingWorker {
     }
 
     /// Sends a batch. The output is retried until it accepts or permanently refuses; a cluster
-    /// member gets one attempt.
+    /// member is retried for a few seconds.
     async fn deliver(
         &self,
         span_batch: SpanBatch,
@@ -464,11 +460,10 @@ impl SamplingWorker {
             context: span_batch.context.clone(),
             payload: Payload::Otlp(part.clone()),
         };
-        if let SpanDestination::Members(members) = destination {
-            let given = match (&self.common.sharing, members.get(to as usize)) {
-                (Some(sharing), Some(member)) => sharing.give(member, &batch(&spans)).await.is_ok(),
-                _ => false,
-            };
+        if let SpanDestination::Members(export, members) = destination {
+            let given = self
+                .send_to_member(export, &members[to as usize], &batch(&spans))
+                .await;
             let end = None;
             return Ok((!given).then_some(ForwardFailure { to, records, end }));
         }
@@ -503,6 +498,26 @@ impl SamplingWorker {
         Ok(end.is_some().then_some(ForwardFailure { to, records, end }))
     }
 
+    /// Returns whether the member has stored the spans.
+    async fn send_to_member(&self, export: &StateExport, member: &str, batch: &Batch) -> bool {
+        let Ok(body) = batch.payload.otlp_body() else {
+            return false;
+        };
+        let chunk = StateChunk {
+            tenant: batch.context.tenant.clone(),
+            metadata: batch.context.metadata.clone(),
+            body,
+        };
+
+        match (export.send(member, chunk).await, &self.common.sharing) {
+            // Older versions accept the spans as routed input.
+            (Err(TransferError::Unsupported), Some(sharing)) => {
+                sharing.give(member, batch).await.is_ok()
+            }
+            (sent, _) => sent.is_ok(),
+        }
+    }
+
     async fn pause(&self, duration: Duration) -> Result<(), WorkerStopped> {
         tokio::select! {
             () = sleep(duration) => Ok(()),
@@ -512,33 +527,24 @@ impl SamplingWorker {
 
     /// Hands undecided traces off to their current owners. Traces that fail to transfer stay here,
     /// and are decided here if they become due first.
-    async fn hand_off(&mut self) -> Result<(), WorkerStopped> {
-        let Some(owners) = self
-            .rebalance
-            .as_mut()
-            .and_then(RebalanceTracker::active_owners)
-        else {
-            return Ok(());
-        };
-        let Some((me, ring)) = owners.shared() else {
-            return Ok(());
-        };
-        let owner = |id: &TraceId| ring.owner_index(RingKey::of(id));
-        let is_mine = |index: Option<usize>| {
-            index
-                .and_then(|index| ring.members().get(index))
-                .is_none_or(|name| name == me)
-        };
-        let leaving = self.traces.leaving(|id| !is_mine(owner(id)));
+    async fn hand_off(&mut self, export: &StateExport) -> Result<(), WorkerStopped> {
+        let owner = |id: &TraceId| export.new_owner(RingKey::of(id));
+        let leaving = self.traces.leaving(|id| owner(id).is_some());
         if leaving.is_empty() {
             return Ok(());
         }
-        let to = |id: &TraceId| owner(id).map_or(NO_DESTINATION, |index| index as u64);
+        let members: HashSet<_> = leaving.iter().filter_map(|(id, _)| owner(id)).collect();
+        let members: Vec<_> = members.into_iter().map(str::to_owned).collect();
+        let to = |id: &TraceId| {
+            let owner = owner(id);
+            let index = members.iter().position(|member| Some(&**member) == owner);
+            index.map_or(NO_DESTINATION, |index| index as u64)
+        };
         let traces: Vec<_> = leaving
             .iter()
             .map(|(id, trace)| (*id, to(id), trace))
             .collect();
-        let destination = SpanDestination::Members(ring.members().to_vec());
+        let destination = SpanDestination::Members(export.clone(), members.clone());
         let failures = self.carry(&traces, &destination).await?;
         let staying = failures.iter().filter(|failure| failure.end.is_none());
         let staying: HashSet<u64> = staying.map(|failure| failure.to).collect();
@@ -616,11 +622,8 @@ impl SamplingWorker {
         self.common.meters.open.set(all as i64);
     }
 
-    /// Hands off other nodes' traces and completes the journal, so that a restart forwards nothing
-    /// twice.
+    /// Completes the journal, so that a restart forwards nothing twice.
     async fn end(&mut self) {
-        // The worker is already stopping.
-        let _ = self.hand_off().await;
         if self.carried_out {
             let _ = self.journal.record(self.read, &[]).await;
         }
@@ -628,26 +631,6 @@ impl SamplingWorker {
             budget.store_rates(&mut self.journal).await;
         }
         self.set_count(0);
-    }
-}
-
-impl RebalanceTracker {
-    /// Returns the current ownership if this node may hold other nodes' traces.
-    fn active_owners(&mut self) -> Option<Arc<OwnershipSnapshot>> {
-        let now = Instant::now();
-        let taken = self.sharing.failover_items();
-        let were_taken = std::mem::replace(&mut self.failover_items, taken) != taken;
-        if were_taken || self.owners.has_changed().unwrap_or_default() {
-            self.until = Some(now + REBALANCE_WINDOW);
-        }
-        let owners = self.owners.borrow_and_update().clone();
-        let is_member = owners.shared().is_none_or(|(me, ring)| {
-            let mut members = ring.members().iter();
-            members.any(|member| member == me)
-        });
-        self.was_member |= is_member;
-        let looks = self.was_member && self.until.is_some_and(|until| now < until);
-        looks.then_some(owners)
     }
 }
 

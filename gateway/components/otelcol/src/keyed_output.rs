@@ -1,0 +1,67 @@
+//! Labels the data of a sharded receiver with its ring keys, for downstream components whose state
+//! moves with them.
+
+use std::sync::Arc;
+
+use engine::{
+    batch::{
+        Batch, BatchRouting, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, StagedWrites,
+    },
+    cluster::ClusterNode,
+};
+use futures::future::join_all;
+use protos::{Signal, SplitGranularity};
+use ring::RingKey;
+
+use crate::sharding::{ShardingKey, ShardingKeys};
+
+/// The output of a receiver for the data that this node owns.
+pub(crate) struct KeyedOutput {
+    pub(crate) keys: ShardingKeys,
+    pub(crate) cluster: ClusterNode,
+    pub(crate) output: Arc<dyn Consumer>,
+}
+
+impl Consumer for KeyedOutput {
+    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
+        match batch.signal().otlp() {
+            Some(Signal::Metrics) if self.cluster.needs_batch_keys() => {
+                return Box::pin(self.split_by_key(batch));
+            }
+            Some(Signal::Traces) if self.keys.traces == ShardingKey::TraceId => {
+                batch.context.routing = BatchRouting::TraceId;
+            }
+            _ => {}
+        }
+        self.output.consume(batch)
+    }
+}
+
+impl KeyedOutput {
+    /// Forwards one batch per key. All of them are committed together.
+    async fn split_by_key(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
+        let body = batch.payload.otlp_body()?;
+        let key_of = |resource| self.keys.metrics.of(resource).place();
+        let parts = protos::split(Signal::Metrics, &body, SplitGranularity::Resource, key_of);
+        let routing = |place| BatchRouting::Key(RingKey::from_hash(place));
+
+        if let [only] = &parts[..] {
+            // The original keeps its compressed form.
+            batch.context.routing = routing(only.bucket);
+            return self.output.consume(batch).await;
+        }
+
+        let forwards = parts.into_iter().map(|part| {
+            let mut context = batch.context.clone();
+            context.routing = routing(part.bucket);
+            let payload = Payload::Otlp(OtlpPayload::shard(Signal::Metrics, part.items, part.body));
+            self.output.consume(Batch { context, payload })
+        });
+
+        let mut staged = StagedWrites::nothing();
+        for part in join_all(forwards).await {
+            staged.add_part(part?);
+        }
+        Ok(staged)
+    }
+}

@@ -1,0 +1,159 @@
+//! Moves the spans that a component holds to the new owners of their traces.
+//!
+//! They travel as OTLP, and join the component's input in the WAL of the new owner.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use common::sharding::ShardFormat;
+use engine::{
+    batch::{Batch, BatchContext, Refusal, Signal},
+    cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer},
+    delivery::Intake,
+    graph::ComponentContext,
+};
+use futures::future::{BoxFuture, join, join_all};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{sharding::ShardingKeys, span_backlog::SpanBacklog};
+
+/// How long exports are repeated after a change of the ring or a failover. Spans are routed without
+/// waiting for an agreement on the ring, so some still reach the previous owner.
+const REBALANCE_WINDOW: Duration = Duration::from_secs(10);
+
+/// The interval of those exports.
+const EXPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long an export waits for a tenant's worker, whose output may be blocked.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The state transfer of a component with one worker per tenant.
+pub(crate) struct SpanTransfer {
+    transfer: StateTransfer,
+    cluster: ClusterNode,
+    backlog: Arc<SpanBacklog>,
+    intake: Intake,
+    workers: Mutex<Vec<mpsc::Sender<ExportRequest>>>,
+    rebalancing_until: Mutex<Instant>,
+}
+
+/// A worker drops this when it has sent its spans.
+pub(crate) struct ExportRequest {
+    pub(crate) export: StateExport,
+    _finished: oneshot::Sender<()>,
+}
+
+impl SpanTransfer {
+    /// Returns `None` if this node is not in a cluster.
+    pub(crate) fn new(ctx: &ComponentContext, backlog: &Arc<SpanBacklog>) -> Option<Arc<Self>> {
+        let cluster = ctx.services().cluster();
+        cluster.is_clustered().then(|| {
+            Arc::new(Self {
+                transfer: StateTransfer::new(cluster, ctx.services().metrics(), ctx.id()),
+                cluster: cluster.clone(),
+                backlog: backlog.clone(),
+                intake: Intake::behind_backlog(ctx),
+                workers: Mutex::default(),
+                rebalancing_until: Mutex::new(Instant::now()),
+            })
+        })
+    }
+
+    /// Returns the requests for a new worker. Without a transfer, the channel is closed.
+    pub(crate) fn subscribe(transfer: Option<&Self>) -> mpsc::Receiver<ExportRequest> {
+        let (sender, receiver) = mpsc::channel(1);
+        if let Some(transfer) = transfer {
+            let mut workers = lock(&transfer.workers);
+            workers.retain(|worker| !worker.is_closed());
+            workers.push(sender);
+        }
+        receiver
+    }
+
+    /// Runs a transfer until `workers` ends. `failovers` returns the number of spans that this node
+    /// has stored for unavailable owners.
+    pub(crate) async fn run_beside<T>(
+        transfer: Option<&Arc<Self>>,
+        failovers: impl Fn() -> u64,
+        workers: impl Future<Output = T>,
+    ) -> T {
+        let Some(spans) = transfer else {
+            return workers.await;
+        };
+        tokio::select! {
+            output = workers => output,
+            _ = join(spans.transfer.run(spans.clone()), spans.repeat_exports(failovers)) => {
+                unreachable!("a state transfer runs until it is dropped")
+            }
+        }
+    }
+
+    /// Whether the previous owners have sent the spans that they held when the ring changed.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.transfer.is_settled()
+    }
+
+    /// Whether any spans of a trace may still be on another node.
+    pub(crate) fn is_rebalancing(&self) -> bool {
+        !self.is_settled() || Instant::now() < *lock(&self.rebalancing_until)
+    }
+
+    async fn repeat_exports(&self, failovers: impl Fn() -> u64) {
+        let owners = self.cluster.owners();
+        let mut known = None;
+        loop {
+            let current = Some((owners.borrow().fingerprint(), failovers()));
+            if known != current {
+                known = current;
+                *lock(&self.rebalancing_until) = Instant::now() + REBALANCE_WINDOW;
+            }
+
+            if self.is_rebalancing() {
+                self.transfer.export_again();
+            }
+            sleep(EXPORT_INTERVAL).await;
+        }
+    }
+}
+
+impl KeyedState for SpanTransfer {
+    fn export(&self, export: StateExport) -> BoxFuture<'_, ()> {
+        // A worker that has not taken its previous request is blocked, and is not awaited again.
+        let request_export = |worker: &mpsc::Sender<ExportRequest>| {
+            let (_finished, finished) = oneshot::channel();
+            let export = export.clone();
+            worker.try_send(ExportRequest { export, _finished }).ok()?;
+            Some(finished)
+        };
+        let finished = join_all(lock(&self.workers).iter().filter_map(request_export));
+
+        Box::pin(async move {
+            let _ = timeout(WORKER_TIMEOUT, finished).await;
+        })
+    }
+
+    fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(async move {
+            let payload = ShardingKeys::BY_TRACE
+                .decode(Signal::Traces, chunk.body)
+                .map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
+            let context = BatchContext {
+                tenant: chunk.tenant,
+                metadata: chunk.metadata,
+                ..BatchContext::default()
+            };
+
+            let batch = Batch { context, payload };
+            self.intake.submit(&*self.backlog, batch).await.map(drop)
+        })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
