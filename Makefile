@@ -28,7 +28,7 @@ DURATION ?= 60s
 ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
-SUITES := azure-gcp bench-pipelines chart chart-install clients compare discovery edge elastic exporters \
+SUITES := azure-gcp bench-pipelines chart chart-install clients compare counters discovery edge elastic exporters \
   handoff-faults kafka kafka-scenarios kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
   sampling sdk stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
@@ -69,6 +69,10 @@ prometheus3: tested
 
 tier-prometheus: tested
 	gateway/tests/prometheus/run $(TESTED) tier
+
+.PHONY: counters
+counters: tested
+	gateway/tests/prometheus/run $(TESTED) counters
 
 elastic: tested
 	gateway/tests/prometheus/run $(TESTED) elastic
