@@ -25,6 +25,8 @@ use super::{
     traces::{DecisionSettings, PendingTrace},
 };
 
+const STEP: Duration = Duration::from_secs(1);
+
 /// Longer than the worker's tick, so that the traces of one tick form one step.
 const STEP_MAX: Duration = Duration::from_millis(1500);
 
@@ -132,7 +134,7 @@ impl AdaptiveSampler {
         let Some((_, first)) = traces.first() else {
             return 0;
         };
-        let step_limit = first.arrival.max(self.measured_until) + STEP_MAX;
+        let step_limit = (first.arrival + STEP).max(self.measured_until + STEP_MAX);
         let length = traces.partition_point(|(_, trace)| trace.arrival < step_limit);
         let step = &mut traces[..length];
         let seconds = self.advance_clock(step[length - 1].1.arrival);
@@ -171,7 +173,7 @@ impl AdaptiveSampler {
             self.controllers
                 .iter_mut()
                 .for_each(BudgetController::reset);
-            return 1.0;
+            return STEP.as_secs_f64();
         }
 
         let seconds = gap

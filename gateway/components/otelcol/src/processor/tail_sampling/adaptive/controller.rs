@@ -147,6 +147,7 @@ impl BudgetController {
         self.keys.values().for_each(|key| traffic.add(key.step));
         if self.total.is_burst(traffic, seconds) {
             self.scale_small_keys(seconds);
+            self.restart_new_keys(seconds);
         }
 
         self.total.add_step(traffic, seconds);
@@ -169,6 +170,23 @@ impl BudgetController {
         if traffic.is_double(usual_spans) {
             for key in self.keys.values_mut().filter(|key| is_small(key)) {
                 key.rate.scale(traffic.spans / usual_spans);
+            }
+        }
+    }
+
+    /// A new key normally counts as rare, because it had no spans so far. That does not hold if
+    /// many appear at once.
+    fn restart_new_keys(&mut self, seconds: f64) {
+        let is_new =
+            |key: &KeyState| key.rate.per_second() == 0.0 && !key.rate.is_burst(key.step, seconds);
+        let mut traffic = StepTraffic::default();
+        for key in self.keys.values().filter(|key| is_new(key)) {
+            traffic.add(key.step);
+        }
+
+        if self.total.is_burst(traffic, seconds) {
+            for key in self.keys.values_mut().filter(|key| is_new(key)) {
+                key.rate = MovingRate::default();
             }
         }
     }

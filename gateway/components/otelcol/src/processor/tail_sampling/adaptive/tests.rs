@@ -31,6 +31,14 @@ fn quarter(parent: &str) -> String {
     block(parent, "probabilistic", "sampling_percentage = 25")
 }
 
+fn new_key(hash: u64) -> SamplingKey {
+    SamplingKey {
+        hash,
+        label: String::new(),
+        threshold: None,
+    }
+}
+
 /// Sends about `200 * factor` traces with 50 keys of skewed frequency.
 fn send_skewed(simulation: &mut Simulation, factor: f64) {
     let spans = (1..=50)
@@ -103,6 +111,59 @@ fn rare_keys_are_kept_when_another_reaches_fifty_times_the_budget() {
 }
 
 #[test]
+fn rare_keys_are_kept_although_a_node_sees_few_of_their_traces() {
+    let mut simulation = Simulation::new(&adaptive("policy", 2000));
+    let controller = &mut simulation.sampler().controllers[0];
+    let mut random = SmallRng::seed_from_u64(1);
+    // Ten spans, on one of five nodes.
+    let trace_spans = 50.0;
+
+    let mut rare_probabilities = Vec::new();
+    for _ in 0..300 {
+        let mut ranks = Vec::new();
+        for rank in 1..=200 {
+            let traces_per_second = 15_000.0 / (rank * rank) as f64 / trace_spans;
+            let mut time = 0.0;
+            loop {
+                time -= random.random::<f64>().ln() / traces_per_second;
+                if time > 1.0 {
+                    break;
+                }
+                ranks.push(controller.count_trace(&new_key(rank), trace_spans));
+            }
+        }
+        controller.finish_step(1.0, 2000);
+
+        for rank in ranks {
+            let probability = controller.probability(rank);
+            controller.spend(probability * trace_spans);
+            // The level is 72, and rank 21 has 34 spans per second.
+            if rank >= 21 {
+                rare_probabilities.push(probability);
+            }
+        }
+    }
+
+    let kept = rare_probabilities.iter().sum::<f64>() / rare_probabilities.len() as f64;
+    assert!(kept >= 0.99, "{kept}");
+}
+
+#[test]
+fn budget_holds_when_many_small_keys_appear_at_once() {
+    let mut simulation = Simulation::new(&adaptive("policy", 50));
+    for second in 0..80 {
+        simulation.send_traces("old", 60.0);
+        if second >= 60 {
+            for index in 0..100 {
+                simulation.send_traces(&format!("new-{index}"), 5.0);
+            }
+        }
+        simulation.tick();
+    }
+    simulation.assert_budget("", 0..80, 50.0);
+}
+
+#[test]
 fn periodic_batches_are_not_bursts() {
     for (period, steady_rate) in [(5, 0.0), (5, 2.0), (10, 0.0)] {
         let mut simulation = Simulation::new(&adaptive("policy", 50));
@@ -147,7 +208,7 @@ fn replayed_backlog_gets_the_same_decisions_as_live_traffic() {
             .map(|span| span.trace_state)
             .collect::<Vec<_>>()
     });
-    assert_eq!(live, replayed);
+    assert!(live == replayed);
 }
 
 #[test]
@@ -251,11 +312,6 @@ fn million_keys_stay_within_max_keys_and_the_budget() {
     let mut simulation = Simulation::new(&adaptive("policy", 500));
     let controller = &mut simulation.sampler().controllers[0];
     let mut random = SmallRng::seed_from_u64(1);
-    let new_key = |hash| SamplingKey {
-        hash,
-        label: String::new(),
-        threshold: None,
-    };
 
     let mut sampled = Vec::new();
     for second in 0..250 {
