@@ -406,6 +406,7 @@ loki.source.kafka "{name}" {{
             "password": ("127.0.0.1", "wrong", [ca], "invalid credentials"),
             "host": ("localhost", "open sesame", [ca], untrusted),
             "server_name": ("localhost", "open sesame", [ca, 'server_name = "127.0.0.1"'], joined),
+            "other_name": ("127.0.0.1", "open sesame", [ca, 'server_name = "other.test"'], "other.test"),
             "system": ("127.0.0.1", "open sesame", [], untrusted),
             "insecure": ("localhost", "open sesame", ["insecure_skip_verify = true"], joined),
             "rotated": ("127.0.0.1", "open sesame", [f'ca_file = "{rotated}"'], untrusted),

@@ -22,6 +22,7 @@ use crate::{
     lock,
     partition::{offsets, to_list},
     tls::TlsOptions,
+    tunnel::BrokerTunnel,
 };
 
 /// How often a client's polling thread checks whether the client is still in use.
@@ -84,7 +85,10 @@ impl ClusterClient {
         let metadata = self
             .shared()?
             .query(|client, timeout| client.fetch_metadata(None, timeout));
-        Ok(ClusterMetadata::read(&metadata.await?))
+        Ok(ClusterMetadata::read(
+            &metadata.await?,
+            self.settings.tunnel().as_deref(),
+        ))
     }
 
     /// Fetches the earliest or latest offsets of partitions.
@@ -234,11 +238,14 @@ impl fmt::Debug for QueryClient {
 }
 
 impl ClusterMetadata {
-    fn read(metadata: &Metadata) -> Self {
-        let brokers = metadata
-            .brokers()
-            .iter()
-            .map(|broker| (broker.id(), address(broker.host(), broker.port())));
+    fn read(metadata: &Metadata, tunnel: Option<&BrokerTunnel>) -> Self {
+        let brokers = metadata.brokers().iter().map(|broker| {
+            let behind_tunnel = tunnel.and_then(|tunnel| tunnel.find_broker(broker.port()));
+            (
+                broker.id(),
+                behind_tunnel.unwrap_or_else(|| address(broker.host(), broker.port())),
+            )
+        });
         let topics = metadata.topics().iter().filter(|topic| {
             matches!(
                 topic.error().map(ErrorCode::from),
@@ -287,7 +294,7 @@ impl ClusterMetadata {
 }
 
 /// Formats `host:port`, with brackets around an IPv6 address.
-fn address(host: &str, port: i32) -> String {
+pub(crate) fn address(host: &str, port: i32) -> String {
     if host.contains(':') && !host.starts_with('[') {
         format!("[{host}]:{port}")
     } else {

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeSet, HashMap},
     error::Error,
-    sync::{Mutex, mpsc},
+    sync::{Arc, Mutex, mpsc},
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -15,6 +15,7 @@ use tokio::{runtime::Handle, time::Instant};
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, lock,
     sasl::{SaslMechanism, TokenProvider},
+    tunnel::BrokerTunnel,
 };
 
 /// How long an error counts as current. librdkafka repeats a lasting error every 30 to 40 seconds.
@@ -31,6 +32,8 @@ const UNKNOWN_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 /// The state of a client's callbacks. `R` holds what is specific to producers or consumers.
 pub(crate) struct CallbackContext<R> {
     pub(crate) role: R,
+    /// It must outlive the client, or another process could take over its ports.
+    tunnel: Option<Arc<BrokerTunnel>>,
     tokens: Option<TokenProvider>,
     runtime: Handle,
     /// The bootstrap brokers, which identify the cluster in warnings.
@@ -46,6 +49,7 @@ impl<R> CallbackContext<R> {
     pub(crate) fn new(settings: &ClusterSettings, role: R) -> Self {
         Self {
             role,
+            tunnel: settings.tunnel(),
             tokens: match &settings.sasl {
                 Some(SaslMechanism::Token(tokens)) => Some(tokens.clone()),
                 _ => None,
@@ -133,6 +137,12 @@ impl<R: Send + Sync> ClientContext for CallbackContext<R> {
         if code == ErrorCode::AllBrokersDown && self.recent_error().is_some() {
             return;
         }
+
+        let explained = self
+            .tunnel
+            .as_ref()
+            .map(|tunnel| tunnel.explain_error(reason));
+        let reason = explained.as_deref().unwrap_or(reason);
         self.warn(&format!("{code:?}"), reason);
         *lock(&self.last_error) = Some((Instant::now(), KafkaError::new(code, reason)));
     }

@@ -19,6 +19,7 @@ pub mod producer;
 pub mod sasl;
 mod settings;
 pub mod tls;
+pub mod tunnel;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -8,6 +8,7 @@ use crate::{
     ErrorCode, KafkaError,
     sasl::SaslMechanism,
     tls::{TlsOptions, TlsProvider},
+    tunnel::BrokerTunnel,
 };
 
 /// The default idle timeout. Brokers close idle connections after ten minutes.
@@ -43,13 +44,35 @@ impl ClusterSettings {
         }
     }
 
+    pub(crate) fn tunnel(&self) -> Option<Arc<BrokerTunnel>> {
+        self.tls.as_ref()?.tunnel()
+    }
+
+    /// Loads the TLS settings, and opens the tunnel if they need one.
     pub(crate) fn current_tls(&self) -> Result<Option<Arc<TlsOptions>>, KafkaError> {
+        if let Some(tunnel) = self.tunnel() {
+            tunnel.open_ports(&self.brokers).map_err(|error| {
+                KafkaError::new(
+                    ErrorCode::SSL,
+                    format!("failed to open a loopback port for TLS: {error}"),
+                )
+            })?;
+        }
+
+        self.load_tls()
+    }
+
+    pub(crate) fn load_tls(&self) -> Result<Option<Arc<TlsOptions>>, KafkaError> {
         let current = self.tls.as_ref().map(|tls| tls.current()).transpose();
         current.map_err(|error| KafkaError::new(ErrorCode::SSL, error.to_string()))
     }
 
     /// Returns the properties that all clients share.
     pub(crate) fn config(&self, tls: Option<&TlsOptions>) -> ClientConfig {
+        let (brokers, tls) = match self.tunnel() {
+            Some(tunnel) => (tunnel.local_addresses(&self.brokers), None),
+            None => (self.brokers.clone(), tls),
+        };
         let protocol = match (&self.sasl, tls) {
             (None, None) => "plaintext",
             (None, Some(_)) => "ssl",
@@ -60,7 +83,7 @@ impl ClusterSettings {
         let mut config = ClientConfig::new();
         config
             .set_log_level(RDKafkaLogLevel::Info)
-            .set("bootstrap.servers", self.brokers.join(","))
+            .set("bootstrap.servers", brokers.join(","))
             .set("client.id", &self.client_id)
             .set("security.protocol", protocol)
             .set("socket.timeout.ms", &timeout)

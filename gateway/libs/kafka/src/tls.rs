@@ -4,7 +4,7 @@ use std::{fmt, fs::File, os::fd::AsRawFd, sync::Arc};
 
 use rdkafka::ClientConfig;
 
-use crate::BoxError;
+use crate::{BoxError, tunnel::BrokerTunnel};
 
 /// Provides the current TLS settings. It is called often, and clients reconnect when the settings
 /// change.
@@ -14,6 +14,9 @@ pub trait TlsProvider: fmt::Debug + Send + Sync {
     /// # Errors
     /// If a certificate or key is missing or invalid.
     fn current(&self) -> Result<Arc<TlsOptions>, BoxError>;
+
+    /// The tunnel that encrypts the connections, if librdkafka cannot apply the settings.
+    fn tunnel(&self) -> Option<Arc<BrokerTunnel>>;
 }
 
 /// An open file of `TRUSTED CERTIFICATE` blocks. OpenSSL ends a chain at such a certificate even if
@@ -38,7 +41,7 @@ impl PartialEq for TrustAnchorFile {
 impl Eq for TrustAnchorFile {}
 
 /// TLS settings. An empty string is unset.
-#[derive(PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq)]
 pub struct TlsOptions {
     /// The trusted CA certificates.
     pub ca_pem: String,
@@ -52,10 +55,8 @@ pub struct TlsOptions {
     pub cipher_suites: String,
     /// The key exchange groups, in OpenSSL's syntax.
     pub curves: String,
-    /// Whether a broker's certificate must be signed by a trusted CA.
+    /// Whether a broker's certificate must be signed by a trusted CA, and name the broker's host.
     pub verifies_chain: bool,
-    /// Whether a broker's certificate must name the broker's host.
-    pub verifies_host: bool,
 }
 
 impl TlsOptions {
@@ -74,7 +75,7 @@ impl TlsOptions {
         if let Some(anchors) = &self.anchors {
             config.set("ssl.ca.location", anchors.path());
         }
-        let identification = if self.verifies_host { "https" } else { "none" };
+        let identification = if self.verifies_chain { "https" } else { "none" };
         config
             .set(
                 "enable.ssl.certificate.verification",

@@ -9,8 +9,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use kafka::{
-    ClusterClient, ClusterSettings, ErrorCode, KafkaError, PartitionEnd, PartitionId,
+    BoxError, ClusterClient, ClusterSettings, ErrorCode, KafkaError, PartitionEnd, PartitionId,
     consumer::{
         self, AssignmentStrategy, ConsumerOptions, FetchLimits, FetchedRecords, RecordHandler,
         TopicSubscription,
@@ -19,6 +20,8 @@ use kafka::{
         CompressionMethod, Partitioner, Producer, ProducerMessage, ProducerOptions, RequiredAcks,
     },
     sasl::{SaslMechanism, TokenProvider},
+    tls::{TlsOptions, TlsProvider},
+    tunnel::{BrokerDialer, BrokerStream, BrokerTunnel},
 };
 use rdkafka::{
     Offset,
@@ -358,4 +361,65 @@ async fn uses_the_configured_partitioner() {
         cluster.ends().await.iter().all(|end| *end > 2)
     })
     .await;
+}
+
+/// Connects without TLS, and records the brokers.
+#[derive(Clone, Debug, Default)]
+struct RecordingDialer(Arc<Mutex<Vec<String>>>);
+
+impl BrokerDialer for RecordingDialer {
+    fn dial<'a>(
+        &'a self,
+        broker: &'a str,
+    ) -> BoxFuture<'a, Result<Box<dyn BrokerStream>, BoxError>> {
+        self.0.lock().unwrap().push(broker.to_owned());
+        Box::pin(async move {
+            let stream = tokio::net::TcpStream::connect(broker).await?;
+            Ok(Box::new(stream) as Box<dyn BrokerStream>)
+        })
+    }
+
+    fn has_credentials(&self) -> bool {
+        true
+    }
+}
+
+#[derive(Debug)]
+struct TunnelProvider(Arc<BrokerTunnel>);
+
+impl TlsProvider for TunnelProvider {
+    fn current(&self) -> Result<Arc<TlsOptions>, BoxError> {
+        Ok(Arc::default())
+    }
+
+    fn tunnel(&self) -> Option<Arc<BrokerTunnel>> {
+        Some(self.0.clone())
+    }
+}
+
+#[tokio::test]
+async fn advertised_brokers_are_reached_through_the_tunnel() {
+    let mut cluster = TestCluster::start();
+    let advertised = cluster.mock.bootstrap_servers();
+    let dialer = RecordingDialer::default();
+    let tunnel = Arc::new(BrokerTunnel::new(dialer.clone()));
+    cluster.settings.tls = Some(Arc::new(TunnelProvider(tunnel)));
+    cluster.settings.brokers = vec![advertised.replace("127.0.0.1", "localhost")];
+
+    cluster.write(&["a", "b", "a"]).await;
+    let committed = wait_until(async || cluster.committed().await == [2, 1]);
+    cluster
+        .consume(
+            PartitionEnd::Earliest,
+            &RecordingHandler::default(),
+            committed,
+        )
+        .await;
+    assert!(dialer.0.lock().unwrap().contains(&advertised));
+
+    let metadata = ClusterClient::new(cluster.settings.clone())
+        .metadata()
+        .await
+        .unwrap();
+    assert!(metadata.by_leader(&partitions()).keys().eq([&advertised]));
 }

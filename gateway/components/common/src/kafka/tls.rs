@@ -7,10 +7,15 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use engine::net::tls::{ClientTls, PemError, PemSource};
+use engine::net::{
+    dial::{DialSettings, Dialer},
+    tls::{ClientTls, PemError, PemSource},
+};
+use futures::future::BoxFuture;
 use kafka::{
     BoxError,
     tls::{TlsOptions, TlsProvider, TrustAnchorFile},
+    tunnel::{BrokerDialer, BrokerStream, BrokerTunnel},
 };
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
@@ -25,9 +30,20 @@ const SERVER_AUTH_TRUST: &[u8] = b"\x30\x0c\x30\x0a\x06\x08\x2b\x06\x01\x05\x05\
 
 /// Returns settings that follow `tls`, which validates and reloads the files.
 pub fn tls_provider(tls: Arc<ClientTls>, server_name: &str) -> Arc<dyn TlsProvider> {
+    let tunnel = (!server_name.is_empty()).then(|| {
+        Arc::new(BrokerTunnel::new(ServerNameDialer {
+            has_certificate: tls.settings().certificate.is_some(),
+            dialer: Dialer::new(DialSettings {
+                tls: Some(tls.clone()),
+                server_name: Some(server_name.to_owned()),
+                ..DialSettings::default()
+            }),
+        }))
+    });
+
     Arc::new(KafkaTls {
         tls,
-        has_server_name: !server_name.is_empty(),
+        tunnel,
         cached: Mutex::default(),
     })
 }
@@ -40,13 +56,7 @@ pub fn tls_warnings(
     max_version: &str,
 ) -> Vec<ArgumentWarning> {
     let mut warnings = Vec::new();
-    if !server_name.is_empty() {
-        let why = "sets a TLS server name, which the Kafka client cannot verify: if only your own \
-                   CA is trusted, any certificate that it signed is accepted; otherwise the \
-                   certificate must name the broker's host";
-        warnings.push((argument, why.to_owned()));
-    }
-    if min_version.ends_with('3') || max_version.ends_with('2') {
+    if server_name.is_empty() && (min_version.ends_with('3') || max_version.ends_with('2')) {
         let why = "restricts the TLS version, which has no effect: the Kafka client uses TLS 1.3 \
                    if the broker supports it, and otherwise TLS 1.2";
         warnings.push((argument, why.to_owned()));
@@ -54,14 +64,42 @@ pub fn tls_warnings(
     warnings
 }
 
+/// Connects with rustls, which can send and verify a name other than the broker's host.
+#[derive(Debug)]
+struct ServerNameDialer {
+    dialer: Dialer,
+    has_certificate: bool,
+}
+
+impl BrokerDialer for ServerNameDialer {
+    fn dial<'a>(
+        &'a self,
+        broker: &'a str,
+    ) -> BoxFuture<'a, Result<Box<dyn BrokerStream>, BoxError>> {
+        Box::pin(async move {
+            let destination = format!("https://{broker}").parse()?;
+            let stream = self.dialer.dial(&destination, None).await?;
+            Ok(Box::new(stream) as Box<dyn BrokerStream>)
+        })
+    }
+
+    fn has_credentials(&self) -> bool {
+        self.has_certificate
+    }
+}
+
 #[derive(Debug)]
 struct KafkaTls {
     tls: Arc<ClientTls>,
-    has_server_name: bool,
+    tunnel: Option<Arc<BrokerTunnel>>,
     cached: Mutex<Option<(Arc<rustls::ClientConfig>, Arc<TlsOptions>)>>,
 }
 
 impl TlsProvider for KafkaTls {
+    fn tunnel(&self) -> Option<Arc<BrokerTunnel>> {
+        self.tunnel.clone()
+    }
+
     fn current(&self) -> Result<Arc<TlsOptions>, BoxError> {
         let config = self.tls.config()?;
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
@@ -113,8 +151,6 @@ impl KafkaTls {
             },
             curves: curves.join(":"),
             verifies_chain,
-            // Anyone can get a certificate from a public CA, so the chain alone would prove nothing.
-            verifies_host: verifies_chain && (trusts_system || !self.has_server_name),
         })
     }
 }

@@ -699,7 +699,6 @@ mod tests {
                 "producer {\ncompression = \"zstd\"\ncompression_params {\nlevel = 19\n}\n}",
                 "as 12",
             ),
-            ("tls {\nserver_name = \"a\"\n}", "server name"),
             ("tls {\nmin_version = \"1.3\"\n}", "TLS version"),
         ] {
             assert!(warnings(text)[0].1.contains(part), "{text}");

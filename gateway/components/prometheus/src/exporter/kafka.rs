@@ -26,9 +26,9 @@ use std::time::Duration;
 
 use collectors::kafka::{KafkaCollector, KafkaOptions, Matches};
 use common::{
-    ArgumentError, ArgumentWarning,
+    ArgumentError,
     blocks::http_client::TlsConfig,
-    kafka::{check_brokers, tls_provider, tls_warnings, with_password},
+    kafka::{check_brokers, tls_provider, with_password},
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
@@ -47,7 +47,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Arguments of `prometheus.exporter.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check, warnings = Self::warnings)]
+#[arguments(validate = Self::check)]
 pub struct Arguments {
     /// Allows brokers to create topics that Alloy requests metadata for.
     #[attr(
@@ -138,8 +138,7 @@ pub struct Arguments {
     /// SASL username. Required if `use_sasl` is `true`.
     #[attr(default)]
     sasl_username: String,
-    /// If set with `ca_file`, the names in broker certificates are not verified. The Kafka client can
-    /// only verify them against each broker's host.
+    /// The name to verify broker certificates against. Defaults to each broker's host.
     #[attr(default)]
     tls_server_name: String,
     /// Number of topics that Alloy queries concurrently.
@@ -203,10 +202,6 @@ impl Arguments {
             search(pattern).map_err(|why| ArgumentError::new(name, why))?;
         }
         Ok(())
-    }
-
-    fn warnings(&self) -> Vec<ArgumentWarning> {
-        tls_warnings("tls_server_name", &self.tls_server_name, "", "")
     }
 
     fn password(&self) -> &str {

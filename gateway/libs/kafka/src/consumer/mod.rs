@@ -118,6 +118,9 @@ pub async fn run(
 ) -> Result<(), KafkaError> {
     // A member also ends when its certificates change or a topic gains partitions.
     while !stop.is_cancelled() {
+        // The member's thread has no runtime on which to open the tunnel.
+        settings.current_tls()?;
+
         let (sender, events) = mpsc::unbounded_channel();
         let member = detached::run({
             let context = CallbackContext::new(settings, RebalanceSlot::default());

@@ -86,7 +86,7 @@ impl Producer {
     /// # Errors
     /// Names the missing or invalid file.
     pub fn ready(&self) -> Result<(), KafkaError> {
-        self.settings.current_tls().map(drop)
+        self.settings.load_tls().map(drop)
     }
 
     /// Writes records, grouped by topic, and waits for the required acknowledgements.
