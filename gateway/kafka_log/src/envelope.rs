@@ -31,6 +31,9 @@ pub(crate) struct Envelope {
     signal: String,
     #[prost(string, tag = "3")]
     tenant: String,
+    /// Replaces `tenant`; see [`Tenant::local_name`].
+    #[prost(string, optional, tag = "15")]
+    local_tenant: Option<String>,
     #[prost(uint64, tag = "4")]
     items: u64,
     /// The attributes of the WAL record, which include its compression codec.
@@ -77,7 +80,8 @@ impl Envelope {
         Self {
             family: family_name(family).to_owned(),
             signal: key.signal.as_str().to_owned(),
-            tenant: key.tenant.as_str().to_owned(),
+            tenant: key.tenant.bare_name().to_owned(),
+            local_tenant: key.tenant.local_name(),
             items: record.items,
             attributes: record.attributes.clone(),
             chunk: None,
@@ -137,7 +141,8 @@ impl Envelope {
                 .signal
                 .parse()
                 .map_err(|_| EnvelopeError::Invalid)?,
-            tenant: Tenant::new(&envelope.tenant).map_err(|_| EnvelopeError::Invalid)?,
+            tenant: Tenant::new(envelope.local_tenant.as_ref().unwrap_or(&envelope.tenant))
+                .map_err(|_| EnvelopeError::Invalid)?,
         };
         if envelope.family != family_name(family) {
             return Err(EnvelopeError::Family(envelope.family));

@@ -18,12 +18,16 @@ const SOURCE_KEY: &str = ":tenant.source";
 /// every queue and on every node.
 const LOCAL_PREFIX: &str = "(local)";
 
+/// In a local tenant, separates the user from the name that it has sent in its tenant header.
+const REQUESTED_SEPARATOR: &str = "(as)";
+
 /// How a batch got its tenant, where that decides which settings may replace it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TenantSource {
     /// The client's credentials permit the tenant. It outranks an exporter's default tenant.
     Login,
-    /// The source cannot identify clients, and used `default_tenant`. A processor may replace it.
+    /// The policy applies to the source, but the client is unknown. The data has `default_tenant` or
+    /// no tenant, and a processor may assign one.
     Default,
 }
 
@@ -105,7 +109,25 @@ impl Tenant {
         if self.is_none() {
             return Self::default();
         }
-        Self::make_valid(&format!("{LOCAL_PREFIX}{self}"))
+        // Spaces are invalid, so a name that imitates the separator gets a hash.
+        let name = self.as_str().replace(REQUESTED_SEPARATOR, " as ");
+        Self::make_valid(&format!("{LOCAL_PREFIX}{name}"))
+    }
+
+    /// Returns the local tenant of a user whose header names another user. It shares no queue with
+    /// either of them, and its [bare name](Tenant::bare_name) is that of the login.
+    #[must_use]
+    pub fn to_local_requesting(&self, requested: &Self) -> Self {
+        Self::make_valid(&format!(
+            "{}{REQUESTED_SEPARATOR}{requested}",
+            self.to_local()
+        ))
+    }
+
+    /// The full name, if the tenant is local. Messages to other nodes carry it in a field of its own
+    /// beside the bare name, because a version without local tenants would send it to backends.
+    pub fn local_name(&self) -> Option<String> {
+        self.is_local().then(|| self.to_string())
     }
 
     /// Whether the tenant is [local](Tenant::to_local).
@@ -121,7 +143,12 @@ impl Tenant {
     /// The name without the mark of a local tenant, for settings that explicitly use the tenant.
     pub fn bare_name(&self) -> &str {
         let name = self.as_str();
-        name.strip_prefix(LOCAL_PREFIX).unwrap_or(name)
+        let Some(local) = name.strip_prefix(LOCAL_PREFIX) else {
+            return name;
+        };
+        local
+            .split_once(REQUESTED_SEPARATOR)
+            .map_or(local, |(user, _)| user)
     }
 
     /// Whether there is no tenant.
@@ -240,6 +267,14 @@ impl RequestMetadata {
             || (!value.is_empty() && value == tenant.bare_name())
     }
 
+    /// Returns the metadata with `source` as the source of the tenant.
+    #[must_use]
+    pub fn with_tenant_from(&self, source: TenantSource) -> Self {
+        let others = self.iter().filter(|(name, _)| *name != SOURCE_KEY);
+        let others = others.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Self::new(others.chain([source.to_pair()]))
+    }
+
     /// Whether the tenant comes from `source`.
     pub fn has_tenant_from(&self, source: TenantSource) -> bool {
         self.values(SOURCE_KEY).eq([source.as_str()])
@@ -351,5 +386,14 @@ mod tests {
     fn overflow_name_is_a_valid_tenant() {
         assert_eq!(Tenant::sanitize("(other)"), Tenant::overflow());
         assert_eq!(Tenant::new("(other)"), Ok(Tenant::overflow()));
+    }
+
+    #[test]
+    fn stores_see_the_login_of_a_user_that_names_another() {
+        let tenant = Tenant::sanitize("bob").to_local_requesting(&Tenant::sanitize("edge"));
+        assert_eq!(tenant.bare_name(), "bob");
+
+        let imitation = Tenant::sanitize("bob(as)edge").to_local();
+        assert_ne!(imitation.bare_name(), "bob");
     }
 }

@@ -79,6 +79,9 @@ struct WireRequest {
     client: String,
     #[prost(fixed64, optional, tag = "7")]
     ring: Option<u64>,
+    /// Replaces `tenant`; see [`Tenant::local_name`].
+    #[prost(string, optional, tag = "15")]
+    local_tenant: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -148,7 +151,8 @@ impl PeerRequest {
         let wire = WireRequest {
             component: self.component,
             signal: self.signal.to_string(),
-            tenant: self.tenant.as_str().to_owned(),
+            tenant: self.tenant.bare_name().to_owned(),
+            local_tenant: self.tenant.local_name(),
             metadata: self.metadata.iter().map(header).collect(),
             ring: self.ring,
             // prost omits an empty field.
@@ -172,7 +176,8 @@ impl PeerRequest {
                 .signal
                 .parse()
                 .map_err(|error| unreadable(format!("{error}")))?,
-            tenant: Tenant::new(&wire.tenant).map_err(|error| unreadable(error.to_string()))?,
+            tenant: Tenant::new(&wire.local_tenant.unwrap_or(wire.tenant))
+                .map_err(|error| unreadable(error.to_string()))?,
             metadata: RequestMetadata::new(pairs.map(|header| (header.name, header.value))),
             client: wire.client.parse().ok(),
             ring: wire.ring,
@@ -279,7 +284,7 @@ mod tests {
         let sent = [
             request("a", b"request"),
             request("", b""),
-            request("b", b"other"),
+            request("(local)b", b"other"),
         ];
         for batch in [&sent[..1], &sent[..]] {
             let read = decode(encode(batch.to_vec()).concat().into()).unwrap();
@@ -294,6 +299,15 @@ mod tests {
             let read = decode(Bytes::copy_from_slice(wrong)).unwrap();
             assert!(matches!(&read[..], [Err(_)]), "{read:?}");
         }
+    }
+
+    #[test]
+    fn older_version_reads_a_local_tenant_without_its_mark() {
+        let encoded = encode(vec![request("(local)bob", b"")]).concat();
+        assert_eq!(
+            WireBatch::decode(&*encoded).unwrap().requests[0].tenant,
+            "bob"
+        );
     }
 
     #[test]

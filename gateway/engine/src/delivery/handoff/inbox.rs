@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use prost::Message;
 use tokio::{sync::Mutex, time::Instant};
 
 use super::wire::{EndpointReference, HANDLER, HandoffChunk, HandoffRecord};
@@ -102,7 +101,7 @@ impl HandoffInbox {
     /// # Errors
     /// If this node cannot deliver the records or has no space for them.
     pub async fn receive(&self, chunk: Bytes) -> Result<(), InboxError> {
-        let (chunk, inbox) = (HandoffChunk::decode(chunk)?, self.clone());
+        let (chunk, inbox) = (HandoffChunk::from_bytes(chunk)?, self.clone());
         let mut state = self.state.clone().lock_owned().await;
         // A commit continues after a request times out, so the lock must outlive the request too.
         let task = tokio::spawn(async move { inbox.store(&mut state, &chunk).await });

@@ -10,7 +10,6 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use prost::Message;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -184,7 +183,7 @@ impl<'a> HandoffSource<'a> {
             queue: name.to_owned(),
             origin,
             endpoint: *endpoint.or_insert_with(|| EndpointReference::of(self.wal, destination)),
-            records: Vec::new(),
+            ..HandoffChunk::default()
         };
         let mut nodes = self.target.nodes();
         nodes.retain(|node| !self.unreachable.contains(node));
@@ -218,7 +217,7 @@ impl<'a> HandoffSource<'a> {
                 records: entries.iter().map(encode).collect(),
                 ..header.clone()
             };
-            self.send(node, chunk.encode_to_vec().into()).await?;
+            self.send(node, chunk.into_bytes()).await?;
             for entry in entries {
                 queue.ack(entry.position, wal::Outcome::Dropped { reason: HANDED_OFF });
                 self.summary.records += 1;

@@ -5,6 +5,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use prost::Message;
 
+use crate::batch::{QueueKey, Tenant, parse_dead_letters_name};
+
 /// The name of the peer handler. A version without handoffs refuses requests for it.
 pub(super) const HANDLER: &str = "queue-handoff";
 
@@ -21,6 +23,31 @@ pub(super) struct HandoffChunk {
     pub(super) endpoint: Option<EndpointReference>,
     #[prost(message, repeated, tag = "4")]
     pub(super) records: Vec<HandoffRecord>,
+    /// Replaces `queue` for a local tenant. A version without local tenants then refuses the chunk,
+    /// instead of sending the tenant's name to backends.
+    #[prost(string, optional, tag = "15")]
+    pub(super) local_queue: Option<String>,
+}
+
+impl HandoffChunk {
+    pub(super) fn into_bytes(mut self) -> Bytes {
+        let tenant = match parse_dead_letters_name(&self.queue) {
+            Some((name, _)) => Tenant::new(name).ok(),
+            None => QueueKey::parse(&self.queue).map(|(_, key)| key.tenant),
+        };
+        if tenant.is_some_and(|tenant| tenant.is_local()) {
+            self.local_queue = Some(std::mem::take(&mut self.queue));
+        }
+        self.encode_to_vec().into()
+    }
+
+    pub(super) fn from_bytes(bytes: Bytes) -> Result<Self, prost::DecodeError> {
+        let mut chunk = Self::decode(bytes)?;
+        if let Some(queue) = chunk.local_queue.take() {
+            chunk.queue = queue;
+        }
+        Ok(chunk)
+    }
 }
 
 /// Identifies an endpoint across nodes. Its queue name does not, because that depends on the
@@ -57,6 +84,25 @@ impl HandoffRecord {
             attributes: self.attributes.clone(),
             items: self.items,
             accepted_at: UNIX_EPOCH + Duration::from_millis(self.accepted_milliseconds),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_version_cannot_take_the_queue_of_a_local_tenant() {
+        for (queue, visible) in [("x/logs/bob", "x/logs/bob"), ("x/logs/(local)bob", "")] {
+            let chunk = HandoffChunk {
+                queue: queue.to_owned(),
+                ..HandoffChunk::default()
+            };
+            let bytes = chunk.clone().into_bytes();
+
+            assert_eq!(HandoffChunk::decode(bytes.clone()).unwrap().queue, visible);
+            assert_eq!(HandoffChunk::from_bytes(bytes), Ok(chunk));
         }
     }
 }
