@@ -152,7 +152,7 @@ async fn login_determines_the_tenant() {
     let auth = "auth = otelcol.auth.basic.logins.handler\ninclude_metadata = true";
     for (arguments, login, header, expected) in [
         ("", bob, "", Some("(local)bob")),
-        ("", bob, "edge", Some("(local)bob(edge)")),
+        ("", bob, "edge", Some("(local)bob(as)edge")),
         ("", bob, "team", Some("(local)team")),
         ("users_are_tenants = true", bob, "", Some("bob")),
         ("users_are_tenants = true", bob, "edge", None),
@@ -209,5 +209,22 @@ async fn single_shared_login_is_not_a_tenant() {
     let response = post(gateway.http, "/v1/logs", &headers, request(Signal::Logs, 1)).await;
     assert_eq!(response.status, 200);
     assert_eq!(gateway.arrived()[0].context.tenant.as_str(), "");
+    gateway.stop().await;
+}
+
+#[tokio::test]
+async fn htpasswd_entry_without_a_password_admits_no_client() {
+    let setup = GatewaySetup {
+        http: "auth = otelcol.auth.basic.users.handler",
+        components: "otelcol.auth.basic \"users\" {\nhtpasswd { inline = \"ed:\\nbob:sesame\" }\n}",
+        ..GatewaySetup::default()
+    };
+    let gateway = Gateway::start("empty_password", setup).await;
+
+    for (login, status) in [("Basic ZWQ6", 401), ("Basic Ym9iOnNlc2FtZQ==", 200)] {
+        let headers = [("authorization", login)];
+        let response = post(gateway.http, "/v1/logs", &headers, request(Signal::Logs, 1)).await;
+        assert_eq!(response.status, status);
+    }
     gateway.stop().await;
 }

@@ -128,8 +128,6 @@ pub enum UserBinding {
     /// Each user is a tenant if there is a `tenancy` block, and a [local](Tenant::to_local) tenant
     /// otherwise.
     Implicit,
-    /// There is one user, which is not a tenant.
-    Single,
     /// A login only grants access.
     AccessOnly,
 }

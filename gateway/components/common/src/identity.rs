@@ -154,19 +154,15 @@ impl ClientIdentifier {
         policy: &TenantPolicy,
         head: &Parts,
     ) -> Result<ClientIdentity, Refusal> {
-        // Limits alone must not let a user choose a tenant.
-        if self.user_binding() == UserBinding::Single && !policy.configures_identity() {
-            let sender = self.identify_headers(&head.headers).await?;
-            self.log_ignored_header(&head.headers);
-            return Ok(sender);
-        }
-
         let VerifiedLogin {
             principal,
             mut identity,
         } = self.login(policy, head).await?;
-        let header = self.tenant_header.clone().unwrap_or(tenant::TENANT_HEADER);
-        let requested = tenant::read(&head.headers, &header)?.filter(|tenant| !tenant.is_none());
+        let default_header = (!policy.ignores_default_header).then_some(tenant::TENANT_HEADER);
+        let requested = match self.tenant_header.clone().or(default_header) {
+            Some(name) => tenant::read(&head.headers, &name)?.filter(|tenant| !tenant.is_none()),
+            None => None,
+        };
         let may_name_any = principal
             .as_ref()
             .map_or(policy.credentials.is_none(), |principal| {
@@ -207,19 +203,6 @@ impl ClientIdentifier {
             data_names_tenants,
             ..ClientIdentity::default()
         })
-    }
-
-    fn log_ignored_header(&self, headers: &HeaderMap) {
-        if self.tenant_header.is_none()
-            && headers.contains_key(tenant::TENANT_HEADER)
-            && let Some(times) = self.warnings.count("ignored_header", Instant::now())
-        {
-            tracing::warn!(
-                times,
-                "ignored the X-Scope-OrgID header of a logged-in user; if tenants share the login, \
-                 set users_are_tenants = false in otelcol.auth.basic"
-            );
-        }
     }
 
     /// Checks the policy's credentials and the receiver's own `auth`.
@@ -314,11 +297,10 @@ impl ClientIdentifier {
     fn select_implicit_tenant(&self, user: &str, requested: Option<Tenant>) -> Tenant {
         match requested {
             Some(tenant) if self.has_explicit_header => tenant,
-            Some(tenant) => self
-                .select_user_tenant(user, Some(tenant.clone()))
-                // The header names another user, whose queues must stay its own.
-                .unwrap_or_else(|_| Tenant::sanitize(&format!("{user}({tenant})")))
-                .to_local(),
+            Some(requested) => match self.select_user_tenant(user, Some(requested.clone())) {
+                Ok(tenant) => tenant.to_local(),
+                Err(_) => Tenant::sanitize(user).to_local_requesting(&requested),
+            },
             None => Tenant::sanitize(user).to_local(),
         }
     }

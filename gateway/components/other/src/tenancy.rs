@@ -64,8 +64,8 @@ const KEYS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 #[arguments(validate = Self::check, warnings = Self::warn_about_delegates)]
 pub struct Arguments {
     /// The tenants that may write. A trailing `*` matches any suffix. If set, requests and Kafka
-    /// records without a tenant are refused. It does not apply to files and scrapes, and applies to
-    /// syslog, GELF, TCP and Fluent Forward listeners only through `default_tenant`.
+    /// records without a tenant are refused. It does not apply to files and scrapes. For syslog, GELF,
+    /// TCP and Fluent Forward, it applies to `default_tenant` and to tenants that processors assign.
     #[attr]
     allowed_tenants: Option<Vec<String>>,
     /// Counts active series and streams also for tenants that have no limit on them.
@@ -82,7 +82,8 @@ pub struct Arguments {
     #[attr(default)]
     delegates: Vec<String>,
     /// The IDs of receivers to which this block does not apply. A trailing `*` matches any suffix.
-    /// The ID of a connector exempts the series that it generates.
+    /// The ID of a connector exempts the series that it generates, and that of a processor the
+    /// tenants that it assigns.
     #[attr(default)]
     excluded_receivers: Vec<String>,
     /// Whether limits are enforced or only counted. Logins are enforced in both modes.
@@ -91,6 +92,10 @@ pub struct Arguments {
     /// How long a series or stream stays active after its last item.
     #[attr(default = "20m")]
     series_idle_timeout: Duration,
+    /// Whether every receiver reads `X-Scope-OrgID`. If false, only those read it that would do so
+    /// without this block, such as receivers with `include_metadata` or a `tenant` block.
+    #[attr(default = true)]
+    trust_tenant_header: bool,
     /// Takes the tenant from the client's TLS certificate.
     #[block(name = "from.certificate")]
     certificate: Option<CertificateBlock>,
@@ -209,6 +214,7 @@ impl graph::Component for Component {
             excluded_receivers: NamePatterns(arguments.excluded_receivers),
             credentials: logins.map(|logins| Arc::new(logins) as Arc<dyn CredentialVerifier>),
             delegates: NamePatterns(arguments.delegates),
+            ignores_default_header: !arguments.trust_tenant_header,
             default_tenant: Tenant::new(&arguments.default_tenant)?,
             allowed_tenants: arguments.allowed_tenants.map(NamePatterns),
             resource_attribute: arguments.data.resource_attribute,

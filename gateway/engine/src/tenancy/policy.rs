@@ -14,6 +14,8 @@ pub struct TenantPolicy {
     pub credentials: Option<Arc<dyn CredentialVerifier>>,
     /// The users of receivers' `auth` that may write as other tenants.
     pub delegates: NamePatterns,
+    /// Whether only the receivers that are configured to read a tenant header do so.
+    pub ignores_default_header: bool,
     /// The tenant of data that has none.
     pub default_tenant: Tenant,
     /// The tenants that may write. If set, data without a tenant is refused too.
@@ -44,15 +46,6 @@ impl TenantPolicy {
     /// Whether the data in a request can name tenants.
     pub fn has_tenant_key(&self) -> bool {
         self.resource_attribute.is_some() || self.label.is_some()
-    }
-
-    /// Whether any setting is about identity rather than limits.
-    pub fn configures_identity(&self) -> bool {
-        self.credentials.is_some()
-            || self.allowed_tenants.is_some()
-            || self.has_tenant_key()
-            || !self.default_tenant.is_none()
-            || !self.delegates.0.is_empty()
     }
 
     /// Applies the default tenant and the list of allowed tenants.

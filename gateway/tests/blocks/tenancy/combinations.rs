@@ -162,14 +162,15 @@ async fn no_setting_bypasses_auth_and_limits_change_no_identity() {
 }
 
 #[tokio::test]
-async fn block_with_only_limits_does_not_affect_a_single_user() {
+async fn block_that_trusts_no_further_header_keeps_the_identity_of_a_single_user() {
     let ctx = new_context();
     let auth = build::<basic::Component>(SINGLE_USER, &ctx)
         .exports()
         .handler;
+    let policy = format!("trust_tenant_header = false\n{LIMITS}");
 
     assert_eq!(
         identify_all(&ctx, None, &auth).await,
-        identify_all(&ctx, Some(LIMITS), &auth).await
+        identify_all(&ctx, Some(&policy), &auth).await
     );
 }

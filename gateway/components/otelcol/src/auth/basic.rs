@@ -305,7 +305,7 @@ impl Arguments {
             Some(false) => UserBinding::AccessOnly,
             None if self.delegates.is_some() => UserBinding::Tenant,
             None if self.htpasswd.is_some() => UserBinding::Implicit,
-            None => UserBinding::Single,
+            None => UserBinding::AccessOnly,
         }
     }
 

@@ -69,6 +69,12 @@ impl<'a> UserList<'a> {
                 None => self.problems.push(format!(
                     "htpasswd {origin}: line {number} is not name:password"
                 )),
+                Some((name, "")) => {
+                    self.problems.push(format!(
+                        "htpasswd {origin}: user {name:?} on line {number} cannot log in, because its password is empty"
+                    ));
+                    self.entries.push((name, None));
+                }
                 Some((name, written)) if is_unsupported(written) => {
                     self.problems.push(format!(
                         "htpasswd {origin}: user {name:?} on line {number} cannot log in, because it is \
