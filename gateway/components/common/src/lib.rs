@@ -39,6 +39,7 @@ pub mod source_output;
 pub mod template;
 pub mod tenant;
 pub mod tenant_admission;
+pub mod tenant_assignment;
 pub mod tenant_splitter;
 pub mod testing;
 pub mod time;

@@ -103,7 +103,7 @@ impl SourceOutput {
     }
 
     /// Assigns the data to the policy's `default_tenant`, and applies that tenant's limits. Without one,
-    /// the policy does not apply, because `allowed_tenants` would drop all data.
+    /// the policy applies only to the tenants that processors assign.
     #[must_use]
     pub fn for_default_tenant(self) -> Self {
         Self {
@@ -119,7 +119,7 @@ impl SourceOutput {
         }
 
         let policy = self.intake.tenants().policy(self.intake.component())?;
-        Some(policy.default_tenant.clone()).filter(|tenant| !tenant.is_none())
+        Some(policy.default_tenant.clone())
     }
 
     /// Returns an empty charge for the lines that the source buffers.
@@ -198,7 +198,9 @@ impl SourceOutput {
             let source = default_tenant
                 .is_some()
                 .then(|| TenantSource::Default.to_pair());
-            let tenant = default_tenant.or_else(|| self.tenant.clone());
+            let tenant = default_tenant
+                .filter(|tenant| !tenant.is_none())
+                .or_else(|| self.tenant.clone());
             let has_tenant = tenant.is_some();
 
             let context = BatchContext {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, Consumer, Refusal, RequestMetadata},
+    batch::{Batch, Consumer, Refusal, RequestMetadata, TenantSource},
     delivery::{AcceptedBatch, Intake},
     graph::ComponentContext,
     tenancy::{RateCharge, TenantGuard, TenantPolicy},
@@ -75,7 +75,16 @@ fn authorize(
     let (mut allowed, mut rejected, mut first_refusal) = (Vec::new(), 0, None);
     for part in parts.inspect_err(|refusal| count(refusal, items))? {
         match policy.resolve(&part.context.tenant) {
-            Ok(tenant) => allowed.push(part.with_tenant(&tenant)),
+            Ok(tenant) => {
+                let mut part = part.with_tenant(&tenant);
+                if tenant.is_none() {
+                    part.context.metadata = part
+                        .context
+                        .metadata
+                        .with_tenant_from(TenantSource::Default);
+                }
+                allowed.push(part);
+            }
             // Metric metadata without series names no tenant, which is not the client's fault.
             Err(_) if part.items() == 0 => {}
             Err(refusal) => {

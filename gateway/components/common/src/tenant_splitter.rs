@@ -3,9 +3,11 @@
 use std::{marker::PhantomData, sync::Arc};
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, StagedWrites, TenantSource},
+    batch::{Batch, ConsumeFuture, Consumer, TenantSource},
     graph::{Component, ComponentContext, ComponentError, ComponentPort, TenantRole},
 };
+
+use crate::tenant_assignment::TenantAssigner;
 
 /// The arguments of a [`TenantSplitter`].
 pub trait SplitterArguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static {
@@ -27,7 +29,7 @@ pub trait SplitterArguments: syntax::Arguments + Clone + PartialEq + Send + Sync
 pub struct TenantSplitter<A> {
     key: String,
     input: Arc<ComponentPort>,
-    outputs: Box<dyn Consumer>,
+    outputs: TenantAssigner,
     arguments: PhantomData<A>,
 }
 
@@ -39,7 +41,7 @@ impl<A: SplitterArguments> Component for TenantSplitter<A> {
         Ok(Self {
             key: arguments.tenant_key().to_owned(),
             input: ctx.input(),
-            outputs: arguments.outputs(&ctx),
+            outputs: TenantAssigner::new(&ctx, arguments.outputs(&ctx).into()),
             arguments: PhantomData,
         })
     }
@@ -66,12 +68,6 @@ impl<A: SplitterArguments> Consumer for TenantSplitter<A> {
         if !batch.context.tenant.is_none() && !is_default {
             return self.outputs.consume(batch);
         }
-        Box::pin(async move {
-            let mut all = StagedWrites::nothing();
-            for part in batch.split_by_tenant(&self.key)? {
-                all.add_part(self.outputs.consume(part).await?);
-            }
-            Ok(all)
-        })
+        Box::pin(self.outputs.forward_by_key(batch, &self.key))
     }
 }

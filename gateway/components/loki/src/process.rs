@@ -60,13 +60,14 @@ mod worker;
 
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
+use common::tenant_assignment::TenantAssigner;
 use engine::{
     batch::{
         Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
         Signal, StagedWrites, Tenant, WorkingMemory,
     },
     delivery::InputBacklog,
-    graph::{self, ComponentContext, ComponentError, Fanout},
+    graph::{self, ComponentContext, ComponentError},
 };
 use limit::BlockingLimit;
 use line::PipelineLine;
@@ -291,7 +292,7 @@ pub struct Component {
     custom: Arc<CustomMetrics>,
     /// Names of the metrics that the stages generate.
     metrics: BTreeSet<String>,
-    outputs: Fanout,
+    outputs: TenantAssigner,
 }
 
 impl graph::Component for Component {
@@ -307,7 +308,7 @@ impl graph::Component for Component {
             blocking_limits: builder.blocking_limits,
             custom: builder.custom,
             metrics: builder.metrics,
-            outputs: fanout(&arguments.forward_to).of(&ctx),
+            outputs: TenantAssigner::new(&ctx, Arc::new(fanout(&arguments.forward_to).of(&ctx))),
             ctx,
         })
     }

@@ -118,7 +118,7 @@ pub(super) fn unassigned_tenants(nodes: &[&PlannedNode], roles: &TenantRoles) ->
                  tenant_header = \"X-Scope-OrgID\" to do so, or \"\" if records have no tenant"
             }
             TenantRole::AssignsDefault if requires_tenant(&node.id) => {
-                "cannot identify its clients, so allowed_tenants does not apply to it; set \
+                "cannot identify its clients, so its data has no tenant despite allowed_tenants; set \
                  default_tenant in the tenancy block, or list it in excluded_receivers"
             }
             _ => return None,

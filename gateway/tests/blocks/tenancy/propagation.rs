@@ -149,3 +149,61 @@ async fn listener_uses_the_default_tenant_unless_a_processor_assigns_one() {
     connection.write_all(b"line\n").await.unwrap();
     gateway.expect_stored(&[("a", 1), ("rest", 1)]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shared_login_keeps_both_its_user_and_the_tenant_of_its_header() {
+    let blocks = r#"tenancy { limits { bytes_per_second = "10MiB" } }
+        otelcol.auth.basic "shared" {
+            username = "a"
+            password = "pw"
+        }"#;
+    let from_user = "from_attribute = \"username\"";
+
+    for (source, expected) in [(from_user, "a"), ("from_context = \"X-Scope-OrgID\"", "b")] {
+        let pipelines = PIPELINES
+            .replace(
+                "\thttp {",
+                "\thttp {\nauth = otelcol.auth.basic.shared.handler\n",
+            )
+            .replace(from_user, source);
+        let gateway = TenantGateway::start_with(blocks, &pipelines).await;
+
+        assert_accepted(
+            gateway
+                .send(Otlp, &[LOGIN, ("x-scope-orgid", "b")], &[("x", "1")])
+                .await,
+        );
+        gateway.expect_stored(&[(expected, 1)]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listener_data_cannot_name_a_tenant_that_is_not_allowed() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let gateway = TenantGateway::start(&format!(
+        r#"tenancy {{ allowed_tenants = ["a"] }}
+        loki.source.syslog "in" {{
+            listener {{
+                address = "{address}"
+                labels  = {{job = "syslog"}}
+            }}
+            forward_to = [loki.process.teams.receiver]
+        }}
+        loki.process "teams" {{
+            stage.regex {{ expression = "(?P<team>[ab])" }}
+            stage.tenant {{ source = "team" }}
+            forward_to = [loki.write.out.receiver]
+        }}"#
+    ))
+    .await;
+
+    let mut connection = TcpStream::connect(address).await.unwrap();
+    connection
+        .write_all(b"<13>1 - - - - - - b\n<13>1 - - - - - - a\n")
+        .await
+        .unwrap();
+    gateway.expect_stored(&[("a", 1)]).await;
+
+    let (_, metrics) = gateway.gateway.get("/metrics").await.unwrap();
+    assert!(!metrics.contains("tenant=\"b\""), "{metrics}");
+}

@@ -1,6 +1,6 @@
 //! The warning about tenants that are kept apart but never sent.
 
-use engine::graph::Stability;
+use engine::graph::{Definition, Stability};
 use syntax::SourceFile;
 
 /// Data enters one module through an export and leaves it through an argument. A second pipeline
@@ -84,12 +84,7 @@ fn every_exporter_in_the_registry_keeps_the_tenant_or_warns() {
             continue;
         };
 
-        let page = corten::reference::component(definition);
-        let example = page
-            .split("```")
-            .nth(1)
-            .unwrap()
-            .trim_start_matches("alloy");
+        let example = read_example(definition);
         let label = example
             .split_once(&format!("{name} \""))
             .unwrap()
@@ -97,8 +92,6 @@ fn every_exporter_in_the_registry_keeps_the_tenant_or_warns() {
             .split('"')
             .next()
             .unwrap();
-        // Examples read their secrets from variables that are not set here.
-        let example = example.replace("sys.env(", "string.to_lower(");
         let text = format!(
             r#"{example}
             tenancy {{ }}
@@ -116,4 +109,61 @@ fn every_exporter_in_the_registry_keeps_the_tenant_or_warns() {
             "{name}: {report}"
         );
     }
+}
+
+/// The sources that read local data or poll a service, and so have no clients to identify.
+const WITHOUT_CLIENTS: &str = "awsecscontainermetrics cloudflare docker docker_stats file filelog \
+    hostmetrics httpcheck journal k8s_cluster k8s_events k8sobjects kafkametrics kubeletstats \
+    kubernetes kubernetes_events loki nginx podlogs postgresql profiling prometheus \
+    receiver_creator redis";
+
+#[test]
+fn every_receiver_in_the_registry_declares_a_tenant_role() {
+    let probe = r#"
+        tenancy { allowed_tenants = ["a"] }
+        otelcol.receiver.loki "probe" {
+            output { logs = [otelcol.exporter.otlp.probe.input] }
+        }
+        otelcol.exporter.otlp "probe" {
+            client { endpoint = "127.0.0.1:4317" }
+        }"#;
+
+    for definition in corten::registry::TABLE.iter() {
+        let name = definition.name;
+        let kind = name
+            .strip_prefix("otelcol.receiver.")
+            .or(name.strip_prefix("loki.source."));
+        if kind.is_none_or(|kind| WITHOUT_CLIENTS.split(' ').any(|listed| listed == kind)) {
+            continue;
+        }
+
+        let example = read_example(definition)
+            .replace(
+                "[otelcol.exporter.",
+                "[otelcol.exporter.otlp.probe.input, otelcol.exporter.",
+            )
+            .replace(
+                "[loki.write.",
+                "[otelcol.receiver.loki.probe.receiver, loki.write.",
+            );
+        let files = [SourceFile::new("config.alloy", &*(example + probe))];
+        let report = corten::app::check(Stability::Experimental, &files).render();
+        assert!(
+            report.contains("keeps tenants apart")
+                || report.contains("cannot identify its clients"),
+            "{name} must implement tenant_role: {report}"
+        );
+    }
+}
+
+fn read_example(definition: &Definition) -> String {
+    let page = corten::reference::component(definition);
+    let example = page
+        .split("```")
+        .nth(1)
+        .unwrap()
+        .trim_start_matches("alloy");
+
+    // Examples read their secrets from variables that are not set here.
+    example.replace("sys.env(", "string.to_lower(")
 }

@@ -132,3 +132,24 @@ async fn full_series_table_does_not_lift_another_tenants_limit() {
     assert_response(gateway.send(RemoteWrite, &AS_B, &items).await, 400, "= 1,");
     assert_eq!(gateway.usage("a").await["active_series"], 34_000);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limits_apply_to_the_tenant_that_a_processor_assigns() {
+    let overrides = "overrides: {a: {active_series: 1}, b: {bytes_per_second: 1}}";
+    let gateway = TenantGateway::start(&write_overrides("corten", "", overrides)).await;
+
+    let items = [("a", "1"), ("a", "2"), ("c", "1"), ("c", "2")];
+    assert_response(
+        gateway.send(RemoteWrite, &[], &items).await,
+        400,
+        "active_series = 1,",
+    );
+
+    assert_accepted(gateway.send(Otlp, &[], &[("b", &"p".repeat(5000))]).await);
+    assert_response(
+        gateway.send(Otlp, &[], &[("b", "1")]).await,
+        429,
+        "bytes_per_second",
+    );
+    gateway.expect_stored(&[("a", 1), ("b", 1), ("c", 2)]).await;
+}

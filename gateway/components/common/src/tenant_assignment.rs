@@ -1,0 +1,133 @@
+//! Applies the tenancy policy to the tenants that a processor assigns to received data.
+
+use std::sync::Arc;
+
+use engine::{
+    batch::{
+        Batch, BatchContext, ConsumeFuture, Consumer, Refusal, StagedWrites, TENANT_LABEL,
+        TenantSource,
+    },
+    graph::ComponentContext,
+    tenancy::{RateCharge, TenantGuard, TenantPolicy},
+};
+use tokio::time::Instant;
+
+use crate::rate_limited_log::RateLimitedLog;
+
+/// The outputs of a processor that assigns tenants. Cheap to clone.
+#[derive(Clone)]
+pub struct TenantAssigner {
+    ctx: ComponentContext,
+    outputs: Arc<dyn Consumer>,
+    warnings: Arc<RateLimitedLog>,
+}
+
+impl TenantAssigner {
+    /// Wraps the outputs of a component.
+    pub fn new(ctx: &ComponentContext, outputs: Arc<dyn Consumer>) -> Self {
+        Self {
+            ctx: ctx.clone(),
+            outputs,
+            warnings: Arc::default(),
+        }
+    }
+
+    /// Forwards each part of a batch as the tenant that its attribute or label `key` names.
+    ///
+    /// # Errors
+    /// If an output refuses a part, or a tenant is over a limit and the client can retry.
+    pub async fn forward_by_key(&self, batch: Batch, key: &str) -> Result<StagedWrites, Refusal> {
+        let sender = batch.context.clone();
+        let policy = self.find_policy(&sender);
+        let mut charges = Vec::new();
+        let mut staged = StagedWrites::nothing();
+
+        for part in batch.split_by_tenant(key)? {
+            let result = match &policy {
+                Some(policy) if part.context.tenant != sender.tenant => {
+                    self.admit_part(policy, &sender, part, &mut charges).await
+                }
+                _ => self.outputs.consume(part).await,
+            };
+            staged
+                .add_part(result.inspect_err(|_| charges.drain(..).for_each(RateCharge::refund))?);
+        }
+        Ok(staged)
+    }
+
+    /// The policy does not apply to scrapes and files, which have neither a tenant nor its source.
+    fn find_policy(&self, sender: &BatchContext) -> Option<Arc<TenantPolicy>> {
+        if sender.tenant.is_none() && !sender.metadata.has_tenant_from(TenantSource::Default) {
+            return None;
+        }
+        self.ctx.services().tenants().policy(self.ctx.id())
+    }
+
+    async fn admit_part(
+        &self,
+        policy: &Arc<TenantPolicy>,
+        sender: &BatchContext,
+        part: Batch,
+        charges: &mut Vec<RateCharge>,
+    ) -> Result<StagedWrites, Refusal> {
+        // An identified client was authorised by its receiver.
+        if sender.metadata.has_tenant_from(TenantSource::Default)
+            && let Err(refusal) = policy.resolve(&part.context.tenant)
+        {
+            return Ok(self.drop_part(sender, &part, &refusal));
+        }
+
+        let tenants = self.ctx.services().tenants();
+        let guard = TenantGuard::new(tenants, self.ctx.id(), self.outputs.clone());
+        let charge = tenants.charge(policy, &part, false);
+
+        // Without a client that retries, a refusal would lose or stall the data of all tenants.
+        if sender.held_by.is_some() {
+            charges.extend(charge.ok());
+            return guard.generated().consume(part).await;
+        }
+
+        charges.push(charge?);
+        guard.consume(part).await
+    }
+
+    fn drop_part(&self, sender: &BatchContext, part: &Batch, refusal: &Refusal) -> StagedWrites {
+        let component = self.ctx.id();
+        if let Some(times) = self.warnings.count(refusal.reason, Instant::now()) {
+            tracing::warn!(%component, times, "dropping data: {refusal}");
+        }
+
+        let mut staged = StagedWrites::nothing();
+        staged.effects.dropped(
+            component,
+            part.signal(),
+            &sender.tenant,
+            refusal.reason,
+            part.items(),
+        );
+        staged
+    }
+}
+
+/// Forwards Loki streams, whose tenant label a stage may have set. Without a policy the batch stays
+/// whole, because exporters read the label themselves.
+impl Consumer for TenantAssigner {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        let is_reassigned = self.find_policy(&batch.context).is_some()
+            && batch
+                .payload
+                .loki()
+                .is_ok_and(|loki| loki.names_other_tenant(&batch.context.tenant));
+        if is_reassigned {
+            Box::pin(self.forward_by_key(batch, TENANT_LABEL))
+        } else {
+            self.outputs.consume(batch)
+        }
+    }
+}
+
+impl std::fmt::Debug for TenantAssigner {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "TenantAssigner({})", self.ctx.id())
+    }
+}
