@@ -17,7 +17,8 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The configuration of every pod. The default logs a summary of the OTLP data that it receives and discards it.
+# The configuration of every pod. The default forwards OTLP to the OTLP/HTTP base URLs that you set in `env` as
+# CORTEN_METRICS_ENDPOINT, CORTEN_LOGS_ENDPOINT and CORTEN_TRACES_ENDPOINT, and refuses a signal that has none.
 # The variables POD_NAME, POD_IP, NODE_NAME and LISTEN_HOST (0.0.0.0 or [::]) are available with sys.env.
 config: |
   otelcol.receiver.otlp "default" {
@@ -35,14 +36,56 @@ config: |
   		enabled = true
   	}
 
+  	// The language has no conditional, so this indexes an object by the result of a comparison.
   	output {
-  		metrics = [otelcol.exporter.debug.default.input]
-  		logs    = [otelcol.exporter.debug.default.input]
-  		traces  = [otelcol.exporter.debug.default.input]
+  		metrics = {
+  			"true"  = [otelcol.exporter.otlphttp.metrics.input],
+  			"false" = [],
+  		}[string.format("%t", sys.env("CORTEN_METRICS_ENDPOINT") != "")]
+
+  		logs = {
+  			"true"  = [otelcol.exporter.otlphttp.logs.input],
+  			"false" = [],
+  		}[string.format("%t", sys.env("CORTEN_LOGS_ENDPOINT") != "")]
+
+  		traces = {
+  			"true"  = [otelcol.exporter.otlphttp.traces.input],
+  			"false" = [],
+  		}[string.format("%t", sys.env("CORTEN_TRACES_ENDPOINT") != "")]
   	}
   }
 
-  otelcol.exporter.debug "default" { }
+  // Each signal has its own exporter and queue, so an outage of one backend does not affect the others.
+  // An unused exporter still needs a valid URL. Names under .invalid never resolve.
+
+  otelcol.exporter.otlphttp "metrics" {
+  	client {
+  		endpoint = coalesce(sys.env("CORTEN_METRICS_ENDPOINT"), "http://unset.invalid")
+  		auth     = otelcol.auth.headers.tenant.handler
+  	}
+  }
+
+  otelcol.exporter.otlphttp "logs" {
+  	client {
+  		endpoint = coalesce(sys.env("CORTEN_LOGS_ENDPOINT"), "http://unset.invalid")
+  		auth     = otelcol.auth.headers.tenant.handler
+  	}
+  }
+
+  otelcol.exporter.otlphttp "traces" {
+  	client {
+  		endpoint = coalesce(sys.env("CORTEN_TRACES_ENDPOINT"), "http://unset.invalid")
+  		auth     = otelcol.auth.headers.tenant.handler
+  	}
+  }
+
+  // Forward the client's tenant to the backend.
+  otelcol.auth.headers "tenant" {
+  	header {
+  		key          = "X-Scope-OrgID"
+  		from_context = "X-Scope-OrgID"
+  	}
+  }
 
 # The Secret that holds the cluster key, in its entry `key`:
 #   kubectl create secret generic corten-key --from-file=key=<(corten cluster key)

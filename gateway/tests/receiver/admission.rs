@@ -299,3 +299,17 @@ async fn batch_and_memory_limiter_apply_to_requests() {
     drop(held);
     assert_eq!(post(gateway.http, "/v1/logs", &[], body).await.status, 200);
 }
+
+#[tokio::test]
+async fn processor_without_an_output_does_not_acknowledge() {
+    let setup = GatewaySetup {
+        to: "otelcol.processor.batch.{name}.input",
+        components: "otelcol.processor.batch \"{name}\" {\noutput { }\n}",
+        ..GatewaySetup::default()
+    };
+    let gateway = Gateway::start("dead_end", setup).await;
+
+    let response = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 1)).await;
+    assert_eq!(response.status, 503);
+    assert!(String::from_utf8_lossy(&response.body).contains("has no output for logs"));
+}

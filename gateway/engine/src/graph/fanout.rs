@@ -1,6 +1,6 @@
 //! Sends a batch to several consumers concurrently. Either all accept it or none does.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use futures::future::join_all;
 
@@ -47,10 +47,7 @@ impl Consumer for Fanout {
         match &*self.ports {
             [] => {
                 let result = match &self.origin {
-                    Some(origin) if origin.is_source.load(Ordering::Relaxed) => {
-                        origin.handle_dead_end(&batch, "output")
-                    }
-                    Some(origin) => Ok(origin.drop_without_output(&batch)),
+                    Some(origin) => origin.handle_missing_output(&batch),
                     None => Ok(StagedWrites::nothing()),
                 };
                 Box::pin(async { result })

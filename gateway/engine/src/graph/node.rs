@@ -1,9 +1,6 @@
 //! A graph node: a block, its evaluated exports, and its running component.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use syntax::{
     Decoder, Diagnostic, Diagnostics, Evaluator, Scope, Span, Value,
@@ -256,11 +253,8 @@ impl GraphNode {
         self.health
             .evaluated(Health::healthy("component evaluated"));
         if let Some(work) = &mut self.work {
-            let consumer = work.instance.consumer();
-            work.port
-                .is_source
-                .store(consumer.is_none(), Ordering::Relaxed);
-            work.port.lead_to(consumer);
+            work.port.lead_to(work.instance.consumer());
+            work.port.require_output();
             let id = self.planned.id.clone();
             let (health, instance) = (self.health.clone(), work.instance.clone());
             work.task = Some(ComponentTask::start(

@@ -45,8 +45,8 @@ pub struct ComponentPort {
     handed_on: broadcast::Sender<Batch>,
     /// Whether the component has outputs.
     hands_on: AtomicBool,
-    /// Whether the component runs without an input.
-    pub(super) is_source: AtomicBool,
+    /// Whether a missing output is an error rather than a way to drop data.
+    needs_output: AtomicBool,
     has_logged_dead_end: AtomicBool,
     pub(super) accepts_profiles: bool,
     reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
@@ -71,7 +71,7 @@ impl ComponentPort {
             taken,
             handed_on,
             hands_on: AtomicBool::new(false),
-            is_source: AtomicBool::new(false),
+            needs_output: AtomicBool::new(false),
             has_logged_dead_end: AtomicBool::new(false),
             accepts_profiles: false,
             reload_state: OnceLock::new(),
@@ -116,7 +116,31 @@ impl ComponentPort {
         self.trail.record_forwarded(&self.id, batch);
     }
 
-    /// Handles a batch that this source or exporter can send nowhere. `missing` names the argument.
+    /// Decides whether the component that has just started needs an output. A routing table or a
+    /// `loki.process` that only counts lines drops data on purpose.
+    pub(super) fn require_output(&self) {
+        let name = self.id.rsplit('/').next().unwrap_or_default();
+        let needs_output = !self.takes()
+            || name.starts_with("otelcol.processor.")
+            || name.starts_with("otelcol.receiver.");
+        self.needs_output.store(needs_output, Ordering::Relaxed);
+    }
+
+    /// Lets the component end a pipeline, as it may in a configuration test.
+    pub fn allow_missing_output(&self) {
+        self.needs_output.store(false, Ordering::Relaxed);
+    }
+
+    /// Refuses or drops a batch for which the component has no output.
+    pub(super) fn handle_missing_output(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
+        if self.needs_output.load(Ordering::Relaxed) {
+            self.handle_dead_end(batch, "output")
+        } else {
+            Ok(self.drop_without_output(batch))
+        }
+    }
+
+    /// Handles a batch that this component can send nowhere. `missing` names the argument.
     ///
     /// # Errors
     /// Unless the batch is empty or has no sender that keeps a copy. The error is retryable, so the
@@ -137,7 +161,7 @@ impl ComponentPort {
         Err(Refusal::unavailable(Refusal::NO_CONSUMER, message))
     }
 
-    pub(super) fn drop_without_output(&self, batch: &Batch) -> StagedWrites {
+    fn drop_without_output(&self, batch: &Batch) -> StagedWrites {
         let mut staged = StagedWrites::nothing();
         // A source has already accounted for these items.
         if self.takes() {

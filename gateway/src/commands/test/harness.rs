@@ -126,6 +126,11 @@ impl TestHarness {
                 let stand_in = MockComponent::new(&engine, &view.id).await;
                 engine.stand_in(&view.id, Arc::new(stand_in)).await;
             }
+            if part == TestRole::Runs
+                && let Some(port) = engine.port(&view.id).await
+            {
+                port.allow_missing_output();
+            }
             parts.insert(view.id.clone(), (view.name.clone(), part));
         }
         let harness = Self {
