@@ -203,7 +203,7 @@ impl DeadLetters {
         &self,
         selection: &DeadLetterSelection,
     ) -> Result<MovedTotals, DeadLetterError> {
-        self.replay_waking(selection, &|| ()).await
+        self.sweep(selection, DeadLetterAction::Replay(None)).await
     }
 
     /// Like [`DeadLetters::replay`], and calls `wake` when an empty queue has received letters, so that
@@ -216,7 +216,7 @@ impl DeadLetters {
         selection: &DeadLetterSelection,
         wake: &(dyn Fn() + Sync),
     ) -> Result<MovedTotals, DeadLetterError> {
-        Box::pin(self.sweep(selection, DeadLetterAction::Replay(wake))).await
+        Box::pin(self.sweep(selection, DeadLetterAction::Replay(Some(wake)))).await
     }
 
     /// Removes the selected letters.
@@ -423,6 +423,31 @@ mod tests {
 
         assert_eq!(store.replay(&all).await.unwrap().letters, LETTERS);
         assert_delivers(&store, "x/logs/", 1..=LETTERS).await;
+        store.log.close();
+    }
+
+    #[tokio::test]
+    async fn large_replay_waits_for_delivery_and_stays_evictable() {
+        const LETTERS: u64 = 100;
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(&directory, 256 << 20);
+        for origin in 1..=LETTERS {
+            let mut letter = large_letter("", origin);
+            letter.frame.bytes = vec![0; 1 << 20].into();
+            store.write_dead_letters("x", &[letter]).await.unwrap();
+        }
+        let source = store.queue("x", "").await.unwrap();
+
+        let deliver = async {
+            while source.pending_records() == LETTERS || source.reader().is_err() {
+                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            }
+            assert_eq!(source.pending_records(), LETTERS - 64);
+            assert_delivers(&store, "x/logs/", 1..=LETTERS).await;
+        };
+        let all = DeadLetterSelection::default();
+        let (moved, ()) = tokio::join!(store.replay_waking(&all, &|| ()), deliver);
+        assert_eq!(moved.unwrap().letters, LETTERS);
         store.log.close();
     }
 

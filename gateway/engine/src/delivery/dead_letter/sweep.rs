@@ -3,7 +3,7 @@
 //! A queue's cursor passes records in order. If a letter that stays precedes a selected one, all
 //! letters that stay are therefore rewritten at the end of the queue, which keeps their order.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,6 +18,10 @@ use crate::batch::{QueueKey, QueueLocation};
 /// the order in which their data was accepted.
 const WINDOW_BYTES: u64 = 32 << 20;
 const WINDOW_LETTERS: u64 = 20_000;
+
+/// The backlog at which a replay waits for delivery. Live data queues behind replayed data, and
+/// cannot evict it as it evicts letters.
+const REPLAY_BACKLOG_BYTES: u64 = 64 << 20;
 
 /// The bytes that are moved in one commit.
 const COMMIT_BYTES: u64 = 1 << 20;
@@ -35,8 +39,9 @@ const REMOVED: wal::Outcome<'static> = wal::Outcome::Dropped { reason: "removed"
 /// What to do with the selected letters.
 #[derive(Clone, Copy)]
 pub(super) enum DeadLetterAction<'a> {
-    /// Requeues them. The function wakes their destination.
-    Replay(&'a (dyn Fn() + Sync)),
+    /// Requeues them. The function wakes their destination. Without one, nothing delivers them
+    /// during the replay.
+    Replay(Option<&'a (dyn Fn() + Sync)>),
     Remove,
 }
 
@@ -61,12 +66,22 @@ impl LetterSweep<'_> {
         let Some(last_selected) = self.find_last_selected(queue).await? else {
             return Ok(());
         };
-        let mut reader = queue.reader()?;
+        let mut replayed_bytes = 0;
+        let mut targets = HashSet::new();
         let mut copies = CopyFilter::default();
         let mut is_rewriting = false;
         let mut is_finished = false;
 
         while !is_finished {
+            if replayed_bytes >= REPLAY_BACKLOG_BYTES && queue.first_pending() <= last_selected {
+                for key in targets.drain() {
+                    self.wait_for_delivery(&self.open_target(destination, &key).await?)
+                        .await?;
+                }
+            }
+
+            // The WAL cannot evict from a queue with a reader, and would evict other tenants' letters.
+            let mut reader = queue.reader()?;
             let window = read_window(&mut reader).await?;
             is_finished = window.is_empty();
 
@@ -103,10 +118,35 @@ impl LetterSweep<'_> {
                             letter.first,
                         )
                     });
-                    self.requeue_letters(destination, queue, &selected, wake)
+                    self.requeue_letters(destination, queue, &selected, wake.unwrap_or(&|| ()))
                         .await?;
+
+                    if wake.is_some() {
+                        for (_, letter) in selected {
+                            replayed_bytes += letter.frame.bytes.len() as u64;
+                            targets.insert(letter.key);
+                        }
+                    }
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Waits until the queue has space for another window, as long as it delivers.
+    async fn wait_for_delivery(&self, target: &wal::Queue) -> Result<(), DeadLetterError> {
+        let mut cursor = target.first_pending();
+        let mut deadline = Instant::now() + STALL_TIMEOUT;
+
+        while target.pending_bytes() + WINDOW_BYTES > REPLAY_BACKLOG_BYTES {
+            if target.first_pending() != cursor {
+                cursor = target.first_pending();
+                deadline = Instant::now() + STALL_TIMEOUT;
+            } else if Instant::now() >= deadline {
+                let queue = target.name().to_owned();
+                return Err(self.describe_failure(wal::CommitError::QueueFull { queue }));
+            }
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
