@@ -271,10 +271,11 @@ impl QueuePair {
             .all(|(_, queue)| queue.pending_records() == 0)
     }
 
-    /// Parked data may never be delivered, so a successor does not wait for it.
-    fn has_unparked_data(&self) -> bool {
+    /// Parked data may never be delivered, so a successor waits for it only until it fails again.
+    fn has_deliverable_data(&self) -> bool {
         let mut queues = self.queues().into_iter();
         queues.any(|(location, queue)| !location.is_parked() && queue.pending_records() > 0)
+            || self.parked.has_deliverable()
     }
 
     /// The queue that receives new data.
@@ -313,7 +314,7 @@ impl QueuePair {
     fn must_wait(&self, place: QueueLocation) -> bool {
         {
             let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
-            elders.retain(|elder| elder.has_unparked_data());
+            elders.retain(|elder| elder.has_deliverable_data());
             if !elders.is_empty() {
                 return true;
             }

@@ -33,6 +33,9 @@ pub(super) const ITEM_LEVEL: u64 = 2;
 /// reject a sample that is an hour behind the newest of any series.
 const BACKLOG_LEAD_MAX: Duration = Duration::from_secs(10 * 60);
 
+/// The origins at which a level accepts no new ones, which bounds its index to about 70 MiB.
+const ORIGINS_MAX: usize = 1_000_000;
+
 /// The bytes that are read at a time to index a level.
 const INDEX_CHUNK_BYTES: usize = 1 << 20;
 
@@ -139,6 +142,30 @@ impl ParkedQueues {
         holders
     }
 
+    /// Whether a level has space to index these origins.
+    pub(super) fn can_hold(&self, level: u64, mut origins: impl Iterator<Item = u64>) -> bool {
+        let mut levels = self.lock();
+        let Some(parked) = levels.get_mut(&level) else {
+            return true;
+        };
+        if parked.origin_ends.len() < ORIGINS_MAX
+            || origins.all(|origin| parked.origin_ends.contains_key(&origin))
+        {
+            return true;
+        }
+
+        let first_pending = parked.queue.first_pending();
+        parked.origin_ends.retain(|_, end| *end > first_pending);
+        parked.origin_ends.len() < ORIGINS_MAX
+    }
+
+    /// Whether a level has ordered data that the backend is not known to fail on.
+    pub(super) fn has_deliverable(&self) -> bool {
+        self.lock().iter().any(|(level, parked)| {
+            self.keeps_order(*level) && !parked.is_failing && parked.queue.pending_records() > 0
+        })
+    }
+
     /// Records that items of these origins were committed to a level.
     pub(super) fn hold(&self, level: u64, origins: impl IntoIterator<Item = u64>) {
         if self.keeps_order(level)
@@ -235,5 +262,43 @@ impl ParkedQueues {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, ParkedLevel>> {
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn full_level_accepts_only_known_origins_until_it_has_delivered() {
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let queue = wal.queue("parked", wal::QueueLimits::default()).unwrap();
+        let record = wal::Record {
+            payload: "data".into(),
+            attributes: bytes::Bytes::new(),
+            items: 1,
+            accepted_at: SystemTime::now(),
+        };
+        wal.commit(vec![wal::Append {
+            queues: (&queue).into(),
+            record,
+        }])
+        .await
+        .unwrap();
+
+        let parked = ParkedQueues::new(PayloadFormat::Prometheus);
+        parked.insert(FIRST_LEVEL, queue.clone());
+        parked.hold(FIRST_LEVEL, 1..=ORIGINS_MAX as u64);
+        assert!(parked.can_hold(FIRST_LEVEL, 1..3));
+        assert!(!parked.can_hold(FIRST_LEVEL, 0..3));
+
+        let mut reader = queue.reader().unwrap();
+        queue.ack(
+            reader.next().await.unwrap().position,
+            wal::Outcome::Delivered,
+        );
+        assert!(parked.can_hold(FIRST_LEVEL, 0..3));
+        wal.close();
     }
 }

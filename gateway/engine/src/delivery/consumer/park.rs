@@ -24,6 +24,8 @@ enum ParkError {
     Commit(#[from] wal::CommitError),
     #[error(transparent)]
     Decode(#[from] CodecError),
+    #[error("the parked queue has reached its maximum number of series or streams")]
+    TooManyOrigins,
 }
 
 impl QueueConsumer {
@@ -130,6 +132,10 @@ impl QueueConsumer {
 
         let mut appends = Vec::new();
         for (level, items) in &mut items_by_level {
+            if !parked.can_hold(*level, items.iter().map(origin_of)) {
+                return Err(ParkError::TooManyOrigins);
+            }
+
             let queue = self.open_parked(*level).await?.for_transfer();
             if let Some(delay) = progress.park_cause.as_ref().and_then(|cause| cause.after) {
                 parked.delay(*level, delay);
