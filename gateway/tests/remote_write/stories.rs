@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use test_support::free_address;
+use test_support::{eventually, free_address};
 
 use crate::{
     endpoint::{ItemValue, MockEndpoint, ReceivedItem, ScriptedResponse},
@@ -352,5 +352,60 @@ async fn endpoint_metrics_are_exposed() {
             "{name} is {value:?}"
         );
     }
+    gateway.stop().await;
+}
+
+#[tokio::test]
+async fn long_series_is_split_at_the_maximum_and_stays_in_order() {
+    let directory = tempfile::tempdir().unwrap();
+    let backend = MockEndpoint::start().await;
+    let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
+    let samples: Vec<_> = (0..4500).map(|offset| (1.0, THEN + offset)).collect();
+    let labels = [("__name__", "up"), ("instance", "host-0")];
+
+    gateway
+        .send(&request(vec![series(&labels, &samples)]))
+        .await;
+    backend.until(4500).await;
+
+    let requests: Vec<_> = backend
+        .seen()
+        .iter()
+        .map(|request| times(&request.arrived, "host-0"))
+        .collect();
+    assert!(requests.iter().map(Vec::len).eq([2000, 2000, 500]));
+    assert!(requests.concat().is_sorted());
+    gateway.stop().await;
+}
+
+#[tokio::test]
+async fn parked_samples_reach_a_replacing_endpoint_before_newer_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let unchanged = MockEndpoint::start().await;
+    let old = MockEndpoint::start().await;
+    let new = MockEndpoint::start().await;
+    let queue = "queue_config {\nbatch_send_deadline = \"10ms\"\nmax_samples_per_send = 2\n}";
+    let arguments = |backend: &MockEndpoint| {
+        endpoint(&unchanged.url(), "") + &endpoint(&backend.url(), "").replace(AT_ONCE, queue)
+    };
+    old.respond_with(|request| {
+        let is_valid = times(&request.arrived, "host-1").is_empty();
+        ScriptedResponse::status(if is_valid { 204 } else { 500 })
+    });
+
+    let gateway = Gateway::start(directory.path(), &arguments(&old)).await;
+    for moment in 0..12 {
+        gateway.send(&scrape(2, moment)).await;
+    }
+    eventually(async || gateway.queue("parked-queue/").0 == 12 && gateway.queue("").0 == 12).await;
+    gateway.stop().await;
+
+    new.slow(Duration::from_millis(100));
+    let gateway = Gateway::start(directory.path(), &arguments(&new)).await;
+    gateway.send(&scrape(2, 12)).await;
+    assert_eq!(
+        times(&new.until(14).await, "host-1"),
+        Vec::from_iter(0..=12)
+    );
     gateway.stop().await;
 }

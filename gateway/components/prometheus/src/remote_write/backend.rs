@@ -358,7 +358,7 @@ impl RemoteWriteBackend {
                 message: String::new(),
             },
             DeliveryVerdict::Partial { rejected, message } => DeliveryVerdict::Partial {
-                rejected: rejected + left_out,
+                rejected: rejected.saturating_add(left_out),
                 message,
             },
             DeliveryVerdict::Dropped {

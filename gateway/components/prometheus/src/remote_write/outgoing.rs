@@ -16,9 +16,13 @@ use engine::{
     graph::ComponentError,
     relabel::{RelabelRules, RelabelScratch},
 };
-use protos::prometheus::{
-    HistogramView, LabelSet, Labels, Metadata, Parts, SampleView, SeriesView, SeriesWriter,
-    Version, families_of, metadata, series,
+use protos::{
+    Fields,
+    prometheus::{
+        HistogramView, LabelSet, Labels, Metadata, Parts, SampleView, SeriesView, SeriesWriter,
+        Version, families_of, metadata, series,
+    },
+    write,
 };
 use tokio::time::Instant;
 
@@ -30,6 +34,14 @@ use super::{
 /// The most metric families whose last metadata time is tracked. Above it the times are cleared, to
 /// bound memory.
 const FAMILIES_MAX: usize = 100_000;
+
+/// Each part of a split series repeats its labels. The copies may be this many times the size of the
+/// samples, so that a request with huge labels cannot exhaust memory.
+const LABEL_GROWTH_MAX: usize = 8;
+
+/// The protobuf field numbers of a request's series, and of a series' samples and histograms.
+const SERIES_FIELD: u32 = 1;
+const ITEM_FIELDS: [u32; 2] = [2, 4];
 
 /// Prepares series for endpoints with the same options.
 #[derive(Debug)]
@@ -228,6 +240,9 @@ impl SeriesEncoder {
             unread -= whole.bytes().len();
             match sample {
                 Some(sample) => pieces.add_sample(labels, hash, sample, parts),
+                None if items > options.items_max => {
+                    pieces.add_long_series(labels, hash, series, parts)
+                }
                 None => pieces.add_series(labels, hash, series, parts),
             }
             pieces.add_metadata(labels);
@@ -313,7 +328,7 @@ impl SeriesEncoder {
     }
 }
 
-/// Splits series into requests of at most `items_max` samples. A larger series stays whole.
+/// Splits series into requests of at most `items_max` samples.
 struct RequestSplitter<'w, 'a> {
     options: &'w EncodingOptions,
     writer: SeriesWriter,
@@ -376,6 +391,28 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
         }
     }
 
+    /// Spreads a series over several requests. Its exemplars stay with the items that they follow.
+    fn add_long_series(&mut self, labels: &[u8], hash: u64, source: SeriesView<'_>, parts: Parts) {
+        let fields = source.bytes();
+        let copies_max = fields.len() * LABEL_GROWTH_MAX / labels.len().max(1);
+        let chunk_items = self
+            .options
+            .items_max
+            .max(source.items().div_ceil(copies_max.max(1) as u64));
+
+        let mut start = 0;
+        for end in find_chunk_ends(fields, chunk_items) {
+            let mut request = Vec::new();
+            write::bytes(&mut request, SERIES_FIELD, &fields[start..end]);
+            for chunk in series(&request) {
+                self.make_room(chunk.items());
+                self.add_series(labels, hash, chunk, parts);
+                self.add_metadata(labels);
+            }
+            start = end;
+        }
+    }
+
     /// Adds the metadata of a series, unless the current request has it.
     fn add_metadata(&mut self, labels: &[u8]) {
         if self.families.is_empty() {
@@ -406,6 +443,26 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
         self.close();
         self.done
     }
+}
+
+/// The offsets that divide the fields of a series into chunks of `chunk_items` items.
+fn find_chunk_ends(fields: &[u8], chunk_items: u64) -> Vec<usize> {
+    let mut ends = Vec::new();
+    let mut offset = 0;
+    let mut items = 0;
+    for field in Fields::new(fields) {
+        if ITEM_FIELDS.contains(&field.number) {
+            if items == chunk_items {
+                ends.push(offset);
+                items = 0;
+            }
+            items += 1;
+        }
+        offset += field.raw.len();
+    }
+
+    ends.push(offset);
+    ends
 }
 
 /// Indexes a request, and marks its series as active.
