@@ -25,7 +25,7 @@ use protos::{response::PartialSuccess, status};
 use tonic::Code;
 
 use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::words};
-use crate::batch::Signal;
+use crate::{batch::Signal, net::client::RESPONSE_BYTES_MAX};
 use model::{ErrorMeaning, find_error};
 use rejections::without_label_values;
 
@@ -213,6 +213,15 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVer
         let message = "the endpoint responded with a web page; it is not an OTLP server".to_owned();
         return DeliveryVerdict::Pause { message };
     }
+    // Only a list of errors is this long. It is truncated, so any item may be among them.
+    if body.len() >= RESPONSE_BYTES_MAX {
+        let message = "the backend's report of rejected items is too large to read".to_owned();
+        return DeliveryVerdict::Partial {
+            rejected: u64::MAX,
+            message,
+        };
+    }
+
     let partial = match content_type(headers) {
         "application/x-protobuf" => PartialSuccess::decode(body).ok(),
         "application/json" => match signal.otlp() {
@@ -598,6 +607,16 @@ mod tests {
             let answer = on(status, content_type, body);
             assert_eq!(name(&answer), verdict, "{status} {body}");
         }
+    }
+
+    #[test]
+    fn truncated_partial_success_is_not_a_delivery() {
+        let response = PartialSuccess {
+            rejected: 3,
+            message: "x".repeat(RESPONSE_BYTES_MAX),
+        };
+        let body = response.encode().slice(..RESPONSE_BYTES_MAX);
+        assert_eq!(name(&on(200, "application/x-protobuf", body)), "partial");
     }
 
     #[test]

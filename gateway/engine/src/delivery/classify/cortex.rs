@@ -70,8 +70,9 @@ pub(super) static MODEL: BackendModel = BackendModel {
                 "labels not sorted: \"",
             ],
         ),
+        // Early versions return these with 429.
         rule(
-            &[400],
+            &[400, 429],
             Rejected("series_limit", Stored, Origin),
             &[
                 "per-user series limit of",
