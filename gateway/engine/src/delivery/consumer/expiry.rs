@@ -7,9 +7,11 @@
 
 use std::{
     collections::HashMap,
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, SystemTime},
 };
+
+use tokio::time::Instant;
 
 use super::merged_request::MergedRequest;
 use crate::{
@@ -28,6 +30,37 @@ const EXPIRED_AGE_MIN: Duration = Duration::from_secs(60 * 60);
 /// Prometheus's error with an out-of-order window. It measures the hour from its newest sample, so
 /// during a backlog this error can concern one series at any age.
 const OUTSIDE_WINDOW: &str = "too old sample";
+
+/// How long the evidence of one request applies to the following ones.
+const EVIDENCE_LIFETIME: Duration = Duration::from_secs(10);
+
+/// When a queue's backlog last proved to be expired throughout. Without a cutoff, that takes over a
+/// hundred requests, which the rest of the backlog should not repeat.
+#[derive(Debug, Default)]
+pub(super) struct ExpiredBacklog(Mutex<Option<Instant>>);
+
+impl ExpiredBacklog {
+    /// Shares the evidence between requests, given that `sub` was rejected for its age.
+    pub(super) fn share_evidence(
+        &self,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+        sub: &SubRequest,
+    ) {
+        let mut proven_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if proven_at.is_none_or(|at| at.elapsed() >= EVIDENCE_LIFETIME) {
+            *proven_at = progress.is_overtaken.then(Instant::now);
+        } else if !progress.is_overtaken {
+            let samples = request.samples();
+            let latest_cutoff = unix_milliseconds(SystemTime::now() - EXPIRED_AGE_MIN) as i64;
+            progress.is_overtaken = progress.items(&sub.range).into_iter().all(|item| {
+                samples
+                    .get(item as usize)
+                    .is_some_and(|sample| sample.time <= latest_cutoff)
+            });
+        }
+    }
+}
 
 /// The timestamp up to which samples have expired, given that this sub-request was rejected for its
 /// age. Returns `None` if the rejection may concern single series.

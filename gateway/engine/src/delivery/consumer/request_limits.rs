@@ -1,4 +1,4 @@
-//! The maximum size of a queue's requests: as configured, and as learned from the backend.
+//! The limits on a queue's requests: as configured, and as learned from the backend.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{link::BYTES_MIN, merged_request::MergedRequest};
+use super::{expiry::ExpiredBacklog, link::BYTES_MIN, merged_request::MergedRequest};
 use crate::{
     batch::MergeSettings,
     delivery::{QueueSettings, payload_format::PayloadFormat},
@@ -21,6 +21,7 @@ pub(crate) struct RequestLimits {
     merging: Option<MergeSettings>,
     configured_bytes: Option<u64>,
     learned: Mutex<LearnedLimits>,
+    pub(super) expired_backlog: ExpiredBacklog,
 }
 
 #[derive(Debug, Default)]
@@ -35,6 +36,7 @@ impl RequestLimits {
             merging: settings.and_then(|settings| settings.merging),
             configured_bytes: settings.and_then(|settings| settings.request_bytes_max),
             learned: Mutex::default(),
+            expired_backlog: ExpiredBacklog::default(),
         }
     }
 
@@ -57,8 +59,7 @@ impl RequestLimits {
             return Some(1);
         }
 
-        // Remote write splits between series when it queues them. Splitting within a series here
-        // would take quadratic time.
+        // Remote write splits its requests when it queues them.
         if request.payload_format == PayloadFormat::Prometheus {
             return None;
         }

@@ -300,13 +300,20 @@ impl RequestSender {
             if rejection.fault == RejectionCause::Expired {
                 cutoff = expiry::find_cutoff(rejection, request, progress, sub);
             }
-            progress.is_overtaken |= progress.rejection_surplus >= OVERTAKEN_SAMPLES
-                && rejection.fault.is_timestamp()
+            if rejection.fault.is_timestamp()
                 && rejection.rest == ValidItemsOutcome::Refused
                 && !sub.state.is_retry()
                 && self.level == 0
-                && (rejection.fault == RejectionCause::Expired
-                    || self.health.was_delayed(request.first_position()));
+            {
+                let is_expired = rejection.fault == RejectionCause::Expired;
+                progress.is_overtaken |= progress.rejection_surplus >= OVERTAKEN_SAMPLES
+                    && (is_expired || self.health.was_delayed(request.first_position()));
+                if is_expired && cutoff.is_none() {
+                    self.limits
+                        .expired_backlog
+                        .share_evidence(request, progress, sub);
+                }
+            }
 
             has_several_origins = sub.items() > 1 && {
                 let order = request.ensure_order(progress, Some(sub));

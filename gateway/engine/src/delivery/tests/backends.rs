@@ -701,6 +701,39 @@ fn sample_outside_the_window_does_not_expire_other_series() {
     });
 }
 
+#[test]
+fn backlog_outside_the_window_is_searched_only_once() {
+    let scrape = |round: u32| -> Vec<TestItem> {
+        let (time, fault) = match round {
+            0 => (600_000, ItemFault::None),
+            _ => (round.into(), ItemFault::Late),
+        };
+        (0..500)
+            .map(|series| TestItem {
+                number: round * 500 + series,
+                series,
+                time,
+                fault,
+            })
+            .collect()
+    };
+    let requests: Vec<_> = (0..8).map(scrape).collect();
+
+    clock::run(async {
+        let backend = RuleBackend::new(BackendKind::Prometheus, &requests, 0, Duration::ZERO);
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = GatewayRun::begin(directory.path(), &backend, settings());
+        for items in &requests {
+            gateway.ingest(items).await;
+            until("the queue is empty", || gateway.stats().items == 0).await;
+        }
+
+        let sent = backend.0.state.lock().unwrap().requests;
+        assert!(sent < 250, "{sent}");
+        gateway.end().await;
+    });
+}
+
 /// Leaves the first sample out of every request that has it, as `sample_age_limit` does.
 struct OmittingBackend(Arc<RuleBackend>);
 
