@@ -90,7 +90,7 @@ fn describe(overview: &OverviewPage) -> Value {
         "summary": sentence,
         "components": overview.components,
         "problems": problems,
-        "signals": overview.flows.iter().map(signal).collect::<Vec<_>>(),
+        "signals": overview.flows.iter().map(|flow| signal(flow, &overview.accounts)).collect::<Vec<_>>(),
         "destinations": overview.accounts.iter().map(destination).collect::<Vec<_>>(),
         "disk": {
             "queuedBytes": overview.room.owed,
@@ -115,13 +115,19 @@ fn problem(problem: &HealthProblem) -> Value {
     })
 }
 
-/// Rates are in items per second. `queued` is a number of items.
-fn signal(flow: &SignalFlow) -> Value {
+/// Rates are in items per second. `queued` is the current number of items, which the flow's last
+/// sample would lag behind.
+fn signal(flow: &SignalFlow, accounts: &[DestinationAccount]) -> Value {
+    let accounts = accounts
+        .iter()
+        .filter(|account| account.signal == flow.signal);
+    let queued: u64 = accounts.map(|account| account.queued).sum();
+
     json!({
         "signal": flow.signal,
         "received": flow.received.last(),
         "delivered": flow.delivered.last(),
-        "queued": flow.queued.last(),
+        "queued": queued as f64,
         "refused": flow.refused.last(),
         "dropped": flow.lost.last(),
     })
