@@ -225,7 +225,7 @@ async fn imported_baseline_survives_a_restart_unless_it_has_moved_on() {
     let chunk = StateChunk::new(Tenant::default(), encoded.into());
     node.component.import(chunk).await.unwrap();
     let node = node.again("");
-    assert_eq!(node.send(total("a", 13, 3)).await.unwrap(), "a{}=+3");
+    assert_eq!(node.send(total("a", 13, 3)).await.unwrap(), "a{}=+3@3");
 
     node.component.state.journals.mark_stale(&Tenant::default());
     let node = node.again("");
