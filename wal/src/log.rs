@@ -218,6 +218,16 @@ impl Wal {
         })
     }
 
+    /// The names that a filter selects. Commits wait while it runs, and it must not use the WAL.
+    pub fn queue_names(&self, is_selected: impl Fn(&str) -> bool) -> Vec<String> {
+        let index = self.inner.shared.index();
+        let names = index.queues.values().map(|queue| &*queue.name);
+        names
+            .filter(|name| is_selected(name))
+            .map(str::to_owned)
+            .collect()
+    }
+
     /// The statistics of all queues, including those not opened in this run.
     pub fn queues(&self) -> Vec<QueueStats> {
         let index = self.inner.shared.index();

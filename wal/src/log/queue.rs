@@ -213,6 +213,16 @@ impl Queue {
         }
     }
 
+    /// Whether a record that was committed to this queue is neither acknowledged nor evicted.
+    pub fn is_pending(&self, position: Position) -> bool {
+        let index = self.shared.index();
+        index.queues.get(&self.id).is_some_and(|queue| {
+            position.0 >= queue.cursor()
+                && queue.window.known(position.0) != SequenceStatus::Done
+                && queue.acked_before(position.0).is_none()
+        })
+    }
+
     /// Like [`Queue::peek`], with the position of each record.
     pub fn peek_with_positions(
         &self,

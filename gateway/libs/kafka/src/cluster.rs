@@ -17,6 +17,7 @@ use rdkafka::{
 
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, PartitionEnd, PartitionId,
+    consumer::OffsetCommit,
     context::CallbackContext,
     detached::{self, DetachedDrop},
     lock,
@@ -65,6 +66,7 @@ pub struct ConsumerGroup {
 #[derive(Debug)]
 pub struct ClusterClient {
     settings: ClusterSettings,
+    group: Option<String>,
     shared: Mutex<Option<Arc<QueryClient>>>,
 }
 
@@ -73,8 +75,41 @@ impl ClusterClient {
     pub fn new(settings: ClusterSettings) -> Self {
         Self {
             settings,
+            group: None,
             shared: Mutex::default(),
         }
+    }
+
+    /// Creates a client for repeated calls of [`ClusterClient::commits`]. It never joins the group.
+    pub fn for_group(settings: ClusterSettings, group: &str) -> Self {
+        Self {
+            group: Some(group.to_owned()),
+            ..Self::new(settings)
+        }
+    }
+
+    /// Fetches the commits of this client's group, omitting partitions that have none.
+    ///
+    /// # Errors
+    /// If the group's coordinator does not respond.
+    pub async fn commits(
+        &self,
+        partitions: &[PartitionId],
+    ) -> Result<BTreeMap<PartitionId, OffsetCommit>, KafkaError> {
+        let list = to_list(partitions, |_| Offset::Invalid);
+        let commits = self.shared()?.query(|client, timeout| {
+            let list = client.committed_offsets(list, timeout)?;
+            let mut commits = BTreeMap::new();
+            for element in list.elements() {
+                element.error()?;
+                if let Offset::Offset(offset) = element.offset() {
+                    let metadata = element.metadata().to_owned();
+                    commits.insert(PartitionId::of(&element), OffsetCommit { offset, metadata });
+                }
+            }
+            Ok(commits)
+        });
+        commits.await
     }
 
     /// Fetches the metadata of the cluster and of all topics.
@@ -176,7 +211,7 @@ impl ClusterClient {
         match &*shared {
             Some(client) if client.tls == tls => Ok(client.clone()),
             _ => Ok(shared
-                .insert(QueryClient::start(&self.settings, None)?)
+                .insert(QueryClient::start(&self.settings, self.group.as_deref())?)
                 .clone()),
         }
     }

@@ -60,6 +60,14 @@ impl OffsetReader {
         .await
     }
 
+    /// Stops prefetching until the next read, and returns the reader.
+    ///
+    /// # Errors
+    /// If the client has failed.
+    pub async fn pause(mut self) -> Result<Self, KafkaError> {
+        detached::run(move || self.seek(BTreeMap::new()).map(|()| self)).await
+    }
+
     fn seek(&mut self, from: BTreeMap<PartitionId, i64>) -> Result<(), KafkaError> {
         let differs = |id: &&PartitionId| from.get(*id) != self.positions.get(*id);
         let removed = to_list(self.positions.keys().filter(differs), |_| Offset::Invalid);

@@ -90,7 +90,12 @@ impl ProducerClient {
     }
 
     /// Copies a record to librdkafka's buffer, waiting for space.
-    pub(super) async fn enqueue(&self, topic: &str, message: &ProducerMessage) -> RecordDelivery {
+    pub(super) async fn enqueue(
+        &self,
+        topic: &str,
+        message: &ProducerMessage,
+        writes_tombstones: bool,
+    ) -> RecordDelivery {
         if topic.len() > TOPIC_BYTES_MAX || topic.contains('\0') {
             return RecordDelivery::Done(Err(ErrorCode::InvalidTopic));
         }
@@ -99,7 +104,9 @@ impl ProducerClient {
             let mut record = BaseRecord::<[u8], [u8], _>::with_opaque_to(topic, Box::new(sender));
             record.key = message.key.as_deref().filter(|key| !key.is_empty());
             record.partition = message.partition;
-            record.payload = Some(&message.value);
+            let is_tombstone =
+                writes_tombstones && message.value.is_empty() && message.headers.is_empty();
+            record.payload = (!is_tombstone).then_some(&message.value[..]);
             for (key, value) in &message.headers {
                 let headers: OwnedHeaders = record.headers.take().unwrap_or_default();
                 record.headers = Some(headers.insert(Header {

@@ -60,6 +60,7 @@ pub struct Producer {
     properties: Mutex<ClientProperties>,
     client: Mutex<Option<Arc<ProducerClient>>>,
     unfinished: Mutex<UnfinishedRecords>,
+    writes_tombstones: bool,
 }
 
 impl Producer {
@@ -78,7 +79,15 @@ impl Producer {
             options,
             client: Mutex::default(),
             unfinished: Mutex::new(UnfinishedRecords::new()),
+            writes_tombstones: false,
         }
+    }
+
+    /// Makes a record without a value and headers delete its key from a compacted topic.
+    #[must_use]
+    pub fn with_tombstones(mut self) -> Self {
+        self.writes_tombstones = true;
+        self
     }
 
     /// Checks that the certificates can be loaded.
@@ -137,7 +146,7 @@ impl Producer {
                 let earlier = lock(&self.unfinished).claim(topic, message);
                 deliveries.push(match earlier {
                     Some(delivery) => delivery,
-                    None => client.enqueue(topic, message).await,
+                    None => client.enqueue(topic, message, self.writes_tombstones).await,
                 });
             }
             for delivery in &mut deliveries {
