@@ -306,8 +306,19 @@ impl App {
                 *pending.entry(destination.to_owned()).or_default() += queue.items;
             }
         }
+
+        let items_in_kafka = self.services.shared_log().items_left();
+        if let Some(items @ 1..) = items_in_kafka {
+            tracing::warn!(
+                items,
+                "undelivered data remains in Kafka for the next owner of this node's partitions"
+            );
+        }
         if pending.is_empty() {
-            return tracing::info!("stopped; no data remains queued");
+            return match items_in_kafka {
+                Some(_) => tracing::info!("stopped; the local WAL is empty"),
+                None => tracing::info!("stopped; no data remains queued"),
+            };
         }
         let items: u64 = pending.values().sum();
         let queues = pending

@@ -43,6 +43,7 @@ use self::{
 };
 use crate::{
     batch::{QueueKey, Signal, Tenant, dead_letters_of},
+    services::{SharedLogSlot, UnreadData},
     telemetry::MetricsRegistry,
 };
 
@@ -98,6 +99,7 @@ struct LedgerState {
     setbacks: RetryableFailures,
     speeds: DeliveryRates,
     halts: PauseStore,
+    shared_log: Arc<SharedLogSlot>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -144,6 +146,11 @@ impl Ledger {
         let ledger = Self::default();
         metrics.collect(Box::new(ledger.clone()));
         ledger
+    }
+
+    /// The slot of the log whose backlog counts as queued.
+    pub(crate) fn shared_log(&self) -> Arc<SharedLogSlot> {
+        self.shared.shared_log.clone()
     }
 
     /// Stores the counts in this WAL, and exposes those that it already has.
@@ -336,10 +343,23 @@ impl LedgerState {
         &self,
         retiring: &HashMap<String, wal::QueueStats>,
     ) -> BTreeMap<QueueLabels, wal::QueueStats> {
+        self.queues_with(retiring, UnreadData::add_to_totals)
+    }
+
+    fn queues_with(
+        &self,
+        retiring: &HashMap<String, wal::QueueStats>,
+        add_unread: fn(UnreadData, &mut wal::QueueStats),
+    ) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
         let open = self.log.get().into_iter().flat_map(wal::Wal::iter_queues);
         let open = open.filter(|stats| !retiring.contains_key(&stats.name));
-        for stats in open.chain(retiring.values().cloned()) {
+        for mut stats in open.chain(retiring.values().cloned()) {
+            if let Some(unread) = self.shared_log.unread(&stats.name) {
+                add_unread(unread, &mut stats);
+                // Size limits do not apply to the backlog in a shared log.
+                stats.limits = wal::QueueLimits::default();
+            }
             let Some((component, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
@@ -365,7 +385,8 @@ impl LedgerState {
         &self,
         retiring: &HashMap<String, wal::QueueStats>,
     ) -> (BTreeMap<QueueLabels, wal::QueueStats>, Vec<f64>) {
-        let queues = self.queues(retiring);
+        // Unread data can move to another node, and the counter of accepted items must not fall.
+        let queues = self.queues_with(retiring, UnreadData::add_to_pending);
         let survival = self.survival(&queues);
         let mut series: BTreeMap<_, (wal::QueueStats, f64)> = BTreeMap::new();
         for ((mut labels, stats), seconds) in queues.into_iter().zip(survival) {

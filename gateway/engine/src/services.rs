@@ -20,7 +20,7 @@ pub(crate) use queue_memory::{QueueCharge, QueueMemory};
 pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
-pub use shared_log::{SharedLog, SharedLogSlot};
+pub use shared_log::{BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData};
 pub use shutdown::ShutdownState;
 pub use state_budget::StateBudget;
 
@@ -62,7 +62,7 @@ struct ServicesInner {
     tenants: TenantRegistry,
     queues: QueueLockRegistry,
     readiness: ReadinessProbe,
-    shared_log: SharedLogSlot,
+    shared_log: Arc<SharedLogSlot>,
     shutdown: ShutdownState,
     live_debugging: LiveDebugging,
     metrics_endpoints: MetricsEndpoints,
@@ -95,6 +95,7 @@ impl Services {
         memory.set_weights(tenants.weights());
         metrics.collect(Box::new(tenants.clone()));
         metrics.collect(Box::new(state_budget.clone()));
+        let ledger = Ledger::new(&metrics);
         let shared = ServicesInner {
             queue_memory: QueueMemory::new(state_budget.clone()),
             state_budget,
@@ -108,10 +109,10 @@ impl Services {
             listeners: ListenerRegistry::new(&metrics),
             gate: AdminAuth::default(),
             beside: RemoteGraph::default(),
-            ledger: Ledger::new(&metrics),
+            shared_log: ledger.shared_log(),
+            ledger,
             queues: QueueLockRegistry::default(),
             readiness: ReadinessProbe::default(),
-            shared_log: SharedLogSlot::default(),
             shutdown: ShutdownState::default(),
             live_debugging: LiveDebugging::default(),
             metrics_endpoints: MetricsEndpoints::default(),

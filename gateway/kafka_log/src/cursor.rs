@@ -7,7 +7,7 @@
 //! The committed offset is that of the slowest queue. The commit's metadata holds the progress of
 //! the others, so losing the metadata only causes duplicates.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use engine::batch::QueueKey;
 use kafka::consumer::OffsetCommit;
@@ -22,7 +22,7 @@ const METADATA_QUEUES_MAX: usize = 118;
 
 /// Identifies a signal and tenant on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct QueueHash(u64);
+pub(crate) struct QueueHash(pub(crate) u64);
 
 impl QueueHash {
     pub(crate) fn of(key: &QueueKey) -> Self {
@@ -40,6 +40,16 @@ pub(crate) enum ReadPass {
     CatchUp(i64),
 }
 
+/// What to do with a fetched message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MessageSelection {
+    Copy,
+    /// It is the next message of its queue, and must be read again.
+    Defer,
+    /// It is not the next message of its queue.
+    Skip,
+}
+
 /// The read positions in one partition.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct PartitionCursor {
@@ -47,6 +57,8 @@ pub(crate) struct PartitionCursor {
     pub(crate) head: i64,
     /// The next offset of each deferred queue.
     pub(crate) deferred: HashMap<QueueHash, i64>,
+    /// The queues that were deferred again in the current batch.
+    stopped: HashSet<QueueHash>,
 }
 
 impl PartitionCursor {
@@ -56,7 +68,7 @@ impl PartitionCursor {
             .filter(|cursor| cursor.deferred.values().min() == Some(&commit.offset))
             .unwrap_or_else(|| Self {
                 head: commit.offset,
-                deferred: HashMap::new(),
+                ..Self::default()
             })
     }
 
@@ -70,7 +82,11 @@ impl PartitionCursor {
             let queue = QueueHash(u64::from_str_radix(queue, 16).ok()?);
             deferred.insert(queue, i64::from_str_radix(offset, 16).ok()?);
         }
-        Some(Self { head, deferred })
+        Some(Self {
+            head,
+            deferred,
+            ..Self::default()
+        })
     }
 
     /// Returns the commit, given the messages that were selected and are not delivered yet.
@@ -93,48 +109,54 @@ impl PartitionCursor {
         OffsetCommit { offset, metadata }
     }
 
-    /// Returns whether a message must be copied now. `has_space` must not change within a batch.
+    /// Selects a message if it is the next of its queue and `may_copy` is set.
     pub(crate) fn select(
         &mut self,
         pass: ReadPass,
         queue: QueueHash,
         offset: i64,
-        has_space: bool,
-    ) -> bool {
-        if let ReadPass::CatchUp(from) = pass {
-            let is_due = |next: &i64| (from..=offset).contains(next);
-            return has_space
-                && offset < self.head
-                && self.deferred.get(&queue).is_some_and(is_due);
-        }
+        may_copy: bool,
+    ) -> MessageSelection {
         // Offsets only go back if the topic was truncated or recreated.
-        if offset < self.head {
+        if matches!(pass, ReadPass::Head) && offset < self.head {
             self.head = offset;
             self.deferred.retain(|_, next| *next < offset);
         }
-        if !has_space {
-            self.deferred.entry(queue).or_insert(offset);
+
+        let next = self.deferred.get(&queue);
+        let is_next = match pass {
+            ReadPass::Head => next.is_none(),
+            ReadPass::CatchUp(from) => {
+                offset < self.head
+                    && !self.stopped.contains(&queue)
+                    && next.is_some_and(|next| (from..=offset).contains(next))
+            }
+        };
+        if !is_next {
+            return MessageSelection::Skip;
         }
-        !self.deferred.contains_key(&queue)
+        if may_copy {
+            return MessageSelection::Copy;
+        }
+
+        self.deferred.insert(queue, offset);
+        self.stopped.insert(queue);
+        MessageSelection::Defer
     }
 
     /// Moves past a batch that ends before the offset `end`.
-    pub(crate) fn advance(
-        &mut self,
-        pass: ReadPass,
-        end: i64,
-        has_space: impl Fn(QueueHash) -> bool,
-    ) {
+    pub(crate) fn advance(&mut self, pass: ReadPass, end: i64) {
         match pass {
             ReadPass::Head => self.head = end,
             ReadPass::CatchUp(from) => {
                 for (queue, next) in &mut self.deferred {
-                    if (from..end).contains(&*next) && has_space(*queue) {
+                    if (from..end).contains(&*next) && !self.stopped.contains(queue) {
                         *next = end;
                     }
                 }
             }
         }
+        self.stopped.clear();
         self.deferred.retain(|_, next| *next < self.head);
     }
 }
@@ -151,13 +173,13 @@ mod tests {
         end: i64,
         full: u64,
     ) -> Vec<i64> {
-        let has_space = |queue: QueueHash| (full >> queue.0) & 1 == 0;
         let mut selected: Vec<i64> = (from..end).collect();
         selected.retain(|offset| {
             let queue = QueueHash(*offset as u64 % 3);
-            cursor.select(pass, queue, *offset, has_space(queue))
+            let may_copy = (full >> (offset % 6)) & 1 == 0;
+            cursor.select(pass, queue, *offset, may_copy) == MessageSelection::Copy
         });
-        cursor.advance(pass, end, has_space);
+        cursor.advance(pass, end);
         selected
     }
 

@@ -19,6 +19,9 @@ const HEADER: &str = "corten";
 /// It changes only if an older reader would misread a message. Adding a field does not change it.
 const VERSION: u8 = 1;
 
+/// The version of parked records and dead letters, which a reader of version 1 would deliver.
+const HELD_VERSION: u8 = 2;
+
 /// The allowance for the chunk fields, and for Kafka's framing of a batch with one message.
 const FRAMING_BYTES: usize = 1024;
 
@@ -35,12 +38,31 @@ pub(crate) struct Envelope {
     #[prost(string, optional, tag = "15")]
     local_tenant: Option<String>,
     #[prost(uint64, tag = "4")]
-    items: u64,
+    pub(crate) items: u64,
     /// The attributes of the WAL record, which include its compression codec.
     #[prost(bytes = "bytes", tag = "5")]
     attributes: Bytes,
     #[prost(message, optional, tag = "6")]
     pub(crate) chunk: Option<ChunkId>,
+    /// The number of partitions that the writer split its data over, or 0 if that is unknown.
+    #[prost(uint32, tag = "7")]
+    pub(crate) partitions: u32,
+    #[prost(message, optional, tag = "8")]
+    pub(crate) held: Option<HeldPlacement>,
+}
+
+/// Where a parked record or a dead letter belongs.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct HeldPlacement {
+    /// The partition of the destination's topic whose owner holds the record.
+    #[prost(int32, tag = "1")]
+    pub(crate) partition: i32,
+    /// The level of its parked queue, or 0 for a dead letter.
+    #[prost(uint64, tag = "2")]
+    pub(crate) level: u64,
+    /// In Unix milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub(crate) accepted_at: u64,
 }
 
 /// The place of a chunk in a payload that is too large for one message.
@@ -60,7 +82,9 @@ pub(crate) struct ChunkId {
 pub(crate) enum EnvelopeError {
     #[error("message has no valid {HEADER:?} header")]
     Invalid,
-    #[error("message has envelope version {0}, but this node reads version {VERSION}; upgrade it")]
+    #[error(
+        "message has envelope version {0}, but this node reads up to {HELD_VERSION}; upgrade it"
+    )]
     Version(u8),
     #[error("message holds {0:?} data, which this destination cannot send; check `topics`")]
     Family(String),
@@ -85,6 +109,8 @@ impl Envelope {
             items: record.items,
             attributes: record.attributes.clone(),
             chunk: None,
+            partitions: 0,
+            held: None,
         }
     }
 
@@ -115,7 +141,7 @@ impl Envelope {
     }
 
     fn message(&self, value: Bytes, partition: u32) -> ProducerMessage {
-        let mut header = vec![VERSION];
+        let mut header = vec![self.held.map_or(VERSION, |_| HELD_VERSION)];
         header.extend(self.encode_to_vec());
         ProducerMessage {
             key: None,
@@ -132,7 +158,9 @@ impl Envelope {
     ) -> Result<(QueueKey, Self), EnvelopeError> {
         let header = message.headers.iter().find(|(name, _)| name == HEADER);
         let envelope = match header.and_then(|(_, value)| value.split_first()) {
-            Some((&VERSION, rest)) => Self::decode(rest).map_err(|_| EnvelopeError::Invalid)?,
+            Some((&(VERSION | HELD_VERSION), rest)) => {
+                Self::decode(rest).map_err(|_| EnvelopeError::Invalid)?
+            }
             Some((version, _)) => return Err(EnvelopeError::Version(*version)),
             None => return Err(EnvelopeError::Invalid),
         };
@@ -154,13 +182,23 @@ impl Envelope {
     pub(crate) fn into_record(self, payload: Bytes, timestamp: i64) -> wal::Record {
         let now = SystemTime::now();
         let written = u64::try_from(timestamp).map(Duration::from_millis);
+        let accepted_at = match self.held {
+            Some(held) => UNIX_EPOCH + Duration::from_millis(held.accepted_at),
+            None => written.map_or(now, |written| now.min(UNIX_EPOCH + written)),
+        };
         wal::Record {
             payload,
             attributes: self.attributes,
             items: self.items,
-            accepted_at: written.map_or(now, |written| now.min(UNIX_EPOCH + written)),
+            accepted_at,
         }
     }
+}
+
+pub(crate) fn unix_milliseconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_millis() as u64
 }
 
 #[cfg(test)]
@@ -189,10 +227,23 @@ mod tests {
     }
 
     #[test]
+    fn version_2_keeps_its_encoding_and_the_time_of_acceptance() {
+        let header = b"\x02\x0a\x04loki\x12\x04logs\x20\x07\x42\x06\x08\x03\x10\x01\x18\x09";
+        let (_, envelope) = read(header).unwrap();
+        assert_eq!(
+            envelope.held.map(|held| (held.partition, held.level)),
+            Some((3, 1))
+        );
+        assert_eq!(envelope.message(Bytes::new(), 0).headers[0].1, header[..]);
+        let record = envelope.into_record("body".into(), 5000);
+        assert_eq!(unix_milliseconds(record.accepted_at), 9);
+    }
+
+    #[test]
     fn unreadable_messages_are_classified() {
         assert_eq!(read(b""), Err(EnvelopeError::Invalid));
         assert_eq!(read(b"\x01\xff"), Err(EnvelopeError::Invalid));
-        assert_eq!(read(b"\x02"), Err(EnvelopeError::Version(2)));
+        assert_eq!(read(b"\x03"), Err(EnvelopeError::Version(3)));
         let other = read(b"\x01\x0a\x04otlp\x12\x04logs");
         assert_eq!(other, Err(EnvelopeError::Family("otlp".to_owned())));
     }

@@ -30,9 +30,15 @@ pub(crate) async fn watch(log: &KafkaLog) {
             }
         }
         exposed = current;
+
+        let mut unread = BTreeSet::new();
         for (topic, partitions) in metadata.topics {
             match measure(log, &topic, partitions.len() as i32).await {
-                Ok(values) => {
+                Ok(values @ [undelivered, _, expired]) => {
+                    let known = lock(&log.topics).get(&*topic).cloned();
+                    if undelivered > expired && known.is_none_or(|known| !log.is_in_use(&known)) {
+                        unread.insert(topic.to_string());
+                    }
                     for (gauge, value) in gauges.iter().zip(values) {
                         gauge
                             .get_or_create(&metrics::labels(&log.ctx, &topic))
@@ -42,6 +48,16 @@ pub(crate) async fn watch(log: &KafkaLog) {
                 Err(error) => tracing::warn!(%topic, "failed to measure the Kafka lag: {error}"),
             }
         }
+
+        // Other nodes can have another configuration.
+        if !unread.is_empty()
+            && let Ok(groups) = log.cluster.groups().await
+        {
+            for group in groups.iter().filter(|group| group.members > 0) {
+                unread.remove(&group.name);
+            }
+        }
+        *lock(&log.unread_topics) = unread;
     }
 }
 
@@ -78,6 +94,11 @@ async fn measure(log: &KafkaLog, name: &Arc<str>, count: i32) -> Result<[i64; 3]
         if let Some(topic) = &topic {
             topic.window.expire(&partition, fetched, start, end);
         }
+    }
+
+    let [undelivered, _, expired] = totals;
+    if let Some(topic) = topic.filter(|_| undelivered == expired) {
+        lock(&topic.state).drained_at = Some(fetched);
     }
     Ok(totals)
 }

@@ -7,15 +7,21 @@
 //!
 //! A reader copies a bounded window of its partitions to the destination's ordinary queues, so
 //! retries, ordering and dead letters work as they do without Kafka. It commits an offset only when
-//! the queues have finished all earlier records, so losing the copy loses no data.
+//! the queues have finished all earlier records, and their parked items and dead letters are in
+//! Kafka too. Losing the copy therefore loses no data.
 
 mod assembly;
+mod compacted;
 mod copies;
 mod cursor;
+mod endpoints;
 mod envelope;
+mod held;
 mod lag;
 mod log;
 mod metrics;
+mod order;
+mod progress;
 mod reader;
 mod settings;
 mod topic;

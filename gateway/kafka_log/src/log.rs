@@ -1,24 +1,29 @@
 //! Holds the clients and topics of the log, and runs a reader for each running destination.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
 use engine::{
-    batch::component_of,
+    batch::{QueueKey, QueueLocation, Refusal, StagedWrites, component_of},
     delivery::{PayloadFamily, exporter_type},
     graph::{ComponentContext, Health},
+    services::{BacklogFence, SharedEndpoint, SharedLog, UnreadData},
 };
-use kafka::{ClusterClient, producer::Producer};
+use futures::future::BoxFuture;
+use kafka::{ClusterClient, KafkaError, producer::Producer};
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{KafkaLogSettings, lag, lock, reader::TopicReader, topic::LogTopic, writer};
+use crate::{
+    KafkaLogSettings, cursor::QueueHash, endpoints, lag, lock, reader::TopicReader,
+    topic::LogTopic, writer,
+};
 
 /// How often the readers are compared with the running destinations.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
@@ -36,6 +41,14 @@ pub struct KafkaLog {
     pub(crate) cluster: ClusterClient,
     pub(crate) producer: Producer,
     pub(crate) topics: Mutex<HashMap<String, Arc<LogTopic>>>,
+    /// The topic that is read for each destination.
+    sources: Mutex<HashMap<Arc<str>, Arc<LogTopic>>>,
+    /// The topics of each list of endpoints that is in use.
+    endpoint_topics: Mutex<HashMap<Arc<[SharedEndpoint]>, Vec<String>>>,
+    /// Why the topics of a list could not be determined.
+    pub(crate) endpoints_error: Mutex<Option<KafkaError>>,
+    /// The topics that have a backlog and no reader on any node.
+    pub(crate) unread_topics: Mutex<BTreeSet<String>>,
     /// The components that were reported as not replicated.
     pub(crate) local_components: Mutex<HashSet<String>>,
     stop: OnceLock<CancellationToken>,
@@ -50,8 +63,19 @@ struct RunningReader {
     task: AbortHandle,
 }
 
-/// The payload family of a destination, or `None` if its queues stay in the local WAL.
+fn is_sampler(component: &str) -> bool {
+    component_of(component)
+        .rsplit('/')
+        .next()
+        .is_some_and(|name| name.starts_with("otelcol.processor.tail_sampling."))
+}
+
+/// The payload family of a destination or sampler, or `None` if its queues stay in the local WAL.
 pub(crate) fn family_of(destination: &str) -> Option<PayloadFamily> {
+    if is_sampler(destination) {
+        return Some(PayloadFamily::Otlp);
+    }
+
     let name = component_of(destination).rsplit('/').next()?;
     match exporter_type(destination)? {
         "loki.write." => Some(PayloadFamily::Loki),
@@ -73,6 +97,10 @@ impl KafkaLog {
             producer: writer::producer(&settings),
             settings,
             topics: Mutex::default(),
+            sources: Mutex::default(),
+            endpoint_topics: Mutex::default(),
+            endpoints_error: Mutex::default(),
+            unread_topics: Mutex::default(),
             local_components: Mutex::default(),
             stop: OnceLock::new(),
         }
@@ -91,6 +119,7 @@ impl KafkaLog {
         tokio::select! {
             () = stop.cancelled() => {}
             () = lag::watch(&self) => {}
+            () = Box::pin(self.resolve_endpoints()) => {}
             () = self.supervise(&mut tasks, &stop) => {}
         }
         while tasks.join_next().await.is_some() {}
@@ -102,15 +131,98 @@ impl KafkaLog {
             && !self.ctx.services().listeners().is_shutting_down()
     }
 
-    pub(crate) fn topic_of(&self, destination: &str) -> Arc<LogTopic> {
-        let destination = self.ctx.services().shared_log().shared_name(destination);
+    /// The topic of a destination, unless it has none or its endpoints are not resolved yet.
+    pub(crate) fn topic_of(&self, destination: &str) -> Option<Arc<LogTopic>> {
+        family_of(destination)?;
+        let endpoint = self.ctx.services().shared_log().endpoint(destination);
+        let (destination, name) = match &endpoint {
+            Some((list, index)) => (
+                list[*index].name.as_str(),
+                lock(&self.endpoint_topics).get(list)?[*index].clone(),
+            ),
+            None => (destination, self.settings.topic_of(destination)),
+        };
+
         let mut topics = lock(&self.topics);
-        let entry = topics.entry(self.settings.topic_of(&destination));
-        let topic = entry.or_insert_with_key(|topic| {
+        let topic = topics.entry(name).or_insert_with_key(|topic| {
             tracing::info!(%destination, %topic, "queuing the destination's data in Kafka");
-            Arc::new(LogTopic::new(&self.ctx, topic, self.settings.window_bytes))
+            Arc::new(LogTopic::new(self, topic, is_sampler(destination)))
         });
-        topic.clone()
+        Some(topic.clone())
+    }
+
+    /// The running destinations and samplers.
+    fn destinations(&self) -> Vec<Arc<str>> {
+        let queues = self.ctx.services().queues();
+        let mut destinations = queues.destinations();
+        destinations.extend(queues.backlogs().into_iter().filter(|id| is_sampler(id)));
+        destinations
+    }
+
+    /// Whether a running destination has this topic.
+    pub(crate) fn is_in_use(&self, topic: &LogTopic) -> bool {
+        self.destinations()
+            .iter()
+            .filter_map(|destination| self.topic_of(destination))
+            .any(|used| used.name == topic.name)
+    }
+
+    /// The topic whose reader fills a local queue.
+    fn source_of(&self, queue: &str) -> Option<(Arc<LogTopic>, QueueHash)> {
+        let (owner, key) =
+            QueueKey::parse(queue).filter(|_| QueueLocation::of(queue) == QueueLocation::First)?;
+        Some((lock(&self.sources).get(owner)?.clone(), QueueHash::of(&key)))
+    }
+
+    /// Determines the topics of each new list of endpoints.
+    async fn resolve_endpoints(&self) {
+        let slot = self.ctx.services().shared_log();
+        loop {
+            let destinations = self.destinations();
+            let running: HashSet<_> = destinations
+                .iter()
+                .filter_map(|destination| Some(slot.endpoint(destination)?.0))
+                .collect();
+            let mut failure = None;
+            for list in &running {
+                if lock(&self.endpoint_topics).contains_key(list) {
+                    continue;
+                }
+                match endpoints::resolve_topics(self, list).await {
+                    Ok(topics) => {
+                        // A list that returns after this one must be paired with it.
+                        let mut known = lock(&self.endpoint_topics);
+                        known.retain(|other, _| {
+                            running.contains(other)
+                                || component_of(&other[0].name) != component_of(&list[0].name)
+                        });
+                        known.insert(list.clone(), topics);
+                    }
+                    Err(error) => {
+                        *lock(&self.endpoints_error) = Some(error.clone());
+                        failure = Some(error);
+                    }
+                }
+            }
+            *lock(&self.endpoints_error) = failure;
+            sleep(RECONCILE_INTERVAL).await;
+        }
+    }
+
+    /// A failure that belongs to no running reader.
+    fn failure(&self) -> Option<String> {
+        if let Some(error) = &*lock(&self.endpoints_error) {
+            return Some(format!(
+                "Kafka topic {:?}: {error}",
+                self.settings.endpoints_topic()
+            ));
+        }
+        lock(&self.unread_topics).first().map(|topic| {
+            format!(
+                "Kafka topic {topic:?} has a backlog that no node reads; restore its destination, \
+                 assign it to another one in `topics`, or delete it"
+            )
+        })
     }
 
     async fn supervise(self: &Arc<Self>, tasks: &mut JoinSet<()>, stop: &CancellationToken) {
@@ -118,7 +230,10 @@ impl KafkaLog {
         let (mut reported, mut next_log) = (None, Instant::now());
         loop {
             self.reconcile(&mut readers, tasks, stop);
-            let failure = readers.values().find_map(|reader| reader.topic.failure());
+            let failure = readers
+                .values()
+                .find_map(|reader| reader.topic.failure())
+                .or_else(|| self.failure());
             if let Some(failure) = &failure
                 && Instant::now() >= next_log
             {
@@ -146,7 +261,13 @@ impl KafkaLog {
     ) {
         while tasks.try_join_next().is_some() {}
         readers.retain(|_, reader| !reader.task.is_finished());
-        let destinations = self.ctx.services().queues().destinations();
+        lock(&self.sources).retain(|destination, topic| {
+            readers
+                .get(&topic.name)
+                .is_some_and(|reader| reader.destination == *destination)
+        });
+
+        let destinations = self.destinations();
         for reader in readers.values_mut() {
             if destinations.contains(&reader.destination) {
                 reader.seen = Instant::now();
@@ -155,26 +276,30 @@ impl KafkaLog {
             }
         }
         for destination in destinations {
-            let Some(family) = family_of(&destination) else {
+            let Some((family, topic)) = family_of(&destination).zip(self.topic_of(&destination))
+            else {
                 continue;
             };
-            let topic = self.topic_of(&destination);
             if let Some(reader) = readers.get(&topic.name) {
-                // The topic has moved to this destination, whose reader starts in a later round.
-                if !Arc::ptr_eq(&self.topic_of(&reader.destination), &topic) {
+                if reader.destination == destination {
+                    lock(&self.sources).insert(destination, topic);
+                } else if self
+                    .topic_of(&reader.destination)
+                    .is_none_or(|other| other.name != topic.name)
+                {
+                    // The topic has moved to this destination, whose reader starts in a later round.
                     reader.stop.cancel();
                 }
                 continue;
             }
             let (stop, seen) = (stop.child_token(), Instant::now());
-            let reader = TopicReader {
-                log: self.clone(),
-                topic: topic.clone(),
-                destination: destination.clone(),
+            let reader = TopicReader::new(
+                self.clone(),
+                topic.clone(),
+                destination.clone(),
                 family,
-                stop: stop.clone(),
-                copying: tokio::sync::Mutex::default(),
-            };
+                stop.clone(),
+            );
             let task = tasks.spawn(reader.run());
             readers.insert(
                 topic.name.clone(),
@@ -187,5 +312,57 @@ impl KafkaLog {
                 },
             );
         }
+    }
+}
+
+impl SharedLog for KafkaLog {
+    fn store<'a>(&'a self, staged: &'a mut StagedWrites) -> BoxFuture<'a, Result<(), Refusal>> {
+        Box::pin(self.write_staged(staged))
+    }
+
+    fn replicates(&self, queue: &str) -> bool {
+        QueueKey::parse(queue).is_some_and(|(owner, _)| {
+            let stays_local = || {
+                self.topic_of(owner)
+                    .is_some_and(|topic| lock(&topic.state).stays_local)
+            };
+            family_of(owner).is_some() && !(is_sampler(owner) && stays_local())
+        })
+    }
+
+    fn unread(&self, queue: &str) -> Option<UnreadData> {
+        let (topic, queue) = self.source_of(queue)?;
+        topic.window.unread(queue)
+    }
+
+    fn fence(&self, queue: &str) -> Option<Arc<dyn BacklogFence>> {
+        let (topic, queue) = self.source_of(queue)?;
+        Some(topic.window.fence(queue))
+    }
+
+    fn is_drained(&self, component: &str, since: Instant) -> bool {
+        let sources = lock(&self.sources);
+        let mut topics = sources
+            .iter()
+            .filter(|(destination, _)| component_of(destination) == component);
+        topics.all(|(_, topic)| {
+            let state = lock(&topic.state);
+            !state.exists || state.drained_at > Some(since)
+        })
+    }
+
+    fn readers(&self, component: &str) -> Option<usize> {
+        let topic = lock(&self.sources).get(component)?.clone();
+        let partitions = lock(&topic.state).layout?.partitions.get() as usize;
+        let owned = topic.window.assignment().partitions.len();
+        (partitions + owned / 2)
+            .checked_div(owned)
+            .filter(|readers| *readers > 0)
+    }
+
+    fn retention(&self, destination: &str) -> Option<Duration> {
+        let topic = lock(&self.sources).get(destination)?.clone();
+        let layout = lock(&topic.state).layout?;
+        Some(layout.retention)
     }
 }

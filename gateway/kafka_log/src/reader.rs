@@ -1,5 +1,8 @@
 //! Copies a topic's messages to the queues of its destination.
 
+mod checkpoints;
+mod leftovers;
+
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use engine::{
@@ -19,23 +22,38 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use self::{checkpoints::CheckpointWriter, leftovers::LeftoverCopies};
 use crate::{
     KafkaLog, copies,
-    cursor::ReadPass,
+    cursor::{QueueHash, ReadPass},
     envelope::{Envelope, EnvelopeError},
     lock,
+    order::{MessageTime, is_ordered},
+    progress,
     topic::LogTopic,
-    window::PartitionBatch,
+    window::{LogMessage, PartitionBatch},
 };
 
+/// The most that one fetch returns for a partition.
+pub(crate) const FETCH_BYTES: i32 = 1 << 20;
+
+/// How long the group member waits for a new assignment to be prepared, before it defers messages.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often leftover copies are checked.
+const LEFTOVER_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a stopping reader may take to update its parked records and dead letters in Kafka.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The backoff after a failure.
-const BACKOFF: Duration = Duration::from_secs(1);
+pub(crate) const BACKOFF: Duration = Duration::from_secs(1);
 
 /// How long removing the copies of revoked partitions may delay reading.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How often deferred queues are checked for space.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the window is checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long catching up stays with the oldest or the newest deferred queues.
 const CATCH_UP_TURN: Duration = Duration::from_secs(1);
@@ -50,106 +68,29 @@ pub(crate) struct TopicReader {
     pub(crate) destination: Arc<str>,
     pub(crate) family: PayloadFamily,
     pub(crate) stop: CancellationToken,
-    /// Held from selecting records until they are in the WAL, which keeps them in order. It has the
-    /// tags of the copies that an earlier reader left, until their messages are read again.
-    pub(crate) copying: Mutex<HashSet<u64>>,
+    /// When it last received an assignment.
+    assigned_at: std::sync::Mutex<Option<Instant>>,
+    /// Held from selecting records until they are in the WAL, which keeps them in order.
+    copying: Mutex<LeftoverCopies>,
 }
 
+/// Why records cannot be copied between Kafka and the WAL.
 #[derive(Debug, thiserror::Error)]
-enum CopyError {
-    #[error("failed to open a local queue: {0}")]
-    Open(#[from] wal::Error),
+pub(crate) enum CopyError {
+    #[error("failed to access a local queue: {0}")]
+    Queue(#[from] wal::Error),
     #[error("failed to write to the local WAL: {0}")]
     Commit(#[from] wal::CommitError),
+    #[error(transparent)]
+    Kafka(#[from] KafkaError),
+    #[error(transparent)]
+    Envelope(#[from] EnvelopeError),
 }
 
-impl TopicReader {
-    /// Checks and reads the topic until `stop` is cancelled.
-    pub(crate) async fn run(self) {
-        tokio::select! {
-            () = self.topic.watch(&self.log) => {}
-            () = self.consume(&self.stop) => {}
-        }
-    }
-
-    async fn consume(&self, stop: &CancellationToken) {
-        let (cluster, options) = (&self.log.settings.cluster, self.options());
-        stop.run_until_cancelled(self.topic.until_checked(&self.log))
-            .await;
-        while !stop.is_cancelled() {
-            let exists = lock(&self.topic.state).exists;
-            if exists {
-                self.topic.window.clear();
-                self.find_leftovers().await;
-                tokio::select! {
-                    result = consumer::run(cluster, &options, self, stop) => {
-                        if let Err(error) = result {
-                            self.failed(&error);
-                        }
-                    }
-                    () = Box::pin(self.catch_up()) => {}
-                }
-            }
-            stop.run_until_cancelled(sleep(BACKOFF)).await;
-        }
-    }
-
-    async fn find_leftovers(&self) {
-        let wal = self.log.ctx.services().wal().clone();
-        let destination = self.destination.clone();
-        let found =
-            tokio::task::spawn_blocking(move || copies::find_pending(&wal, &destination)).await;
-
-        match found.unwrap_or(Err(wal::Error::Closed)) {
-            Ok(tags) => *self.copying.lock().await = tags,
-            Err(error) => tracing::warn!(
-                topic = self.topic.name,
-                "failed to find local copies of Kafka messages, which may be delivered twice: {error}"
-            ),
-        }
-    }
-
-    /// Reads the messages of deferred queues whenever they have space.
-    async fn catch_up(&self) {
-        loop {
-            sleep(CATCH_UP_INTERVAL).await;
-            if !self.topic.window.catch_up_offsets(true).is_empty()
-                && let Err(error) = self.read_deferred().await
-            {
-                tracing::warn!(topic = self.topic.name, "failed to read a backlog: {error}");
-                self.failed(&error);
-                sleep(BACKOFF).await;
-            }
-        }
-    }
-
-    /// Alternates between the oldest queues, which lets the others join one scan, and the newest,
-    /// which must not wait for a long backlog.
-    async fn read_deferred(&self) -> Result<(), KafkaError> {
-        let mut options = self.options();
-        // Waiting for a large fetch would keep this consumer behind the group member.
-        options.fetch.bytes_min = 1;
-        let mut reader = OffsetReader::start(&self.log.settings.cluster, &options)?;
-        let (mut oldest, mut turn_start) = (true, Instant::now());
-        while turn_start.elapsed() < CATCH_UP_IDLE {
-            let from = self.topic.window.catch_up_offsets(oldest);
-            if from.is_empty() {
-                sleep(CATCH_UP_INTERVAL).await;
-                continue;
-            }
-            let mut read;
-            (reader, read) = reader.read(from.clone()).await?;
-            read.retain(|(id, _)| from.contains_key(id));
-            self.store(read, |id| ReadPass::CatchUp(from[id])).await;
-            if turn_start.elapsed() >= CATCH_UP_TURN {
-                (oldest, turn_start) = (!oldest, Instant::now());
-            }
-        }
-        Ok(())
-    }
-
-    fn options(&self) -> ConsumerOptions {
-        let (topic, session_timeout) = (self.topic.name.clone(), self.log.settings.session_timeout);
+impl KafkaLog {
+    fn consumer_options(&self, topic: &str) -> ConsumerOptions {
+        let topic = topic.to_owned();
+        let session_timeout = self.settings.session_timeout;
         ConsumerOptions {
             group: topic.clone(),
             instance: None,
@@ -169,10 +110,215 @@ impl TopicReader {
                 bytes_min: 1 << 20,
                 wait_max: Duration::from_millis(200),
                 bytes_max: 8 << 20,
-                partition_bytes_max: 1 << 20,
+                partition_bytes_max: FETCH_BYTES,
                 rack: String::new(),
             },
         }
+    }
+
+    /// Starts a consumer for messages that are already written, so it does not wait for more.
+    pub(crate) fn start_offset_reader(
+        &self,
+        group: &str,
+        fetch_bytes: i32,
+    ) -> Result<OffsetReader, KafkaError> {
+        let mut options = self.consumer_options(group);
+        options.fetch.bytes_min = 1;
+        options.fetch.wait_max = Duration::from_millis(50);
+        options.fetch.partition_bytes_max = fetch_bytes;
+        OffsetReader::start(&self.settings.cluster, &options)
+    }
+}
+
+impl TopicReader {
+    pub(crate) fn new(
+        log: Arc<KafkaLog>,
+        topic: Arc<LogTopic>,
+        destination: Arc<str>,
+        family: PayloadFamily,
+        stop: CancellationToken,
+    ) -> Self {
+        Self {
+            log,
+            topic,
+            destination,
+            family,
+            stop,
+            assigned_at: None.into(),
+            copying: Mutex::default(),
+        }
+    }
+
+    /// Checks and reads the topic until `stop` is cancelled.
+    pub(crate) async fn run(self) {
+        tokio::select! {
+            () = self.topic.watch(&self.log) => {}
+            () = self.consume(&self.stop) => {}
+        }
+    }
+
+    async fn consume(&self, stop: &CancellationToken) {
+        stop.run_until_cancelled(self.topic.until_checked(&self.log))
+            .await;
+        while !stop.is_cancelled() {
+            let exists = lock(&self.topic.state).exists;
+            if exists {
+                Box::pin(self.run_member()).await;
+            }
+            stop.run_until_cancelled(sleep(BACKOFF)).await;
+        }
+    }
+
+    async fn run_member(&self) {
+        let topic = &self.topic.name;
+        self.topic.window.clear();
+        *lock(&self.assigned_at) = None;
+        *self.copying.lock().await = LeftoverCopies::find(self).await.unwrap_or_else(|error| {
+            tracing::warn!(topic, "failed to find local copies of Kafka messages, which may be delivered twice: {error}");
+            LeftoverCopies::default()
+        });
+
+        let options = self.log.consumer_options(topic);
+        let checkpoints = CheckpointWriter::new(self);
+        tokio::select! {
+            result = consumer::run(&self.log.settings.cluster, &options, self, &self.stop) => {
+                if let Err(error) = result {
+                    self.failed(&error);
+                }
+            }
+            () = Box::pin(self.catch_up()) => {}
+            () = Box::pin(self.count_backlog()) => {}
+            () = Box::pin(self.track_copies()) => {}
+            () = Box::pin(progress::watch(self)) => {}
+            () = checkpoints.run() => {}
+        }
+
+        if !matches!(
+            timeout(FINISH_TIMEOUT, Box::pin(checkpoints.finish())).await,
+            Ok(Ok(()))
+        ) {
+            tracing::warn!(
+                topic,
+                "failed to update parked data and dead letters in Kafka; some may be duplicated"
+            );
+        }
+    }
+
+    async fn until_joined(&self) {
+        while lock(&self.assigned_at).is_none() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether another reader gets the partitions that this one loses. After a reload, the topic may
+    /// have none on any node.
+    fn has_successor(&self) -> bool {
+        !self.stop.is_cancelled()
+            || self.log.ctx.services().listeners().is_shutting_down()
+            || !self.log.is_removed() && self.log.is_in_use(&self.topic)
+    }
+
+    /// Finds the copies that finish out of order, and removes the leftovers of other partitions.
+    async fn track_copies(&self) {
+        self.until_joined().await;
+        let mut next_removal = Instant::now();
+        loop {
+            let mut leftovers = self.copying.lock().await;
+            let mut result = self.topic.window.remove_finished().await;
+            if Instant::now() >= next_removal && !self.stop.is_cancelled() {
+                next_removal = Instant::now() + LEFTOVER_INTERVAL;
+                let removed = timeout(REMOVAL_TIMEOUT, leftovers.remove_unowned(self)).await;
+                result = result.and(removed.unwrap_or(Ok(())));
+            }
+            drop(leftovers);
+
+            if let Err(error) = result {
+                tracing::warn!(
+                    topic = self.topic.name,
+                    "failed to check local copies of Kafka messages: {error}"
+                );
+                sleep(BACKOFF).await;
+            }
+            sleep(2 * POLL_INTERVAL).await;
+        }
+    }
+
+    /// Counts the messages that the earlier owners of this node's partitions deferred.
+    async fn count_backlog(&self) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if !self.topic.window.uncounted_offsets().is_empty()
+                && let Err(error) = self.read_uncounted().await
+            {
+                tracing::warn!(
+                    topic = self.topic.name,
+                    "failed to measure a backlog: {error}"
+                );
+                sleep(10 * BACKOFF).await;
+            }
+        }
+    }
+
+    async fn read_uncounted(&self) -> Result<(), CopyError> {
+        let mut consumer = self
+            .log
+            .start_offset_reader(&self.topic.name, FETCH_BYTES)?;
+        loop {
+            let from = self.topic.window.uncounted_offsets();
+            if from.is_empty() {
+                return Ok(());
+            }
+
+            let batches;
+            (consumer, batches) = consumer.read(from.clone()).await?;
+            for (id, fetched) in batches {
+                if let Some(&offset) = from.get(&id) {
+                    self.topic.window.count_inherited(&self.decode(
+                        id,
+                        fetched,
+                        ReadPass::CatchUp(offset),
+                    )?);
+                }
+            }
+        }
+    }
+
+    /// Reads the messages of deferred queues whenever they have space.
+    async fn catch_up(&self) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if !self.topic.window.catch_up_offsets(true).is_empty()
+                && let Err(error) = self.read_deferred().await
+            {
+                tracing::warn!(topic = self.topic.name, "failed to read a backlog: {error}");
+                self.failed(&error);
+                sleep(BACKOFF).await;
+            }
+        }
+    }
+
+    /// Alternates between the oldest queues, which lets the others join one scan, and the newest,
+    /// which must not wait for a long backlog.
+    async fn read_deferred(&self) -> Result<(), KafkaError> {
+        let mut reader = self
+            .log
+            .start_offset_reader(&self.topic.name, FETCH_BYTES)?;
+        let (mut oldest, mut turn_start) = (true, Instant::now());
+        while turn_start.elapsed() < CATCH_UP_IDLE {
+            let from = self.topic.window.catch_up_offsets(oldest);
+            if from.is_empty() {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            let mut read;
+            (reader, read) = reader.read(from.clone()).await?;
+            read.retain(|(id, _)| from.contains_key(id));
+            self.store(read, |id| ReadPass::CatchUp(from[id])).await;
+            if turn_start.elapsed() >= CATCH_UP_TURN {
+                (oldest, turn_start) = (!oldest, Instant::now());
+            }
+        }
+        Ok(())
     }
 
     fn decode(
@@ -184,7 +330,16 @@ impl TopicReader {
         let mut messages = Vec::with_capacity(fetched.records.len());
         for message in fetched.records {
             match Envelope::read(&message, self.family) {
-                Ok((key, envelope)) => messages.push((key, envelope, message)),
+                Ok((key, envelope)) => messages.push(LogMessage {
+                    queue: QueueHash::of(&key),
+                    time: MessageTime::of(self.family, &key, &envelope, &message),
+                    is_ordered: is_ordered(self.family, key.signal),
+                    offset: message.offset,
+                    timestamp: message.timestamp,
+                    payload: message.value.unwrap_or_default(),
+                    key,
+                    envelope,
+                }),
                 Err(error @ EnvelopeError::Invalid) => {
                     let is_new = matches!(pass, ReadPass::Head);
                     if is_new && (self.topic.counters.invalid.inc() + 1).is_power_of_two() {
@@ -247,13 +402,12 @@ impl TopicReader {
     async fn copy(
         &self,
         records: &[(QueueKey, wal::Record)],
-        leftovers: &mut HashSet<u64>,
+        leftovers: &mut LeftoverCopies,
     ) -> Result<(), CopyError> {
         let (mut queues, mut appends) = (Vec::new(), Vec::new());
         for (key, record) in records {
-            // The window is the limit. The queue's own could drop data that is safe in Kafka.
-            let queue = self.queue(key).await?.unlimited();
-            if copies::read_tag(record).is_none_or(|tag| !leftovers.contains(&tag)) {
+            let queue = self.open_queue(key, QueueLocation::First).await?;
+            if leftovers.position_of(&queue, record).is_none() {
                 appends.push(wal::Append {
                     queues: (&queue).into(),
                     record: record.clone(),
@@ -264,30 +418,41 @@ impl TopicReader {
         let wal = self.log.ctx.services().wal();
         wal.commit_sharing(None, appends, Vec::new()).await?;
         for ((key, record), queue) in records.iter().zip(queues) {
-            if let Some(tag) = copies::read_tag(record) {
-                leftovers.remove(&tag);
-            }
-            self.topic.window.copied(key, queue);
+            let position = leftovers.take(&queue, record);
+            self.topic.window.copied(key, queue, position);
             self.topic.counters.read.inc_by(record.items);
         }
         Ok(())
     }
 
     /// Returns a queue of the destination. It is new if only other nodes have seen the tenant.
-    async fn queue(&self, key: &QueueKey) -> Result<wal::Queue, wal::Error> {
+    pub(crate) async fn open_queue(
+        &self,
+        key: &QueueKey,
+        location: QueueLocation,
+    ) -> Result<wal::Queue, wal::Error> {
         let services = self.log.ctx.services();
-        let name = key.queue_name(&self.destination, QueueLocation::First);
-        if let Some(queue) = services.wal().find_queue(&name) {
-            return Ok(queue);
+        let name = key.queue_name(&self.destination, location);
+        if self.topic.feeds_sampler {
+            return Ok(copies::open_queue(services, name, wal::Pool::Staging)
+                .await?
+                .for_transfer());
         }
-        let log = services.wal().clone();
-        let create = move || log.queue(&name, wal::QueueLimits::default());
-        let queue = tokio::task::spawn_blocking(create)
-            .await
-            .unwrap_or(Err(wal::Error::Closed))?;
-        queue.join_pool(wal::Pool::Destination(self.destination.clone()))?;
-        services.queues().rescan();
-        Ok(queue)
+
+        // The window is the limit. The queue's own could drop data that is safe in Kafka.
+        let pool = wal::Pool::Destination(self.destination.clone());
+        Ok(copies::open_queue(services, name, pool).await?.unlimited())
+    }
+
+    async fn remove_copies(
+        &self,
+        queue: &wal::Queue,
+        tags: &HashSet<u64>,
+    ) -> Result<(), wal::Error> {
+        let mut pending = copies::find_pending(queue, queue.first_pending()).await?;
+        pending.retain(|(_, origin)| tags.contains(&origin.tag));
+        let positions = pending.into_iter().map(|(position, _)| position).collect();
+        copies::remove(self.log.ctx.services(), queue, positions).await
     }
 
     fn report(&self, error: Option<String>) {
@@ -299,6 +464,7 @@ impl RecordHandler for TopicReader {
     fn assigned(&self, _: &str, partitions: &[PartitionId]) {
         let (topic, partitions) = (self.topic.name.as_str(), partitions.len());
         tracing::info!(topic, partitions, "Kafka partitions assigned");
+        *lock(&self.assigned_at) = Some(Instant::now());
         self.report(None);
     }
 
@@ -316,14 +482,19 @@ impl RecordHandler for TopicReader {
     async fn revoked(&self, partitions: Vec<PartitionId>) {
         let services = self.log.ctx.services();
         let _copying = self.copying.lock().await;
+        let items = self.topic.window.undelivered_items();
         let undelivered = self.topic.window.revoke(&partitions);
-        // After a reload, the topic may have no reader on any node.
-        if self.stop.is_cancelled() && !services.listeners().is_shutting_down() {
+        if services.listeners().is_shutting_down() {
+            services
+                .shared_log()
+                .leave_items(items.saturating_sub(self.topic.window.undelivered_items()));
+        }
+        if !self.has_successor() {
             return;
         }
         let removal = async {
             for (queue, tags) in undelivered {
-                if let Err(error) = copies::remove(services, &queue, tags).await {
+                if let Err(error) = self.remove_copies(&queue, &tags).await {
                     tracing::warn!(
                         queue = queue.name(),
                         "failed to remove copies of Kafka messages: {error}"
@@ -336,6 +507,10 @@ impl RecordHandler for TopicReader {
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
+        let deadline = lock(&self.assigned_at).map(|assigned_at| assigned_at + PREPARE_TIMEOUT);
+        while Some(Instant::now()) < deadline && self.topic.window.is_preparing() {
+            sleep(POLL_INTERVAL / 10).await;
+        }
         self.store(read, |_| ReadPass::Head).await;
     }
 }

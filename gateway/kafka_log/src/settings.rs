@@ -14,6 +14,8 @@ pub const MESSAGE_BYTES_MIN: usize = 16 << 10;
 /// Kafka's limit for the length of a topic name.
 const TOPIC_BYTES_MAX: usize = 249;
 
+const HELD_SUFFIX: &str = "-held";
+
 /// The settings of a [`KafkaLog`](crate::KafkaLog).
 #[derive(Clone, Debug)]
 pub struct KafkaLogSettings {
@@ -56,12 +58,41 @@ impl KafkaLogSettings {
         configured.unwrap_or_else(|| valid_name(format!("{}.{destination}", self.topic_prefix)))
     }
 
-    /// Whether a topic belongs to this log, even if its destination was removed.
+    /// The topic that records which endpoint has which topic.
+    pub(crate) fn endpoints_topic(&self) -> String {
+        valid_name(format!("{}.endpoints", self.topic_prefix))
+    }
+
+    /// Whether a topic has the default name of some endpoint of a component.
+    pub(crate) fn is_endpoint_topic(&self, topic: &str, component: &str) -> bool {
+        self.owns(topic)
+            && topic.starts_with(&replace_invalid(&format!(
+                "{}.{component}#",
+                self.topic_prefix
+            )))
+    }
+
+    /// Whether a topic is a queue of this log, even if its destination was removed.
     pub(crate) fn owns(&self, topic: &str) -> bool {
         let rest = topic.strip_prefix(self.topic_prefix.as_str());
         rest.is_some_and(|rest| rest.starts_with('.'))
+            && !topic.ends_with(HELD_SUFFIX)
+            && topic != self.endpoints_topic()
             || self.topics.values().any(|name| name == topic)
     }
+}
+
+/// The topic for the parked records and dead letters of a destination's topic.
+pub(crate) fn held_topic(topic: &str) -> String {
+    let name = format!("{topic}{HELD_SUFFIX}");
+    if is_topic_name(&name) {
+        return name;
+    }
+    format!(
+        "{}-{:016x}{HELD_SUFFIX}",
+        &topic[..TOPIC_BYTES_MAX / 2],
+        xxh64(topic.as_bytes(), 0)
+    )
 }
 
 /// Whether Kafka accepts the length and the characters of a topic name.
@@ -78,8 +109,17 @@ fn valid_name(name: String) -> String {
     if is_topic_name(&name) {
         return name;
     }
+    with_hash(&name)
+}
+
+fn replace_invalid(name: &str) -> String {
+    name.replace(|character| !is_topic_character(character), "-")
+}
+
+/// A valid topic name that ends in a hash of `name`.
+pub(crate) fn with_hash(name: &str) -> String {
     let suffix = format!("-{:08x}", xxh64(name.as_bytes(), 0) >> 32);
-    let mut valid = name.replace(|character| !is_topic_character(character), "-");
+    let mut valid = replace_invalid(name);
     valid.truncate(TOPIC_BYTES_MAX - suffix.len());
     valid + &suffix
 }

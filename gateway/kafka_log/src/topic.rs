@@ -7,12 +7,12 @@ use std::{
     time::Duration,
 };
 
-use engine::graph::ComponentContext;
 use kafka::{KafkaError, admin::TopicAdmin};
 use tokio::{
     sync::OnceCell,
     time::{Instant, sleep},
 };
+use xxhash_rust::xxh64::xxh64;
 
 use crate::{KafkaLog, MESSAGE_BYTES_MIN, lock, metrics::TopicCounters, window::QueueWindow};
 
@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time that brokers usually need to learn of a new topic.
-const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
+pub(crate) const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 
 /// Why a topic cannot be written to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,11 +67,18 @@ pub(crate) struct TopicState {
     /// Set from a failed write until a write or a check succeeds.
     pub(crate) write_error: Option<KafkaError>,
     pub(crate) read_error: Option<String>,
+    /// The failures with parked records and dead letters, by action.
+    pub(crate) held_errors: BTreeMap<&'static str, String>,
+    /// The start of the last measurement that found no backlog.
+    pub(crate) drained_at: Option<Instant>,
+    /// Whether a sampler uses the local WAL, because its topic cannot be created.
+    pub(crate) stays_local: bool,
 }
 
 /// The topic of one destination.
 pub(crate) struct LogTopic {
     pub(crate) name: String,
+    pub(crate) feeds_sampler: bool,
     pub(crate) counters: TopicCounters,
     pub(crate) window: Arc<QueueWindow>,
     pub(crate) state: Mutex<TopicState>,
@@ -79,11 +86,23 @@ pub(crate) struct LogTopic {
 }
 
 impl LogTopic {
-    pub(crate) fn new(ctx: &ComponentContext, name: &str, window_bytes: u64) -> Self {
+    pub(crate) fn new(log: &KafkaLog, name: &str, feeds_sampler: bool) -> Self {
+        let ctx = &log.ctx;
+        let hash = xxh64(
+            name.as_bytes(),
+            xxh64(log.settings.cluster.brokers.join(",").as_bytes(), 0),
+        );
+        // A sampler must see all spans within its waiting time, so only the WAL limits it.
+        let window_bytes = if feeds_sampler {
+            u64::MAX
+        } else {
+            log.settings.window_bytes
+        };
         Self {
+            feeds_sampler,
             name: name.to_owned(),
             counters: TopicCounters::new(ctx, name),
-            window: Arc::new(QueueWindow::new(ctx.services().clone(), window_bytes)),
+            window: Arc::new(QueueWindow::new(ctx.services().clone(), hash, window_bytes)),
             state: Mutex::default(),
             first_check: OnceCell::new(),
         }
@@ -94,7 +113,8 @@ impl LogTopic {
         let state = lock(&self.state);
         let error = state.check_error.as_ref().map(ToString::to_string);
         let error = error.or_else(|| state.write_error.as_ref().map(ToString::to_string));
-        let error = error.or_else(|| state.read_error.clone())?;
+        let error = error.or_else(|| state.read_error.clone());
+        let error = error.or_else(|| state.held_errors.values().next().cloned())?;
         Some(format!("Kafka topic {:?}: {error}", self.name))
     }
 
@@ -131,7 +151,22 @@ impl LogTopic {
             // Writes can still succeed with the previous layout.
             Err(_) => {}
         }
+
+        let cannot_exist = match &result {
+            Err(TopicError::Missing) => !log.settings.manages_topics,
+            Err(TopicError::Create(error)) => !error.is_unreachable(),
+            _ => state.stays_local,
+        };
+        state.stays_local = self.feeds_sampler && !state.exists && cannot_exist;
         state.check_error = result.err();
+        if state.stays_local
+            && let Some(error) = state.check_error.take()
+        {
+            tracing::warn!(
+                topic = self.name,
+                "undecided traces stay in the local WAL and are not replicated: {error}"
+            );
+        }
     }
 
     async fn refresh_layout(&self, log: &KafkaLog) -> Result<(), TopicError> {
@@ -175,19 +210,38 @@ impl LogTopic {
     }
 
     async fn create(&self, log: &KafkaLog) -> Result<(), KafkaError> {
-        let settings = &log.settings;
-        let in_sync = settings.min_insync_replicas.to_string();
-        let retention = settings.retention.as_millis().to_string();
+        let retention = log.settings.retention.as_millis().to_string();
         let config = [
             ("cleanup.policy", "delete"),
-            ("min.insync.replicas", in_sync.as_str()),
             ("retention.ms", retention.as_str()),
+        ];
+        log.create_topic(&self.name, log.settings.partitions, &config)
+            .await
+    }
+}
+
+impl KafkaLog {
+    /// Creates a topic with the replication settings of the log, unless it exists.
+    pub(crate) async fn create_topic(
+        &self,
+        name: &str,
+        partitions: u16,
+        config: &[(&str, &str)],
+    ) -> Result<(), KafkaError> {
+        let in_sync = self.settings.min_insync_replicas.to_string();
+        let replication = [
+            ("min.insync.replicas", in_sync.as_str()),
             ("unclean.leader.election.enable", "false"),
         ];
-        let (partitions, replicas) = (settings.partitions, settings.replication_factor);
-        let admin = TopicAdmin::start(&settings.cluster)?;
+        let config = [config, &replication].concat();
+        let admin = TopicAdmin::start(&self.settings.cluster)?;
         admin
-            .create(&self.name, partitions.into(), replicas.into(), &config)
+            .create(
+                name,
+                partitions.into(),
+                self.settings.replication_factor.into(),
+                &config,
+            )
             .await
     }
 }

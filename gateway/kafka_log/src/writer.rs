@@ -1,28 +1,33 @@
 //! Writes the staged records of a request to Kafka.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     batch::{QueueKey, Refusal, RefusalKind, Signal, StagedWrites, offload},
     delivery::{PayloadFamily, partition_record},
-    services::SharedLog,
 };
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use kafka::producer::{
     CompressionMethod, Partitioner, Producer, ProducerMessage, ProducerOptions, RequiredAcks,
 };
+use tokio::time::{Instant, sleep, timeout_at};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::{
     KafkaLog, KafkaLogSettings,
+    copies::CopyOrigin,
     envelope::Envelope,
     lock,
     log::family_of,
+    order::is_ordered,
     topic::{LogTopic, TopicError, TopicLayout},
 };
 
 /// The bytes at each end of an unsplit payload that select its partition.
 const SAMPLE_BYTES: usize = 512;
+
+/// How often a request checks whether the topic of its endpoint is known.
+const RESOLVE_POLL: Duration = Duration::from_millis(20);
 
 /// Creates the producer that all requests share, so that their messages are batched.
 pub(crate) fn producer(settings: &KafkaLogSettings) -> Producer {
@@ -40,7 +45,7 @@ pub(crate) fn producer(settings: &KafkaLogSettings) -> Producer {
         records_max: usize::MAX,
         bytes_max: settings.message_bytes_max,
     };
-    Producer::new(settings.cluster.clone(), options)
+    Producer::new(settings.cluster.clone(), options).with_tombstones()
 }
 
 /// The records of one request for one destination.
@@ -49,31 +54,26 @@ struct DestinationRecords {
     records: Vec<(QueueKey, wal::Queue, wal::Record)>,
 }
 
-impl SharedLog for KafkaLog {
-    fn replicates(&self, queue: &str) -> bool {
-        QueueKey::parse(queue).is_some_and(|(owner, _)| family_of(owner).is_some())
-    }
-
-    fn store<'a>(&'a self, staged: &'a mut StagedWrites) -> BoxFuture<'a, Result<(), Refusal>> {
-        Box::pin(async move {
-            if self.is_removed() {
-                return Ok(());
-            }
-
-            // A refused request is retried whole. Topics that are likely to fail are written first, so
-            // that the others do not get a copy from each retry.
-            let destinations = self.take_records(staged).into_iter();
-            let (failing, healthy) =
-                destinations.partition(|(destination, _)| self.is_failing(destination));
-            self.write_all(failing, staged).await?;
-            self.write_all(healthy, staged).await
-        })
-    }
-}
-
 impl KafkaLog {
+    /// Writes the records that belong in Kafka, and removes them from `staged`.
+    pub(crate) async fn write_staged(&self, staged: &mut StagedWrites) -> Result<(), Refusal> {
+        if self.is_removed() {
+            return Ok(());
+        }
+
+        // A refused request is retried whole. Topics that are likely to fail are written first, so
+        // that the others do not get a copy from each retry.
+        let destinations = self.take_records(staged).into_iter();
+        let (failing, healthy) =
+            destinations.partition(|(destination, _)| self.is_failing(destination));
+        self.write_all(failing, staged).await?;
+        self.write_all(healthy, staged).await
+    }
+
     fn is_failing(&self, destination: &str) -> bool {
-        let topic = self.topic_of(destination);
+        let Some(topic) = self.topic_of(destination) else {
+            return true;
+        };
         let state = lock(&topic.state);
         state.layout.is_none() || state.write_error.is_some()
     }
@@ -90,15 +90,18 @@ impl KafkaLog {
         }
         let results = join_all(writes).await;
 
-        for (result, failed) in results.into_iter().zip(destinations.into_values()) {
-            match result {
-                Err(refusal) if self.settings.falls_back && refusal.is_retryable() => {
-                    let records = failed.records.into_iter();
-                    staged
-                        .appends
-                        .extend(records.map(|(_, queue, record)| (queue, record)));
-                }
+        for (result, group) in results.into_iter().zip(destinations.into_values()) {
+            let is_written = match result {
+                Err(refusal) if self.settings.falls_back && refusal.is_retryable() => false,
                 result => result?,
+            };
+            if !is_written {
+                staged.appends.extend(
+                    group
+                        .records
+                        .into_iter()
+                        .map(|(_, queue, record)| (queue, record)),
+                );
             }
         }
         Ok(())
@@ -107,7 +110,7 @@ impl KafkaLog {
     /// Removes the records that belong in Kafka, and groups them by destination.
     fn take_records(&self, staged: &mut StagedWrites) -> BTreeMap<String, DestinationRecords> {
         let mut destinations = BTreeMap::<String, DestinationRecords>::new();
-        staged.appends.retain(|(queue, record)| {
+        staged.appends.retain_mut(|(queue, record)| {
             let Some((owner, key)) = QueueKey::parse(queue.name()) else {
                 return true;
             };
@@ -120,6 +123,7 @@ impl KafkaLog {
                 }
                 return true;
             };
+            CopyOrigin::erase(record);
             let empty = DestinationRecords { family, records: Vec::new() };
             let group = destinations.entry(owner.to_owned()).or_insert(empty);
             group.records.push((key, queue.clone(), record.clone()));
@@ -128,21 +132,29 @@ impl KafkaLog {
         destinations
     }
 
-    async fn write(&self, destination: &str, group: &DestinationRecords) -> Result<(), Refusal> {
-        let topic = self.topic_of(destination);
+    /// Returns false if the records belong in the local WAL.
+    async fn write(&self, destination: &str, group: &DestinationRecords) -> Result<bool, Refusal> {
+        let topic = self
+            .wait_for_topic(destination)
+            .await
+            .ok_or_else(kafka_unavailable)?;
+        if lock(&topic.state).stays_local {
+            return Ok(false);
+        }
+
         let items: u64 = group.records.iter().map(|entry| entry.2.items).sum();
         let unavailable = |error: TopicError| {
             topic.counters.failed.inc_by(items);
             tracing::debug!(topic = topic.name, "failed to write to Kafka: {error}");
-            // The cause names brokers and backends, which clients should not see.
-            let message = "failed to write to Kafka; see the health of the kafka_log block";
-            Refusal::unavailable("kafka_unavailable", message)
+            kafka_unavailable()
         };
-        let layout = self.writable_layout(&topic).await.map_err(unavailable)?;
+        let layout = self.writable_layout(&topic).map_err(unavailable)?;
         let (family, mut messages) = (group.family, Vec::new());
         for (key, _, record) in &group.records {
-            let is_ordered = key.signal == Signal::Metrics || family == PayloadFamily::Loki;
-            let parts = if is_ordered || self.settings.splits_unordered {
+            let parts = if is_ordered(family, key.signal)
+                || topic.feeds_sampler
+                || self.settings.splits_unordered
+            {
                 split(family, key.signal, record.clone(), layout).await?
             } else {
                 vec![(
@@ -158,12 +170,28 @@ impl KafkaLog {
         lock(&topic.state).write_error = result.clone().err();
         result.map_err(|error| unavailable(error.into()))?;
         topic.counters.written.inc_by(items);
-        Ok(())
+        Ok(true)
     }
 
-    async fn writable_layout(&self, topic: &LogTopic) -> Result<TopicLayout, TopicError> {
-        // A timeout leaves the layout unset.
-        let _ = tokio::time::timeout(self.settings.write_timeout, topic.until_checked(self)).await;
+    /// Waits until the topic of a destination is known and has been checked once.
+    async fn wait_for_topic(&self, destination: &str) -> Option<Arc<LogTopic>> {
+        let deadline = Instant::now() + self.settings.write_timeout;
+        loop {
+            if let Some(topic) = self.topic_of(destination) {
+                // A timeout leaves the layout unset.
+                let _ = timeout_at(deadline, topic.until_checked(self)).await;
+                return Some(topic);
+            }
+            if Instant::now() >= deadline
+                || self.settings.falls_back && lock(&self.endpoints_error).is_some()
+            {
+                return None;
+            }
+            sleep(RESOLVE_POLL).await;
+        }
+    }
+
+    fn writable_layout(&self, topic: &LogTopic) -> Result<TopicLayout, TopicError> {
         let state = lock(&topic.state);
         match (&state.write_error, state.layout) {
             // Clients must not wait for the timeout on every request during an outage.
@@ -172,6 +200,12 @@ impl KafkaLog {
             (_, None) => Err(state.check_error.clone().unwrap_or(TopicError::Unchecked)),
         }
     }
+}
+
+fn kafka_unavailable() -> Refusal {
+    // The cause names brokers and backends, which clients should not see.
+    let message = "failed to write to Kafka; see the health of the kafka_log block";
+    Refusal::unavailable("kafka_unavailable", message)
 }
 
 async fn split(
@@ -196,7 +230,9 @@ fn encode(
     partition: u32,
     layout: TopicLayout,
 ) -> Result<Vec<ProducerMessage>, Refusal> {
-    Envelope::new(family, key, record)
+    let mut envelope = Envelope::new(family, key, record);
+    envelope.partitions = layout.partitions.get();
+    envelope
         .into_messages(&record.payload, partition, layout.message_bytes_max)
         .ok_or_else(|| Refusal {
             kind: RefusalKind::TooLarge,

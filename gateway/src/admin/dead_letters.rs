@@ -167,7 +167,7 @@ pub(super) async fn remove(
 }
 
 fn letters(app: &App) -> DeadLetters {
-    DeadLetters::new(app.services().wal().clone())
+    DeadLetters::of_gateway(app.services())
 }
 
 fn answer(moved: Result<MovedTotals, DeadLetterError>) -> Response {

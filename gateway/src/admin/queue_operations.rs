@@ -48,9 +48,9 @@ impl From<QueueOperationError> for QueueApiError {
     fn from(error: QueueOperationError) -> Self {
         let status = match error {
             QueueOperationError::NoMatch => StatusCode::NOT_FOUND,
-            QueueOperationError::Read(_) | QueueOperationError::Write(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            QueueOperationError::Read(_)
+            | QueueOperationError::UnreadBacklog(_)
+            | QueueOperationError::Write(_) => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };
         Self(status, error.to_string())

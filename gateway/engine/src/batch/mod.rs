@@ -38,9 +38,9 @@ pub use otlp::{OtlpFrame, OtlpPayload};
 pub use otlp_profiles::OtlpProfilesPayload;
 pub use prometheus::PrometheusPayload;
 pub use pyroscope::{LabeledProfile, ProfileContent, PyroscopePayload};
-pub(crate) use queue_key::parse_dead_letters_name;
 pub use queue_key::{
     QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of, exporter_type,
+    parse_dead_letters_name,
 };
 pub use series_index::SeriesIndex;
 pub use signal::{Signal, UnknownSignal};

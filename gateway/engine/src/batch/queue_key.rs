@@ -157,7 +157,7 @@ pub fn dead_letters_name(component: &str, tenant: &str) -> String {
 
 /// Returns the tenant and the component of a dead-letter queue. A queue without a tenant can hold
 /// letters of any tenant.
-pub(crate) fn parse_dead_letters_name(name: &str) -> Option<(&str, &str)> {
+pub fn parse_dead_letters_name(name: &str) -> Option<(&str, &str)> {
     let name = name.strip_prefix(DEAD_LETTERS)?;
     name.strip_prefix('@')
         .map_or(Some(("", name)), |rest| rest.split_once('/'))

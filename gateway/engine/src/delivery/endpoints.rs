@@ -16,7 +16,10 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::history::{EndpointHistory, RecordedEndpoint};
-use crate::{services::Services, telemetry::redact};
+use crate::{
+    services::{Services, SharedEndpoint},
+    telemetry::redact,
+};
 
 /// An endpoint, as far as its queues are concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -268,10 +271,18 @@ impl QueueName {
     /// Registers the name that an endpoint has on every node, for the shared log.
     pub(super) fn register_shared_name(&self, services: &Services) {
         if let Self::Endpoint(set, at) = self {
-            let key = EndpointIdentity::shown(&set.endpoints[*at].key);
-            let name = format!("{}#{key}", set.component);
-            let slot = services.shared_log();
-            slot.set_shared_name(self.get(services.wal()), name.into());
+            let endpoints = set.endpoints.iter().map(|endpoint| SharedEndpoint {
+                name: format!(
+                    "{}#{}",
+                    set.component,
+                    EndpointIdentity::shown(&endpoint.key)
+                ),
+                is_named: endpoint.is_named,
+                fingerprint: endpoint.fingerprint(),
+            });
+            services
+                .shared_log()
+                .set_endpoint(self.get(services.wal()), (endpoints.collect(), *at));
         }
     }
 

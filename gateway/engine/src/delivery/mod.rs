@@ -54,7 +54,7 @@ pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };
-pub use partitioning::partition_record;
+pub use partitioning::{first_sample_time, partition_record};
 pub use pauses::BlockedQueues;
 pub use payload_format::PayloadFamily;
 pub use record::{RecordError, describe};

@@ -1,6 +1,7 @@
 //! Commands that an operator runs on the queues of a running gateway.
 
 mod pacing;
+mod unread;
 
 use std::{sync::Arc, time::Duration};
 
@@ -99,6 +100,9 @@ pub enum QueueOperationError {
     /// The WAL could not be read. Running the command again continues it.
     #[error("failed to read the queue: {0}")]
     Read(#[from] wal::Error),
+    /// The shared log did not supply the rest of a backlog.
+    #[error("timed out reading the backlog from Kafka after {0} items; run the command again")]
+    UnreadBacklog(u64),
     /// The WAL could not be written. Running the command again continues it.
     #[error("failed to write to the target queue: {0}")]
     Write(#[from] wal::CommitError),
@@ -162,7 +166,10 @@ impl QueueAdmin {
                 .parked
                 .is_none_or(|parked| parked == QueueLocation::of(&stats.name).is_parked())
         });
-        let selected = queues.filter_map(|stats| {
+        let selected = queues.filter_map(|mut stats| {
+            if let Some(unread) = self.services.shared_log().unread(&stats.name) {
+                unread.add_to_totals(&mut stats);
+            }
             let (destination, key) = QueueKey::parse(&stats.name)?;
             let destination = destination.to_owned();
             let end = self.services.wal().find_queue(&stats.name)?.end();
@@ -232,6 +239,7 @@ impl QueueAdmin {
                 let (queues, whole) = (self.oldest_first(source), source.clone());
                 let head = tokio::task::spawn_blocking(move || head(whole, &queues, records));
                 *source = head.await.unwrap_or(Err(wal::Error::Closed))?;
+                self.estimate_unread_head(source, records);
             }
         }
         Ok(sources)
@@ -260,7 +268,7 @@ impl QueueAdmin {
             (source.stats.records, source.stats.items, source.stats.bytes) = (0, 0, 0);
             for queue in self.oldest_first(source) {
                 let _guard = self.services.queues().lock_of(queue.name()).preempt().await;
-                self.consume(&queue, operation, target.as_ref(), source)
+                self.consume_with_unread(&queue, operation, target.as_ref(), source)
                     .await?;
             }
             tracing::warn!(
@@ -309,21 +317,25 @@ impl QueueAdmin {
                 }
             }
             if let Some(target) = target.filter(|_| !step.is_empty()) {
-                let append = |entry: &wal::Entry| {
-                    let record = match operation {
-                        QueueOperation::Retag { tenant } => {
-                            record::retag(&entry.record, &done.key.tenant, tenant)?
-                        }
-                        _ => entry.record.clone(),
-                    };
-                    Ok(wal::Append {
-                        queues: target.into(),
-                        record,
-                    })
+                let records = step.iter().map(|entry| match operation {
+                    QueueOperation::Retag { tenant } => {
+                        record::retag(&entry.record, &done.key.tenant, tenant)
+                    }
+                    _ => Ok(entry.record.clone()),
+                });
+                let records: Result<_, RecordError> = records.collect();
+                let records = records.map_err(QueueOperationError::UnreadableRecord)?;
+                let records = self
+                    .services
+                    .shared_log()
+                    .store_moved(target, records)
+                    .await?;
+                let append = |record| wal::Append {
+                    queues: target.into(),
+                    record,
                 };
-                let appends: Result<_, RecordError> = step.iter().map(append).collect();
-                let appends = appends.map_err(QueueOperationError::UnreadableRecord)?;
-                self.commit(appends).await?;
+                self.commit(records.into_iter().map(append).collect())
+                    .await?;
             }
             for entry in step {
                 let reason = operation.reason();

@@ -56,6 +56,17 @@ pub fn partition_record(
     Ok(records.collect())
 }
 
+/// The time of the first series in a record of metrics, in Unix milliseconds.
+pub fn first_sample_time(family: PayloadFamily, record: &wal::Record) -> Option<i64> {
+    let body = record::decode(record).ok()?.plain().ok()?;
+    if family == PayloadFamily::Prometheus {
+        return prometheus::series(&body).find_map(|series| series.survey().1);
+    }
+
+    let (_, point) = otlp_series::points(&body).next()?;
+    Some((point.time_unix_nano() / 1_000_000) as i64)
+}
+
 fn split_otlp(signal: protos::Signal, body: &Bytes, count: u64) -> Vec<PartitionBody> {
     let parts = if signal == protos::Signal::Traces {
         protos::split(signal, body, SplitGranularity::Item, |span| {

@@ -52,6 +52,9 @@ pub(super) struct RecordAttributes {
     /// The [barrier](super::handoff::order) of a handed-off record, in Unix milliseconds.
     #[prost(uint64, tag = "15")]
     barrier: u64,
+    /// Identifies the message of a shared log that the record was copied from.
+    #[prost(bytes = "bytes", tag = "999")]
+    log_origin: bytes::Bytes,
 }
 
 /// The additional attributes of a dead letter.
@@ -100,6 +103,7 @@ pub(crate) struct StoredRecord {
     pub(super) metadata: RequestMetadata,
     pub(super) merging: Option<MergeSettings>,
     pub(super) own: bool,
+    log_origin: bytes::Bytes,
 }
 
 /// Encodes a request as a record, without recompressing its body.
@@ -143,6 +147,7 @@ impl RecordAttributes {
             letter: None,
             own: false,
             barrier: 0,
+            log_origin: bytes::Bytes::new(),
         }
     }
 }
@@ -249,6 +254,7 @@ pub(super) fn stored(
             wait_milliseconds: merging.wait_milliseconds,
         }),
         own: attributes.own,
+        log_origin: attributes.log_origin,
     })
 }
 
@@ -291,6 +297,7 @@ impl StoredRecord {
     pub(super) fn encode_part(&self, frame: &OtlpFrame, items: u64) -> wal::Record {
         let attributes = RecordAttributes {
             own: self.own,
+            log_origin: self.log_origin.clone(),
             ..RecordAttributes::new(frame, &self.metadata, self.merging)
         };
         wal::Record {

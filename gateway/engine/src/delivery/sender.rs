@@ -174,7 +174,6 @@ impl QueueSender {
         permits: QueuePermits,
         bisection_limiter: &Arc<BisectionRateLimiter>,
     ) -> RequestSender {
-        let shared_log = self.ctx.services().shared_log().get();
         RequestSender {
             component: self.name(),
             payload_format: PayloadFormat::of(self.family, key.signal),
@@ -189,7 +188,6 @@ impl QueueSender {
             link: LinkWindow::new(self.destination.timeout()),
             health: BackendHealth::default(),
             level: batch::QueueLocation::of(queue.name()).level(),
-            is_replicated: shared_log.is_some_and(|log| log.replicates(queue.name())),
             limits: RequestLimits::new(self.settings.queue.as_ref()),
         }
     }

@@ -160,6 +160,15 @@ impl QueueLockRegistry {
             .is_some_and(|backlog| backlog.strong_count() > 0)
     }
 
+    /// The IDs of the running stateful components.
+    pub fn backlogs(&self) -> Vec<Arc<str>> {
+        let backlogs = lock(&self.backlogs);
+        let running = backlogs
+            .iter()
+            .filter(|(_, rescan)| rescan.strong_count() > 0);
+        running.map(|(component, _)| component.clone()).collect()
+    }
+
     /// The names of the running destinations, sorted.
     pub fn destinations(&self) -> Vec<Arc<str>> {
         self.running_senders().keys().cloned().collect()

@@ -4,12 +4,14 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::{Duration, SystemTime},
 };
 
 use arc_swap::ArcSwapOption;
 use futures::future::BoxFuture;
+use tokio::time::Instant;
 
 use crate::batch::{Refusal, StagedWrites};
 
@@ -23,14 +25,78 @@ pub trait SharedLog: Send + Sync {
 
     /// Whether the data of this WAL queue passes through the log.
     fn replicates(&self, queue: &str) -> bool;
+
+    /// The data that this node has yet to copy to a WAL queue.
+    fn unread(&self, queue: &str) -> Option<UnreadData>;
+
+    /// Limits copying for a WAL queue to its present backlog, until the result is dropped.
+    fn fence(&self, queue: &str) -> Option<Arc<dyn BacklogFence>>;
+
+    /// Whether the tier was found to have no backlog for a component at some time after `since`.
+    fn is_drained(&self, component: &str, since: Instant) -> bool;
+
+    /// How many nodes with this node's share it takes to read all of a component's data.
+    fn readers(&self, component: &str) -> Option<usize>;
+
+    /// How long the log keeps a destination's data, if it has that data.
+    fn retention(&self, destination: &str) -> Option<Duration>;
 }
+
+/// Keeps newer data out of a queue while an operator's command consumes its backlog.
+pub trait BacklogFence: Send + Sync {
+    /// Whether the whole backlog has been copied to the queue.
+    fn is_reached(&self) -> bool;
+}
+
+/// The part of a queue that is only in the shared log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnreadData {
+    /// The number of records.
+    pub records: u64,
+    /// The number of items.
+    pub items: u64,
+    /// The stored size.
+    pub bytes: u64,
+    /// When the oldest record was accepted.
+    pub oldest: Option<SystemTime>,
+}
+
+impl UnreadData {
+    pub(crate) fn add_to_pending(self, stats: &mut wal::QueueStats) {
+        stats.records += self.records;
+        stats.items += self.items;
+        stats.bytes += self.bytes;
+        stats.oldest = stats.oldest.into_iter().chain(self.oldest).min();
+    }
+
+    pub(crate) fn add_to_totals(self, stats: &mut wal::QueueStats) {
+        self.add_to_pending(stats);
+        stats.accepted += self.items;
+    }
+}
+
+/// An endpoint as every node knows it. The name of its local queues can differ between nodes,
+/// because it depends on the earlier configurations that used the WAL.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct SharedEndpoint {
+    /// `COMPONENT#NAME`, with the redacted URL in place of a missing name.
+    pub name: String,
+    /// Whether the configuration names it.
+    pub is_named: bool,
+    /// A hash of its URL, tenant and account.
+    pub fingerprint: u64,
+}
+
+/// The endpoints of a component, and the index of one of them.
+type EndpointInList = (Arc<[SharedEndpoint]>, usize);
 
 /// Holds the shared log of the process, if one is configured.
 #[derive(Debug, Default)]
 pub struct SharedLogSlot {
     log: ArcSwapOption<Weak<dyn SharedLog>>,
     is_disabled: AtomicBool,
-    shared_names: Mutex<HashMap<Arc<str>, Arc<str>>>,
+    endpoints: Mutex<HashMap<Arc<str>, EndpointInList>>,
+    items_left: AtomicU64,
 }
 
 impl SharedLogSlot {
@@ -51,19 +117,62 @@ impl SharedLogSlot {
         self.log.load().as_deref().and_then(Weak::upgrade)
     }
 
-    /// The name that a destination has on every node. An endpoint's local name can differ between
-    /// nodes, because it depends on the earlier configurations that used the WAL.
-    pub fn shared_name(&self, destination: &str) -> Arc<str> {
-        let known = self.shared_names().get(destination).cloned();
-        known.unwrap_or_else(|| destination.into())
+    /// Whether the data of this WAL queue passes through a log.
+    pub fn replicates(&self, queue: &str) -> bool {
+        self.get().is_some_and(|log| log.replicates(queue))
     }
 
-    pub(crate) fn set_shared_name(&self, destination: Arc<str>, name: Arc<str>) {
-        self.shared_names().insert(destination, name);
+    pub(crate) fn unread(&self, queue: &str) -> Option<UnreadData> {
+        self.get()?.unread(queue)
     }
 
-    fn shared_names(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<str>>> {
-        self.shared_names
+    /// Writes records that move to a queue to the log, and returns those that belong in the WAL.
+    pub(crate) async fn store_moved(
+        &self,
+        queue: &wal::Queue,
+        records: Vec<wal::Record>,
+    ) -> Result<Vec<wal::Record>, wal::CommitError> {
+        let Some(log) = self.get() else {
+            return Ok(records);
+        };
+
+        let mut staged = StagedWrites::nothing();
+        staged
+            .appends
+            .extend(records.into_iter().map(|record| (queue.clone(), record)));
+        let stored = log.store(&mut staged).await;
+        stored.map_err(|refusal| wal::CommitError::Unavailable(refusal.to_string()))?;
+        Ok(staged
+            .appends
+            .into_iter()
+            .map(|(_, record)| record)
+            .collect())
+    }
+
+    /// Counts undelivered items that this node leaves in the log as it shuts down.
+    pub fn leave_items(&self, items: u64) {
+        self.items_left.fetch_add(items, Ordering::Relaxed);
+    }
+
+    /// The total of [`SharedLogSlot::leave_items`], or `None` if no log was ever installed.
+    pub fn items_left(&self) -> Option<u64> {
+        self.log
+            .load()
+            .is_some()
+            .then(|| self.items_left.load(Ordering::Relaxed))
+    }
+
+    /// The endpoints of a destination's component with its own index, if it is an endpoint.
+    pub fn endpoint(&self, destination: &str) -> Option<EndpointInList> {
+        self.lock_endpoints().get(destination).cloned()
+    }
+
+    pub(crate) fn set_endpoint(&self, destination: Arc<str>, endpoint: EndpointInList) {
+        self.lock_endpoints().insert(destination, endpoint);
+    }
+
+    fn lock_endpoints(&self) -> MutexGuard<'_, HashMap<Arc<str>, EndpointInList>> {
+        self.endpoints
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }

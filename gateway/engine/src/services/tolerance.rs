@@ -35,10 +35,15 @@ pub fn outage_tolerance(
             }
         };
 
+        let retention = services
+            .shared_log()
+            .get()
+            .and_then(|log| log.retention(destination));
         let sizes = [limits.queue.bytes, limits.queue.records, limits.queue.items];
         let mut total = QueueGrowth::default();
         for growth in queues
             .iter()
+            .filter(|_| retention.is_none())
             .filter_map(|account| QueueGrowth::measure(services, account))
         {
             add(growth.seconds_until(sizes), "queue size");
@@ -59,6 +64,7 @@ pub fn outage_tolerance(
         for (time, limit) in [
             (limits.queue.age, "queue age limit"),
             (limits.retry_time, "retry limit"),
+            (retention, "Kafka retention"),
         ] {
             if let Some(time) = time {
                 add(time.saturating_sub(age).as_secs_f64(), limit);

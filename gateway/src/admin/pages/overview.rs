@@ -375,7 +375,8 @@ fn room(app: &App, history: &[HistorySample], accounts: &[ledger::LedgerAccount]
         }
         _ => 0.0,
     };
-    let lasts = free.filter(|_| rate > 0.0).map(|free| free as f64 / rate);
+    let fills_disk = rate > 0.0 && app.services().shared_log().get().is_none();
+    let lasts = free.filter(|_| fills_disk).map(|free| free as f64 / rate);
     let lasts = lasts.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
 
     let earlier = crate::services::outage_tolerance(app.services(), accounts)

@@ -84,8 +84,11 @@ impl RequestBuilder {
             let request = consumer.start_request(&first)?;
             let saved = state.resume(first.position);
             let merging = request.first().merging.or(consumer.settings.merging);
+            let shared_log = consumer.ctx.services().shared_log();
             let deadline = match (&saved, merging) {
                 (Some(_), _) => Instant::now() + READ_TIMEOUT,
+                // A shared log copies more of its backlog only after these records are delivered.
+                (None, Some(_)) if shared_log.unread(consumer.queue.name()).is_some() => self.due,
                 // Parked records have already waited for a batch.
                 (None, Some(merging)) if consumer.context.level == 0 => {
                     Instant::now() + Duration::from_millis(merging.wait_milliseconds)

@@ -78,8 +78,6 @@ pub(crate) struct RequestSender {
     pub(crate) limits: RequestLimits,
     /// The queue's [level](crate::delivery::parking), which is 0 unless it is a parked queue.
     pub(crate) level: u64,
-    /// Whether a shared log has a copy of the queue's records.
-    pub(crate) is_replicated: bool,
 }
 
 /// The parts of a request's progress that an attempt needs while the progress is being changed.

@@ -231,11 +231,9 @@ impl RequestSender {
     }
 
     /// Whether throttled items are parked. They are retried once before, and stay in a queue that is
-    /// replicated or is already meant for them.
+    /// already meant for them.
     fn parks_throttled(&self, progress: &RequestProgress, is_itemized: bool) -> bool {
-        progress.was_throttled
-            && !self.is_replicated
-            && (self.level == 0 || is_itemized && self.level < ITEM_LEVEL)
+        progress.was_throttled && (self.level == 0 || is_itemized && self.level < ITEM_LEVEL)
     }
 
     /// Continues the search for the rejected items of a sub-request.

@@ -17,6 +17,7 @@ use crate::{
         parse_dead_letters_name,
     },
     boxed,
+    services::Services,
 };
 
 /// The most queues of a destination. Further tenants share the queue without a tenant.
@@ -62,6 +63,8 @@ pub struct DeadLetterStats {
 pub struct DeadLetters {
     log: wal::Wal,
     weights: TenantWeights,
+    /// The running gateway, whose shared log receives replayed letters.
+    services: Option<Services>,
 }
 
 impl DeadLetterSelection {
@@ -113,6 +116,15 @@ impl DeadLetters {
         Self {
             log,
             weights: TenantWeights::default(),
+            services: None,
+        }
+    }
+
+    /// Accesses the dead letters of a running gateway.
+    pub fn of_gateway(services: &Services) -> Self {
+        Self {
+            services: Some(services.clone()),
+            ..Self::new(services.wal().clone())
         }
     }
 
@@ -239,6 +251,7 @@ impl DeadLetters {
         let queues = self.queues(selection);
         let mut sweep = LetterSweep {
             wal: &self.log,
+            shared_log: self.services.as_ref().map(Services::shared_log),
             selection,
             action,
             end: queues
@@ -277,11 +290,10 @@ impl DeadLetters {
     }
 
     /// Opens the queue for a tenant's dead letters.
-    pub(crate) async fn queue(
-        &self,
-        destination: &str,
-        tenant: &str,
-    ) -> Result<wal::Queue, wal::Error> {
+    ///
+    /// # Errors
+    /// Fails if the queue cannot be created.
+    pub async fn queue(&self, destination: &str, tenant: &str) -> Result<wal::Queue, wal::Error> {
         let mut name = dead_letters_name(destination, tenant);
         if self.log.find_queue(&name).is_none() && self.count_queues(destination) >= QUEUES_MAX {
             name = dead_letters_name(destination, "");

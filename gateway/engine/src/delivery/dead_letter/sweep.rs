@@ -12,7 +12,10 @@ use super::{
     scan::{CopyFilter, read_chunk},
     store::{DeadLetterError, DeadLetterSelection, MovedTotals, open_queue},
 };
-use crate::batch::{QueueKey, QueueLocation};
+use crate::{
+    batch::{QueueKey, QueueLocation},
+    services::SharedLogSlot,
+};
 
 /// The bytes and letters that are sorted together. Concurrent requests are not always rejected in
 /// the order in which their data was accepted.
@@ -48,6 +51,7 @@ pub(super) enum DeadLetterAction<'a> {
 /// One replay or removal.
 pub(super) struct LetterSweep<'a> {
     pub(super) wal: &'a wal::Wal,
+    pub(super) shared_log: Option<&'a SharedLogSlot>,
     pub(super) selection: &'a DeadLetterSelection,
     pub(super) action: DeadLetterAction<'a>,
     /// Later letters are left alone. They include replayed ones that were rejected again.
@@ -251,6 +255,11 @@ impl LetterSweep<'_> {
         queue: &wal::Queue,
         records: Vec<wal::Record>,
     ) -> Result<(), wal::CommitError> {
+        let records = match self.shared_log {
+            Some(log) => log.store_moved(queue, records).await?,
+            None => records,
+        };
+
         let queue = queue.unlimited();
         let appends: Vec<_> = records
             .into_iter()

@@ -189,11 +189,19 @@ async fn stay(services: &Services, id: &str, slot: &NodeSlot, hurry: &Cancellati
     if let Some(node) = &*lock(slot) {
         node.close();
     }
-    let latest = Instant::now() + STAY_MAX;
+    let closed_at = Instant::now();
+    let latest = closed_at + STAY_MAX;
+    let has_backlog = || {
+        !pending_queues(services, id).is_empty()
+            || services
+                .shared_log()
+                .get()
+                .is_some_and(|log| !log.is_drained(id, closed_at))
+    };
     let mut is_told = false;
     // The order of the checks matters: a batch in flight becomes pending only when it is committed.
     let is_in_use = || lock(slot).as_ref().is_some_and(GraphNode::is_in_use);
-    while (is_in_use() || !pending_queues(services, id).is_empty()) && lock(slot).is_some() {
+    while (is_in_use() || has_backlog()) && lock(slot).is_some() {
         if hurry.is_cancelled() || Instant::now() > latest {
             return;
         }

@@ -231,7 +231,7 @@ impl SamplingWorker {
                     }
                     Ok(())
                 }
-                () = services.shutdown().flush_due(), if self.traces.len() > 0 => {
+                () = services.shutdown().flush_due(), if self.traces.len() > 0 && !self.is_replicated() => {
                     self.traces.expedite(self.traces.len());
                     self.round().await
                 }
@@ -284,6 +284,15 @@ impl SamplingWorker {
             Some(transfer) if !transfer.is_settled() => Ok(()),
             _ => self.round().await,
         }
+    }
+
+    /// Whether undecided traces move between nodes with the partitions of a shared log.
+    fn is_replicated(&self) -> bool {
+        self.common
+            .ctx
+            .services()
+            .shared_log()
+            .replicates(self.queue.name())
     }
 
     /// Whether reading is paused until traces are decided.
@@ -528,6 +537,10 @@ impl SamplingWorker {
     /// Hands undecided traces off to their current owners. Traces that fail to transfer stay here,
     /// and are decided here if they become due first.
     async fn hand_off(&mut self, export: &StateExport) -> Result<(), WorkerStopped> {
+        if self.is_replicated() {
+            return Ok(());
+        }
+
         let owner = |id: &TraceId| export.new_owner(RingKey::of(id));
         let leaving = self.traces.leaving(|id| owner(id).is_some());
         if leaving.is_empty() {

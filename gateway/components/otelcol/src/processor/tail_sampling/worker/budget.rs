@@ -81,6 +81,10 @@ impl TenantBudget {
         let peers = owners.shared().map_or(0, |(me, ring)| {
             ring.members().iter().filter(|name| *name != me).count()
         });
+        let readers = services
+            .shared_log()
+            .get()
+            .and_then(|log| log.readers(self.common.ctx.id()));
 
         let mut sampler = lock(&self.sampler);
         sampler.set_context(BudgetContext {
@@ -88,7 +92,7 @@ impl TenantBudget {
                 .tenants()
                 .limits(&self.tenant)
                 .sampled_spans_per_second,
-            nodes: peers + 1,
+            nodes: readers.unwrap_or(peers + 1),
             now: UNIX_EPOCH.elapsed().unwrap_or_default(),
         });
         sampler

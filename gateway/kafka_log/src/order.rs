@@ -1,0 +1,229 @@
+//! Keeps the partitions of a backlog in step, on one node and across nodes.
+//!
+//! Prometheus and Mimir reject a sample that is an hour behind the newest one of *any* series, so
+//! order within a partition is not enough. A queue's *front* in a partition is its next message there.
+//! A message waits while another partition has a front that was written earlier, and that either has
+//! much older samples or was split over another number of partitions. The earliest front never
+//! waits, so there is no deadlock.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::{Duration, SystemTime},
+};
+
+use engine::{
+    batch::{QueueKey, Signal},
+    delivery::{PayloadFamily, first_sample_time},
+};
+use kafka::{PartitionId, consumer::ConsumedRecord};
+use tokio::time::Instant;
+
+use crate::{
+    cursor::QueueHash,
+    envelope::{Envelope, unix_milliseconds},
+};
+
+/// How far samples may be ahead of a front, in milliseconds.
+pub(crate) const LEAD_MAX: i64 = 30 * 60_000;
+
+/// The lead at which a waiting partition is read again. It is lower, because every stop costs a fetch.
+pub(crate) const RESUME_LEAD: i64 = 20 * 60_000;
+
+/// How long an idle queue waits for another node that makes no progress.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// Whether the data of a signal has series or streams whose order matters.
+pub(crate) fn is_ordered(family: PayloadFamily, signal: Signal) -> bool {
+    signal == Signal::Metrics || family == PayloadFamily::Loki
+}
+
+/// The place of a message in the order. The default stands for a message that was not read yet, and
+/// precedes all others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MessageTime {
+    /// The message's timestamp in Unix milliseconds.
+    pub(crate) written: i64,
+    /// The time of its samples, or 0 if the backend does not compare streams.
+    pub(crate) sampled: i64,
+    /// See [`Envelope::partitions`].
+    pub(crate) partitions: u32,
+}
+
+impl MessageTime {
+    pub(crate) fn of(
+        family: PayloadFamily,
+        key: &QueueKey,
+        envelope: &Envelope,
+        message: &ConsumedRecord,
+    ) -> Self {
+        let written = message.timestamp.max(1);
+        let sampled = match &message.value {
+            _ if family == PayloadFamily::Loki => Some(0),
+            Some(payload) if key.signal == Signal::Metrics && envelope.chunk.is_none() => {
+                first_sample_time(
+                    family,
+                    &envelope.clone().into_record(payload.clone(), written),
+                )
+            }
+            _ => None,
+        };
+        Self {
+            written,
+            sampled: sampled.unwrap_or(written).clamp(0, written),
+            partitions: envelope.partitions,
+        }
+    }
+
+    pub(crate) fn waits_for(self, front: Self, lead: i64) -> bool {
+        let series_have_moved =
+            self.partitions != front.partitions && self.partitions.min(front.partitions) > 0;
+        front.written < self.written
+            && (front == Self::default()
+                || self.sampled - front.sampled > lead
+                || series_have_moved)
+    }
+}
+
+/// The oldest undelivered messages in a partition that this node does not own.
+#[derive(Default)]
+pub(crate) struct PartitionFronts {
+    pub(crate) by_queue: HashMap<QueueHash, MessageTime>,
+    /// The front of all other queues.
+    pub(crate) head: Option<MessageTime>,
+}
+
+/// A snapshot of a consumer group.
+#[derive(Default)]
+pub(crate) struct GroupProgress {
+    pub(crate) foreign: Vec<PartitionFronts>,
+    /// The end of each partition that has messages.
+    pub(crate) ends: BTreeMap<PartitionId, i64>,
+}
+
+impl GroupProgress {
+    fn fronts_of(&self, queue: QueueHash) -> impl Iterator<Item = MessageTime> {
+        self.foreign
+            .iter()
+            .filter_map(move |fronts| fronts.by_queue.get(&queue).copied().or(fronts.head))
+    }
+
+    pub(crate) fn all_fronts(&self) -> impl Iterator<Item = &MessageTime> {
+        self.foreign
+            .iter()
+            .flat_map(|fronts| fronts.by_queue.values().chain(&fronts.head))
+    }
+}
+
+/// The state of the order across nodes.
+#[derive(Default)]
+pub(crate) struct GroupOrder {
+    /// `None` until the first snapshot, and while none is needed.
+    pub(crate) progress: Option<GroupProgress>,
+    /// When the partitions last changed, until the messages from before then are read. At other times
+    /// only a queue with a backlog on this node waits.
+    pub(crate) changed_at: Option<i64>,
+    /// The number of such changes.
+    pub(crate) generation: u64,
+    /// Each queue's earliest foreign front, and since when it has not moved.
+    waits: HashMap<QueueHash, (MessageTime, Instant)>,
+}
+
+impl GroupOrder {
+    pub(crate) fn record_change(&mut self) {
+        self.progress = None;
+        self.changed_at = Some(unix_milliseconds(SystemTime::now()) as i64);
+        self.generation += 1;
+    }
+
+    /// Stores a snapshot. `deferred` has the queues with a backlog, and whether each has local copies.
+    pub(crate) fn update(
+        &mut self,
+        progress: GroupProgress,
+        deferred: impl Iterator<Item = (QueueHash, bool)>,
+    ) {
+        self.waits
+            .retain(|queue, (front, _)| progress.fronts_of(*queue).min() == Some(*front));
+        for (queue, has_copies) in deferred {
+            let Some(front) = progress.fronts_of(queue).min() else {
+                continue;
+            };
+            let (_, since) = self.waits.entry(queue).or_insert((front, Instant::now()));
+            // While this node cannot deliver either, the backend is at fault.
+            if has_copies && since.elapsed() < WAIT_MAX {
+                *since = Instant::now();
+            }
+        }
+        self.progress = Some(progress);
+    }
+
+    /// Whether a message waits for a partition that this node does not own.
+    pub(crate) fn must_wait(&self, queue: QueueHash, time: MessageTime, lead: i64) -> bool {
+        let Some(progress) = &self.progress else {
+            return true;
+        };
+        progress
+            .fronts_of(queue)
+            .any(|front| time.waits_for(front, lead))
+            && self
+                .waits
+                .get(&queue)
+                .is_none_or(|(_, since)| since.elapsed() < WAIT_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(written: i64, minute: i64, partitions: u32) -> MessageTime {
+        MessageTime {
+            written,
+            sampled: minute * 60_000,
+            partitions,
+        }
+    }
+
+    #[test]
+    fn message_waits_only_for_an_earlier_one_that_it_could_get_rejected() {
+        for (front, expected) in [
+            (message(4, 70, 2), false),
+            (message(4, 69, 2), true),
+            (message(6, 0, 2), false),
+            (message(4, 100, 1), true),
+            (message(4, 100, 0), false),
+            (MessageTime::default(), true),
+        ] {
+            assert_eq!(
+                message(5, 100, 2).waits_for(front, LEAD_MAX),
+                expected,
+                "{front:?}"
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_ends_only_if_the_other_node_alone_is_stuck() {
+        let queue = QueueHash(1);
+        for (has_copies, speed, expected) in [(true, 0, true), (false, 1, true), (false, 0, false)]
+        {
+            let mut order = GroupOrder::default();
+            for step in 0..3 {
+                let fronts = PartitionFronts {
+                    by_queue: [(queue, message(1 + step * speed, 0, 2))].into(),
+                    head: None,
+                };
+                let progress = GroupProgress {
+                    foreign: vec![fronts],
+                    ..GroupProgress::default()
+                };
+                order.update(progress, std::iter::once((queue, has_copies)));
+                tokio::time::advance(WAIT_MAX / 2).await;
+            }
+            assert_eq!(
+                order.must_wait(queue, message(9, 100, 2), LEAD_MAX),
+                expected
+            );
+            assert!(!order.must_wait(QueueHash(2), message(9, 100, 2), LEAD_MAX));
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The messages that are not copied yet: their size, their order, and fences on them.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use engine::services::{BacklogFence, UnreadData};
+use kafka::PartitionId;
+
+use super::{AssignedPartition, PartitionBatch, QueueWindow, WindowState};
+use crate::{
+    cursor::{QueueHash, ReadPass},
+    lock,
+    order::{GroupProgress, MessageTime},
+};
+
+/// For each partition, the offset before which a fenced queue's messages are copied.
+pub(super) type FenceOffsets = BTreeMap<i32, i64>;
+
+struct WindowFence {
+    window: Arc<QueueWindow>,
+    queue: QueueHash,
+    ends: Arc<FenceOffsets>,
+}
+
+impl BacklogFence for WindowFence {
+    fn is_reached(&self) -> bool {
+        let state = lock(&self.window.state);
+        let last = state
+            .queues
+            .get(&self.queue)
+            .and_then(|queued| queued.messages.back());
+        last.is_none_or(|message| message.end.is_some())
+            && state.partitions.iter().all(|(id, assigned)| {
+                let next = assigned.cursor.deferred.get(&self.queue);
+                next.is_none() || next >= self.ends.get(&id.number)
+            })
+    }
+}
+
+impl WindowState {
+    /// Whether a fence and the order allow copying a message. `time` is `None` if order does not matter.
+    pub(super) fn admits(
+        &self,
+        queue: QueueHash,
+        partition: i32,
+        offset: i64,
+        time: Option<MessageTime>,
+        lead: i64,
+    ) -> bool {
+        let fence = self.fences.get(&queue).and_then(std::sync::Weak::upgrade);
+        if fence
+            .as_ref()
+            .is_some_and(|ends| Some(&offset) >= ends.get(&partition))
+        {
+            return false;
+        }
+        let Some(time) = time else {
+            return true;
+        };
+
+        // Other nodes rely on this bound, because copies are sent without a further check.
+        let oldest_copy = self
+            .queues
+            .get(&queue)
+            .and_then(|queued| queued.messages.front());
+        if oldest_copy.is_some_and(|copy| time.sampled - copy.sampled > lead) {
+            return false;
+        }
+
+        let has_backlog = self
+            .partitions
+            .values()
+            .any(|assigned| assigned.unread.contains_key(&queue));
+        if !has_backlog && self.order.changed_at.is_none() {
+            return true;
+        }
+
+        let others = self
+            .partitions
+            .iter()
+            .filter(|(id, _)| id.number != partition);
+        let mut fronts = others.filter_map(|(id, assigned)| match assigned.unread.get(&queue) {
+            Some(unread) => Some(unread.front),
+            None => self.head_front(id, assigned),
+        });
+        !fronts.any(|front| time.waits_for(front, lead))
+            && (fence.is_some() || !self.order.must_wait(queue, time, lead))
+    }
+
+    /// The front of the messages that the group member has yet to read.
+    fn head_front(&self, id: &PartitionId, assigned: &AssignedPartition) -> Option<MessageTime> {
+        let end = self.order.progress.as_ref()?.ends.get(id)?;
+        (assigned.cursor.head < *end).then_some(assigned.head_time)
+    }
+
+    fn ordered_backlogs(&self) -> HashSet<QueueHash> {
+        let unread = self
+            .partitions
+            .values()
+            .flat_map(|assigned| &assigned.unread);
+        unread
+            .filter(|(_, unread)| unread.is_ordered)
+            .map(|(queue, _)| *queue)
+            .collect()
+    }
+}
+
+impl QueueWindow {
+    /// Returns `None` if the order needs no snapshot of the group, and otherwise whether it is urgent.
+    pub(crate) fn request_progress(&self) -> Option<bool> {
+        let mut state = lock(&self.state);
+        let backlogs = state.ordered_backlogs();
+        if state.partitions.is_empty() || backlogs.is_empty() && state.order.changed_at.is_none() {
+            state.order.progress = None;
+            return None;
+        }
+
+        let is_moving = |queue| {
+            state
+                .queues
+                .get(queue)
+                .is_none_or(|queued| !queued.is_stalled())
+        };
+        Some(state.order.progress.is_none() || backlogs.iter().any(is_moving))
+    }
+
+    /// Applies a snapshot, unless the partitions have changed since it began.
+    pub(crate) fn set_progress(&self, generation: u64, progress: GroupProgress) {
+        let state = &mut *self.undelivered();
+        if generation != state.order.generation {
+            return;
+        }
+
+        let earliest_foreign = progress.all_fronts().min().copied();
+        let backlogs = state.ordered_backlogs().into_iter();
+        let has_copies = |queue| {
+            state
+                .queues
+                .get(&queue)
+                .is_some_and(|queued| queued.bytes > 0)
+        };
+        state
+            .order
+            .update(progress, backlogs.map(|queue| (queue, has_copies(queue))));
+
+        let heads = state
+            .partitions
+            .iter()
+            .filter_map(|(id, assigned)| state.head_front(id, assigned));
+        let earliest = heads.chain(earliest_foreign).min();
+        state
+            .order
+            .changed_at
+            .take_if(|changed_at| earliest.is_none_or(|front| front.written >= *changed_at));
+    }
+
+    /// The messages of a queue in this node's partitions that are not copied yet.
+    pub(crate) fn unread(&self, queue: QueueHash) -> Option<UnreadData> {
+        let state = lock(&self.state);
+        let mut total: Option<UnreadData> = None;
+        for unread in state
+            .partitions
+            .values()
+            .filter_map(|assigned| assigned.unread.get(&queue))
+        {
+            let total = total.get_or_insert_default();
+            total.records += unread.records.max(0) as u64;
+            total.items += unread.items.max(0) as u64;
+            total.bytes += unread.bytes.max(0) as u64;
+            if unread.front.written > 0 {
+                let written = UNIX_EPOCH + Duration::from_millis(unread.front.written as u64);
+                total.oldest = Some(total.oldest.unwrap_or(written).min(written));
+            }
+        }
+        total
+    }
+
+    /// The partitions in which a queue has unread messages, if that queue is stalled.
+    pub(crate) fn stalled_partitions(&self, queue: QueueHash) -> HashSet<i32> {
+        let state = lock(&self.state);
+        let is_stalled = state
+            .queues
+            .get(&queue)
+            .is_some_and(|queued| queued.is_stalled());
+        let deferred = state
+            .partitions
+            .iter()
+            .filter(|(_, assigned)| is_stalled && assigned.unread.contains_key(&queue));
+        deferred.map(|(id, _)| id.number).collect()
+    }
+
+    /// The number of undelivered items in this node's partitions.
+    pub(crate) fn undelivered_items(&self) -> u64 {
+        let state = self.undelivered();
+        let copies = state.queues.values().flat_map(|queued| &queued.messages);
+        let unread = state
+            .partitions
+            .values()
+            .flat_map(|assigned| assigned.unread.values());
+        copies
+            .map(|message| message.items)
+            .chain(unread.map(|unread| unread.items.max(0) as u64))
+            .sum()
+    }
+
+    /// Where to read the messages that an earlier owner deferred, in order to count them.
+    pub(crate) fn uncounted_offsets(&self) -> BTreeMap<PartitionId, i64> {
+        let state = lock(&self.state);
+        state
+            .partitions
+            .iter()
+            .filter_map(|(id, assigned)| Some((id.clone(), assigned.first_uncounted()?)))
+            .collect()
+    }
+
+    /// Counts a batch that was read at one of the [`Self::uncounted_offsets`].
+    pub(crate) fn count_inherited(&self, batch: &PartitionBatch) {
+        if let Some(assigned) = lock(&self.state).partitions.get_mut(&batch.partition)
+            && let ReadPass::CatchUp(from) = batch.pass
+            && assigned.first_uncounted() == Some(from)
+        {
+            assigned.count_inherited(&batch.messages, batch.end);
+        }
+    }
+
+    pub(crate) fn fence(self: &Arc<Self>, queue: QueueHash) -> Arc<dyn BacklogFence> {
+        let mut state = lock(&self.state);
+        let heads = state
+            .partitions
+            .iter()
+            .map(|(id, assigned)| (id.number, assigned.cursor.head));
+        let ends = Arc::new(heads.collect());
+        state.fences.retain(|_, ends| ends.strong_count() > 0);
+        state.fences.insert(queue, Arc::downgrade(&ends));
+        Arc::new(WindowFence {
+            window: self.clone(),
+            queue,
+            ends,
+        })
+    }
+}
