@@ -29,7 +29,8 @@ ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
 SUITES := azure-gcp bench-pipelines chart chart-install clients compare counters discovery edge elastic exporters \
-  handoff-faults kafka kafka-scenarios kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
+  handoff-faults kafka kafka-queues kafka-scenarios kafka-upgrade \
+  kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
   sampling sdk stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
@@ -117,6 +118,15 @@ kafka: tested
 .PHONY: kafka-scenarios
 kafka-scenarios: tested
 	gateway/tests/kafka/run $(TESTED) scenarios
+
+.PHONY: kafka-queues
+kafka-queues: tested
+	gateway/tests/kafka/run-log queues $(TESTED) $(ARGS)
+
+.PHONY: kafka-upgrade
+kafka-upgrade: tested
+	$(if $(OLD),,gateway/tests/upgrade/build $(CARGO_TARGET_DIR)/tools 60d7fa5b)
+	gateway/tests/kafka/run-log upgrade $(TESTED) $(abspath $(or $(OLD),$(CARGO_TARGET_DIR)/tools/corten-60d7fa5b))
 
 lost-node: tested
 	gateway/tests/kafka/run-log lost_node $(TESTED)

@@ -3,7 +3,7 @@
 
 use rdkafka::mocking::MockCluster;
 use serde_json::json;
-use test_support::{ReceiverGateway, free_port, loki::Loki};
+use test_support::{ReceiverGateway, ResponseMode, free_port, loki::Loki};
 
 fn config(address: &str, brokers: &str, settings: &str) -> String {
     format!(
@@ -111,4 +111,35 @@ async fn unreplicated_topic_causes_backpressure_or_fallback() {
         assert_eq!(push(&gateway, "team", "line").await, status);
         loki.until_lines(lines).await;
     }
+}
+
+#[tokio::test]
+async fn dead_letters_and_the_backlog_of_an_edited_endpoint_survive_the_loss_of_the_disk() {
+    let (loki, address) = Loki::start().await;
+    let mock = MockCluster::new(2).unwrap();
+    let topic = "corten.loki.write.out-main-cdec64f9";
+    for name in [topic, &format!("{topic}-held"), "corten.endpoints"] {
+        mock.create_topic(name, 2, 2).unwrap();
+    }
+    let config = config(&address, &mock.bootstrap_servers(), "").replace("out#main", "unused");
+    let disks = [(); 2].map(|()| tempfile::tempdir().unwrap());
+
+    loki.set(ResponseMode::Strict);
+    loki.lock().blocked_tenant = Some("blocked".to_owned());
+    let gateway = ReceiverGateway::start(disks[0].path(), &config, free_port()).await;
+    for number in 0..20 {
+        assert_eq!(push(&gateway, "blocked", &number.to_string()).await, 204);
+    }
+    assert_eq!(push(&gateway, "team", "poison").await, 204);
+    assert!(gateway.says("/api/v0/status", r#""deadLetters":4"#).await);
+    gateway.end().await;
+
+    // The backend would now accept the line, so the letters can only come from Kafka.
+    loki.set(ResponseMode::Well);
+    let config = config.replace(r#"name = "main""#, r#"name = "edited""#);
+    let gateway = ReceiverGateway::start(disks[1].path(), &config, free_port()).await;
+    assert!(gateway.says("/api/v0/status", r#""deadLetters":4"#).await);
+    assert!(gateway.says("/api/v0/queues", r#""items":80"#).await);
+    loki.lock().blocked_tenant = None;
+    loki.until_lines(80).await;
 }

@@ -1,0 +1,65 @@
+"""Upgrades three nodes one at a time with a backlog in Kafka, and rolls them back with another.
+
+The third argument is the absolute path of the old binary.
+"""
+
+import sys
+
+from queue_bed import SERIES, QueueBed, running_bed
+from queues import STREAMS
+from tier import running_tier, until
+
+NODES = range(3)
+
+
+def send_requests(bed: QueueBed, first: int, sends_samples: bool) -> int:
+    """Sends five requests through each node, and returns the next number."""
+    numbers = range(first, first + 5 * len(NODES))
+    for number in numbers:
+        bed.send_lines(STREAMS, [number], number % len(NODES))
+        if sends_samples:
+            bed.send_samples([4 * number], number % len(NODES))
+    return numbers.stop
+
+
+def roll(bed: QueueBed, binary: str, sent: int, sends_samples: bool) -> int:
+    """Replaces the nodes during an outage, so that each version reads the other's messages and commits."""
+    bed.backend.is_down = True
+    bed.tier.corten = binary
+    sent = send_requests(bed, sent, sends_samples)
+    for node in NODES:
+        bed.stop(node)
+        bed.start(node)
+        sent = send_requests(bed, sent, sends_samples)
+    return sent
+
+
+def check_upgrade(bed: QueueBed, old: str, new: str) -> None:
+    bed.pipelines = [bed.lines_pipeline, bed.samples_pipeline]
+    bed.tier.corten = old
+    bed.start_prometheus()
+    for node in NODES:
+        bed.start(node)
+
+    sent = roll(bed, new, 0, sends_samples=True)
+    bed.until_queued(sent * (len(STREAMS) + SERIES))
+    bed.backend.is_down = False
+    bed.expect_items(STREAMS, range(sent))
+    bed.expect_samples(sent)
+
+    # The old version does not keep a long backlog of samples in order.
+    sent = roll(bed, old, sent, sends_samples=False)
+    bed.backend.is_down = False
+    until("all lines arrive", lambda: all(set(bed.backend.streams[stream]) == set(range(sent)) for stream in STREAMS))
+
+
+def main() -> None:
+    new, jars, old = sys.argv[1:]
+    with running_tier(new, jars) as tier:
+        tier.start_kafka(1)
+        with running_bed(tier, "upgrade", uses_kafka=True) as bed:
+            check_upgrade(bed, old, new)
+
+
+if __name__ == "__main__":
+    main()
