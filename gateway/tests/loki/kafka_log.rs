@@ -3,7 +3,10 @@
 
 use rdkafka::mocking::MockCluster;
 use serde_json::json;
-use test_support::{ReceiverGateway, ResponseMode, free_port, loki::Loki};
+use test_support::{
+    ReceiverGateway, free_port,
+    loki::{Loki, ResponseMode},
+};
 
 fn config(address: &str, brokers: &str, settings: &str) -> String {
     format!(
