@@ -56,7 +56,7 @@ pub async fn admit<F: Future<Output = Result<AcceptedBatch, Refusal>>>(
         }
     }
     results.push(Ok(denied));
-    combine(results)
+    AcceptedBatch::combine(results)
 }
 
 /// Returns one batch for each tenant that may write, and the rejected items of the others.
@@ -125,26 +125,4 @@ fn charge(
         }
     }
     Ok(charges)
-}
-
-/// Merges the results of a request's parts. A retryable refusal takes precedence over a permanent
-/// one, because the client would otherwise drop a part that can still be stored.
-pub(crate) fn combine(
-    results: Vec<Result<AcceptedBatch, Refusal>>,
-) -> Result<AcceptedBatch, Refusal> {
-    let mut total = AcceptedBatch::default();
-    let mut permanent = None;
-    for result in results {
-        match result {
-            Ok(part) => {
-                total.rejected += part.rejected;
-                if total.message.is_none() || part.is_over_limit {
-                    (total.message, total.is_over_limit) = (part.message, part.is_over_limit);
-                }
-            }
-            Err(refusal) if refusal.is_retryable() => return Err(refusal),
-            Err(refusal) => permanent = permanent.or(Some(refusal)),
-        }
-    }
-    permanent.map_or(Ok(total), Err)
 }

@@ -55,6 +55,26 @@ impl AcceptedBatch {
         }
     }
 
+    /// Merges the results of a request's parts. A retryable refusal takes precedence over a permanent
+    /// one, because the client would otherwise drop a part that can still be stored.
+    pub fn combine(results: Vec<Result<Self, Refusal>>) -> Result<Self, Refusal> {
+        let mut total = Self::default();
+        let mut permanent = None;
+        for result in results {
+            match result {
+                Ok(part) => {
+                    total.rejected += part.rejected;
+                    if total.message.is_none() || part.is_over_limit {
+                        (total.message, total.is_over_limit) = (part.message, part.is_over_limit);
+                    }
+                }
+                Err(refusal) if refusal.is_retryable() => return Err(refusal),
+                Err(refusal) => permanent = permanent.or(Some(refusal)),
+            }
+        }
+        permanent.map_or(Ok(total), Err)
+    }
+
     /// Reports rejected series and streams as an error, for protocols without a partial success.
     ///
     /// # Errors

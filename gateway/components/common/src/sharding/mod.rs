@@ -1,10 +1,10 @@
 //! Shards a component's work across the cluster, and hands state off when an item changes owner.
 
 mod handoff;
-mod router;
 
 use std::{sync::Arc, time::Duration};
 
+pub use engine::delivery::{ShardFormat, ShardRouter};
 use engine::{
     cluster::{
         ClusterNode, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey, Workload,
@@ -12,7 +12,6 @@ use engine::{
     graph::{ComponentContext, ComponentError, Health},
 };
 pub use handoff::{Handoff, HandoffInbox, Handoffs, peer_request};
-pub use router::{ShardFormat, ShardRouter};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},

@@ -6,21 +6,20 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use engine::{
+use futures::future::join_all;
+use prometheus_client::metrics::{counter::Counter, family::Family};
+use tokio::{sync::watch, task::yield_now, time::timeout};
+
+use super::{AcceptedBatch, Intake};
+use crate::{
     batch::{Batch, BatchContext, Consumer, MemoryReservation, Payload, Refusal, Signal},
     cluster::{
         ClusterNode, HandlerGuard, OwnershipLease, OwnershipSnapshot, PeerAck, PeerError,
         PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
     },
-    delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, ComponentError},
     tenancy::TenantGuard,
 };
-use futures::future::join_all;
-use prometheus_client::metrics::counter::Counter;
-use tokio::{sync::watch, task::yield_now, time::timeout};
-
-use crate::{component_metrics::counter, tenant_admission::combine};
 
 /// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
 const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
@@ -93,12 +92,12 @@ impl ShardRouter {
             intake,
             consumer: TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer).sharded(),
             signals: signals.into_iter().collect(),
-            forwarded: counter(
+            forwarded: component_counter(
                 ctx,
                 "corten_cluster_forwarded_items",
                 "Number of items forwarded to the nodes that own them",
             ),
-            failovers: counter(
+            failovers: component_counter(
                 ctx,
                 "corten_cluster_failover_items",
                 "Number of items stored on this node because their owner was unavailable",
@@ -165,7 +164,7 @@ impl ShardRouter {
                 self.forward(owner, shard, fingerprint, lease).await
             }
         });
-        combine(join_all(tasks).await)
+        AcceptedBatch::combine(join_all(tasks).await)
     }
 
     /// The owners by which to route a batch. Metrics wait until all members use the same ring, so
@@ -245,7 +244,7 @@ impl ShardRouter {
                 Err(failure) => self.handle_failure(successor, shard, failure).await,
             }
         });
-        combine(join_all(tasks).await)
+        AcceptedBatch::combine(join_all(tasks).await)
     }
 
     /// Stores a shard that `owner` did not accept on this node, or refuses the client.
@@ -358,6 +357,13 @@ impl fmt::Debug for ShardRouter {
     }
 }
 
+fn component_counter(ctx: &ComponentContext, name: &'static str, help: &str) -> Counter {
+    let family: Family<[(&str, String); 1], Counter> = ctx.services().metrics().family(name, help);
+    family
+        .get_or_create(&[("component_id", ctx.id().to_string())])
+        .clone()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -370,8 +376,13 @@ mod tests {
         };
         let permanent = || Err(Refusal::invalid("permanent", ""));
         let retryable = || Err(Refusal::unavailable("retryable", ""));
-        let reason = |results| combine(results).unwrap_err().reason;
-        assert_eq!(combine(vec![partial(1), partial(2)]).unwrap().rejected, 3);
+        let reason = |results| AcceptedBatch::combine(results).unwrap_err().reason;
+        assert_eq!(
+            AcceptedBatch::combine(vec![partial(1), partial(2)])
+                .unwrap()
+                .rejected,
+            3
+        );
         assert_eq!(reason(vec![partial(1), permanent()]), "permanent");
         assert_eq!(reason(vec![permanent(), retryable()]), "retryable");
     }
