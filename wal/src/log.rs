@@ -406,6 +406,7 @@ impl Wal {
             reply,
         }));
         shared.arrivals.add();
+        shared.wait_in_lockstep();
         Ok(receiver)
     }
 
@@ -559,6 +560,13 @@ impl Wal {
     /// fails, they are written when it has recovered.
     pub fn sync_progress(&self) -> Result<(), Error> {
         self.submit_job(|reply| WriterJob::SyncProgress { reply })
+    }
+
+    /// Checks that the disk can store new data, with a write and an fsync if `syncs` is set. This
+    /// blocks until earlier commits are written.
+    pub fn check_writable(&self, syncs: bool) -> Result<(), CommitError> {
+        self.submit_job(|reply| WriterJob::CheckWritable { syncs, reply })
+            .map_err(|error| CommitError::Unavailable(error.to_string()))?
     }
 
     /// Writes all progress, fsyncs and closes the WAL. This blocks. Remaining handles return

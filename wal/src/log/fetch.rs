@@ -71,6 +71,7 @@ impl RecordFetcher {
         shared.in_progress.fetch_add(1, Ordering::AcqRel);
         // If the threads have died, the request is dropped and the reader sees a closed channel.
         let _ = sender.send((reading, answer));
+        shared.wait_in_lockstep();
         receiver
     }
 

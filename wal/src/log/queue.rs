@@ -360,7 +360,7 @@ impl Queue {
         self.shared.nudge();
         let (shared, id) = (self.shared.clone(), self.id);
         // It does not panic, and is cancelled only when the runtime shuts down.
-        let _ = tokio::task::spawn_blocking(move || shared.handed.record(id, position.0)).await;
+        let _ = crate::spawn_blocking(move || shared.handed.record(id, position.0)).await;
     }
 
     /// A close lower bound of the time at which the oldest pending record was accepted.

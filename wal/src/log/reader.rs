@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 
 use crate::error::Error;
 use crate::format::record::Record;
@@ -102,7 +102,7 @@ impl Reader {
                 return;
             };
             let (shared, id) = (self.queue.shared.clone(), self.queue.id);
-            self.noting = Some(spawn_blocking(move || shared.handed.record(id, end)));
+            self.noting = Some(crate::spawn_blocking(move || shared.handed.record(id, end)));
         }
     }
 

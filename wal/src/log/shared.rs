@@ -33,6 +33,8 @@ pub(crate) struct SharedState {
     pub(crate) waiting: Arc<AtomicUsize>,
     /// Commits and disk reads whose result has not been sent yet.
     pub(crate) in_progress: AtomicUsize,
+    /// See [`crate::enable_lockstep`].
+    pub(crate) is_lockstep: bool,
     /// The number of completed trims when files were last reclaimed.
     pub(crate) given_back: AtomicU64,
     /// Whether the writer has been notified of unwritten progress.
@@ -62,6 +64,7 @@ impl SharedState {
             chunks: Arc::default(),
             waiting: Arc::default(),
             in_progress: AtomicUsize::new(0),
+            is_lockstep: crate::lockstep::is_enabled(),
             given_back: AtomicU64::new(0),
             nudged: AtomicBool::new(false),
             counted: AtomicBool::new(false),
@@ -115,6 +118,13 @@ impl SharedState {
     pub(crate) fn take_nudge(&self) {
         self.nudged.store(false, Ordering::Release);
         self.counted.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn wait_in_lockstep(&self) {
+        while self.is_lockstep && !self.is_closed() && self.in_progress.load(Ordering::Acquire) > 0
+        {
+            std::thread::sleep(std::time::Duration::from_micros(20));
+        }
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -61,6 +61,11 @@ pub(crate) enum WriterJob {
     SyncProgress {
         reply: SyncSender<()>,
     },
+    /// Report whether new data can be written.
+    CheckWritable {
+        syncs: bool,
+        reply: SyncSender<Result<(), crate::CommitError>>,
+    },
     /// Move everything to RocksDB.
     #[cfg(test)]
     Checkpoint {
@@ -152,6 +157,12 @@ impl WalWriter {
                     self.write_progress(true);
                     let _ = reply.send(());
                 }
+                Ok(WriterJob::CheckWritable { syncs, reply }) => {
+                    if syncs && self.ready().is_ok() {
+                        self.write_progress(true);
+                    }
+                    let _ = reply.send(self.ready());
+                }
                 Ok(WriterJob::Expire { id, before_ms }) => self.expire(id, before_ms),
                 #[cfg(test)]
                 Ok(WriterJob::Checkpoint { reply }) => {
@@ -196,6 +207,10 @@ impl WalWriter {
     /// Schedules a progress write. After an idle period it is immediate, which reduces duplicates
     /// after a kill.
     fn expect_progress(&mut self, delay: Duration) {
+        if self.shared.is_lockstep {
+            return;
+        }
+
         let delay = if self.space.is_full() {
             FULL_DELAY
         } else {
