@@ -19,8 +19,8 @@ use crate::{
     inbound::InboundFilter,
     liveness::LivenessTracker,
     member::{
-        self, CERTIFICATE, CLAIM, CONFIGURATION, DEMAND, HANDOVER, LOAD, PEER, PINS, STATE,
-        VERSION, WORK, hex,
+        self, CERTIFICATE, CLAIM, CONDITION, CONFIGURATION, DEMAND, HANDOVER, LOAD, PEER, PINS,
+        STATE, VERSION, WORK, hex,
     },
     supervisor::{GossipSupervisor, highest_generation},
     view::MissingMembers,
@@ -158,6 +158,16 @@ impl Cluster {
     /// Publishes this member's lifecycle state.
     pub async fn set_state(&self, state: State) {
         self.set(STATE, &state.to_string()).await;
+    }
+
+    /// Publishes this member's lifecycle state together with its ability to serve. The format of the
+    /// condition is the caller's.
+    pub async fn set_condition(&self, state: State, condition: &str) {
+        let publish = |chitchat: &mut Chitchat| {
+            chitchat.self_node_state().set(CONDITION, condition);
+            chitchat.self_node_state().set(STATE, state);
+        };
+        self.gossip.with(publish).await;
     }
 
     /// Publishes the hash of this member's configuration.

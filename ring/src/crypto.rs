@@ -50,6 +50,9 @@ const VERSION: u8 = 1;
 const HEADER: usize = 39;
 const TAG: usize = 16;
 
+/// The size of a datagram with an empty message.
+pub(crate) const EMPTY_DATAGRAM_BYTES: usize = HEADER + TAG;
+
 /// Message bytes in the largest datagram.
 const PART_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEADER - TAG;
 
@@ -307,6 +310,12 @@ impl RemoteSession {
     }
 }
 
+/// The sender's clock in a datagram that has been authenticated.
+pub(crate) fn sender_clock(datagram: &[u8]) -> Option<Duration> {
+    let milliseconds = datagram.get(29..37)?.try_into().ok()?;
+    Some(Duration::from_millis(u64::from_be_bytes(milliseconds)))
+}
+
 /// The session and sequence number, which are unique per datagram.
 fn nonce(datagram: &[u8]) -> XNonce {
     let mut nonce = XNonce::default();
@@ -331,7 +340,7 @@ fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(DatagramHeader, Vec<u8>)> 
     let header = DatagramHeader {
         session: header[5..21].try_into().ok()?,
         number: number(21)?,
-        clock: Duration::from_millis(number(29)?),
+        clock: sender_clock(datagram)?,
         part: header[37],
         parts: header[38],
     };

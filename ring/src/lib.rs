@@ -25,6 +25,7 @@ mod liveness;
 mod member;
 mod replay_window;
 mod ring;
+mod skew;
 mod supervisor;
 mod transport;
 mod view;

@@ -75,6 +75,7 @@ pub(crate) const CONFIGURATION: &str = "configuration";
 pub(crate) const LOAD: &str = "load";
 pub(crate) const WORK: &str = "work";
 pub(crate) const HANDOVER: &str = "handover";
+pub(crate) const CONDITION: &str = "condition";
 pub(crate) const DEMAND: &str = "demand";
 pub(crate) const PINS: &str = "pins";
 /// The prefix of a claim's key, followed by the component ID.

@@ -6,7 +6,7 @@ use std::{
     mem::Discriminant,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard,
+        Arc, Mutex, PoisonError, RwLock, RwLockReadGuard,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -20,12 +20,19 @@ use tokio::{net::UdpSocket, time::Instant};
 
 use crate::{
     MessageCodec, Socket, Transport,
-    crypto::{DATAGRAM_BYTES_MAX, DatagramRejection, Decryptor, Encryptor},
+    crypto::{
+        DATAGRAM_BYTES_MAX, DatagramRejection, Decryptor, EMPTY_DATAGRAM_BYTES, Encryptor,
+        sender_clock,
+    },
     key::KeyRing,
+    skew::ClockSkews,
 };
 
 /// Minimum time between two warnings about dropped datagrams, per reason.
 pub(crate) const WARN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The most introductions per second, so that replayed datagrams cause little traffic.
+const INTRODUCTIONS_MAX: u32 = 100;
 
 /// A message arrives as a burst of up to 58 datagrams, and several peers may respond at once.
 const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
@@ -40,6 +47,7 @@ pub struct EncryptedUdp {
 struct TransportState {
     keys: RwLock<KeyRing>,
     metrics: TransportMetrics,
+    skews: Mutex<ClockSkews>,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +98,8 @@ struct EncryptedSocket {
     encryptor: Encryptor,
     decryptor: Decryptor,
     buffer: Box<[u8]>,
+    /// The number of introductions, and since when they are counted.
+    introductions: (u32, Instant),
 }
 
 // === impl EncryptedUdp ===
@@ -100,6 +110,7 @@ impl EncryptedUdp {
         let shared = TransportState {
             keys: RwLock::new(keys),
             metrics: TransportMetrics::default(),
+            skews: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -110,6 +121,15 @@ impl EncryptedUdp {
     pub fn set_keys(&self, keys: KeyRing) {
         let current = self.shared.keys.write();
         *current.unwrap_or_else(PoisonError::into_inner) = keys;
+    }
+
+    /// The recent senders whose clocks differ, each with the seconds by which it is ahead.
+    pub fn clock_skews(&self) -> Vec<(SocketAddr, i64)> {
+        self.shared
+            .skews
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .recent()
     }
 
     /// Returns the counters of all sockets of this transport.
@@ -144,6 +164,7 @@ impl Transport for EncryptedUdp {
             codec: MessageCodec::default(),
             encryptor: Encryptor::new(),
             decryptor: Decryptor::default(),
+            introductions: (0, Instant::now()),
             // The extra byte keeps an oversized datagram from being truncated to a valid length.
             buffer: vec![0; DATAGRAM_BYTES_MAX + 1].into(),
         }))
@@ -183,6 +204,24 @@ impl EncryptedSocket {
         let plaintext = self.decryptor.open(&self.shared.keys(), clock(), datagram);
         let abandoned = self.decryptor.incomplete() - before;
         metrics.incomplete.fetch_add(abandoned, Ordering::Relaxed);
+
+        let is_skewed = matches!(plaintext, Err(DatagramRejection::Clock { .. }));
+        if matches!(&plaintext, Ok(Some(message)) if message.is_empty()) {
+            // An introduction has done its job by opening the session.
+            return None;
+        }
+        if let Some(sender_clock) =
+            sender_clock(datagram).filter(|_| is_skewed || plaintext.is_ok())
+        {
+            let skews = self.shared.skews.lock();
+            skews
+                .unwrap_or_else(PoisonError::into_inner)
+                .record(from, sender_clock, clock());
+            if is_skewed {
+                self.introduce(from, sender_clock, length == EMPTY_DATAGRAM_BYTES);
+            }
+        }
+
         match plaintext {
             Ok(bytes) => self.codec.decode(from, bytes?).unwrap_or_else(|error| {
                 let detail = format!("{}: {error:#}", DatagramRejection::Malformed);
@@ -193,6 +232,42 @@ impl EncryptedSocket {
                 self.reject(from, reason, &reason);
                 None
             }
+        }
+    }
+
+    /// Connects to a member whose clock is beyond the tolerance, with two empty messages. The member
+    /// rejects the first, and introduces itself in turn. It accepts the second, which has its own
+    /// time. Only a holder of the key can produce that, so a recorded session stays rejected.
+    fn introduce(&mut self, member: SocketAddr, member_clock: Duration, is_reply: bool) {
+        if self.introductions.1.elapsed() >= Duration::from_secs(1) {
+            self.introductions = (0, Instant::now());
+        }
+        if self.introductions.0 >= INTRODUCTIONS_MAX {
+            return;
+        }
+        self.introductions.0 += 1;
+
+        // The member may know this socket's session already, and would then not reject it.
+        let keys = self.shared.keys();
+        let request = (!is_reply)
+            .then(|| Encryptor::new().seal(&keys, clock(), &[]))
+            .flatten();
+        let proof = self.encryptor.seal(&keys, member_clock, &[]);
+        for datagram in request.into_iter().chain(proof).flatten() {
+            if self
+                .socket
+                .try_send_to(&datagram, self.socket_address(member))
+                .is_err()
+            {
+                add(&self.shared.metrics.failed, 1);
+            }
+        }
+    }
+
+    fn socket_address(&self, address: SocketAddr) -> SocketAddr {
+        match address.ip() {
+            IpAddr::V4(ip) if self.is_ipv6 => (ip.to_ipv6_mapped(), address.port()).into(),
+            _ => address,
         }
     }
 
@@ -226,10 +301,7 @@ impl EncryptedSocket {
                 self.encryptor.seal(&keys, clock(), &message.bytes)
             }
         };
-        let to = match to.ip() {
-            IpAddr::V4(ip) if self.is_ipv6 => (ip.to_ipv6_mapped(), to.port()).into(),
-            _ => to,
-        };
+        let to = self.socket_address(to);
         for datagram in datagrams.context("the gossip message is too large")? {
             self.socket.send_to(&datagram, to).await?;
             add(&self.shared.metrics.sent_bytes, datagram.len());

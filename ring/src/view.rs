@@ -41,6 +41,7 @@ pub struct View {
     conflicts: Vec<String>,
     /// The handover reports by name, each with the generation that published it.
     handovers: BTreeMap<String, (u64, String)>,
+    conditions: BTreeMap<String, String>,
     superseded: bool,
     left_out: usize,
 }
@@ -58,6 +59,7 @@ impl View {
             missing: Vec::new(),
             conflicts: Vec::new(),
             handovers: BTreeMap::new(),
+            conditions: BTreeMap::new(),
             superseded: false,
             left_out: 0,
         };
@@ -136,6 +138,14 @@ impl View {
         if is_conflict {
             self.conflicts.push(member.name.clone());
         }
+
+        let process = running
+            .iter()
+            .find(|process| process.id.generation_id == member.generation);
+        if let Some(condition) = process.and_then(|process| process.state.get(member::CONDITION)) {
+            self.conditions
+                .insert(member.name.clone(), condition.to_owned());
+        }
         self.members.insert(member.name.clone(), member);
     }
 
@@ -205,6 +215,11 @@ impl View {
             let current = self.member(name).map(|member| member.generation);
             (name.as_str(), report.as_str(), current == Some(*generation))
         })
+    }
+
+    /// What a live member has published with [`Cluster::set_condition`](crate::Cluster::set_condition).
+    pub fn condition(&self, member: &str) -> Option<&str> {
+        self.conditions.get(member).map(String::as_str)
     }
 
     /// Members that became unreachable without leaving.

@@ -236,3 +236,47 @@ async fn members_gossip_over_ipv6() {
     let view = until(&a, "a sees b", |view| names(view) == ["a", "b"]).await;
     assert_eq!(view.member("b").unwrap().gossip, two);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_with_a_skewed_clock_is_reported_and_can_connect() {
+    let keys = KeyRing::of(&Key::generate());
+    let transport = EncryptedUdp::new(keys.clone());
+    let address = free_address().await;
+    let _member = Cluster::join(options("a", address, &[]), &transport)
+        .await
+        .unwrap();
+
+    let now = || std::time::UNIX_EPOCH.elapsed().unwrap();
+    let skewed = || now() + Duration::from_secs(3600);
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let mut encryptor = Encryptor::new();
+    let mut send = async |clock, message: &[u8]| {
+        let datagrams = encryptor.seal(&keys, clock, message).unwrap();
+        socket.send_to(&datagrams[0], address).await.unwrap();
+    };
+
+    send(skewed(), b"first").await;
+    let mut decryptor = ring::Decryptor::default();
+    for is_accepted in [false, true] {
+        let mut buffer = [0; 100];
+        let length = tokio::time::timeout(WAIT_TIMEOUT, socket.recv(&mut buffer))
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            decryptor.open(&keys, skewed(), &buffer[..length]).is_ok(),
+            is_accepted
+        );
+    }
+    assert!((3570..=3600).contains(&transport.clock_skews()[0].1));
+
+    send(now(), b"").await;
+    send(skewed(), b"not gossip, but past the clock check").await;
+    let decoded = async {
+        while transport.counts().malformed == 0 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, decoded).await.unwrap();
+    assert_eq!(transport.counts().clock, 1);
+}
