@@ -179,6 +179,9 @@ impl App {
         if let Some(why) = self.services.cluster().gossip_fault() {
             return Err(NotReadyError::NoGossip(why));
         }
+        if let Some(reason) = self.services.cluster().withdrawal() {
+            return Err(NotReadyError::Withdrawn(reason));
+        }
         let missing = self.engine.not_started().await;
         if missing.is_empty() {
             return Ok(());
@@ -250,10 +253,10 @@ impl App {
         self.services.admin_auth().configured();
         self.services.logs().lines().configured();
         let stopped = self.stopped.lock().await;
-        self.ready.store(!*stopped, Ordering::Relaxed);
         if !*stopped {
             tier.activate().await;
         }
+        self.ready.store(!*stopped, Ordering::Relaxed);
         Ok(())
     }
 
@@ -493,6 +496,9 @@ pub enum NotReadyError {
     /// The node receives no gossip. Holds the likely cause.
     #[error("this node receives no gossip from its cluster: {0}")]
     NoGossip(String),
+    /// The node cannot serve its keys, and other members can. Holds the reason.
+    #[error("this node has withdrawn from the cluster's ring: {0}")]
+    Withdrawn(String),
     /// Components failed to start. Holds one message for each.
     #[error("some components failed to start and are retrying: {}", .0.join("; "))]
     ComponentsNotStarted(Vec<String>),

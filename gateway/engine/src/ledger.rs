@@ -260,7 +260,7 @@ impl Ledger {
             }
             Some(())
         };
-        matches!(tokio::task::spawn_blocking(retire).await, Ok(Some(())))
+        matches!(wal::spawn_blocking(retire).await, Ok(Some(())))
     }
 
     /// The value of the `tenant` label in any metric: the tenant's name for the first 1,000 tenants,

@@ -15,6 +15,11 @@ impl App {
             return BTreeMap::new();
         }
         let configured: HashSet<&str> = views.iter().map(|view| &*view.id).collect();
+        self.services
+            .queues()
+            .configured
+            .send_replace(configured.iter().map(|id| (*id).into()).collect());
+
         let (log, mut orphans) = (self.services.wal(), BTreeMap::new());
         for stats in log.iter_queues().filter(|stats| stats.records > 0) {
             let Some((destination, _)) = QueueKey::parse(&stats.name) else {

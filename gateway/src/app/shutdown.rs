@@ -36,7 +36,7 @@ impl App {
         if !cluster.is_clustered() {
             return Err(DecommissionError::NotClustered);
         }
-        if cluster.active_peers().is_empty() {
+        if cluster.active_peers().is_empty() || !cluster.announce_decommission().await {
             return Err(DecommissionError::NoPeers);
         }
         let mut has_stopped = self.components_stopped.lock().await;

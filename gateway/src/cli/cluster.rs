@@ -110,6 +110,11 @@ pub struct ClusterOptions {
     )]
     pub balance_interval: Duration,
 
+    /// How long series that moved to this node wait for the older samples of a member that has
+    /// crashed, has stopped or makes no progress. 0s disables the wait
+    #[arg(long = "cluster.order-timeout", default_value = "2m", value_name = "DURATION", value_parser = duration)]
+    pub order_timeout: Duration,
+
     /// How long a shutdown may take to hand the data that remains after the drain to other members.
     /// With 0s, that data stays in the WAL until the next start
     #[arg(

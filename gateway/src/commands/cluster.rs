@@ -81,6 +81,7 @@ fn describe(cluster_status: &Value) -> (String, bool) {
         let hash = word(&peer["configuration"]);
         // The API uses Alloy's terms; the log and the manual use these.
         let state = match peer["state"].as_str().unwrap_or_default() {
+            "viewer" if cluster_status["withdrawn"][word(&peer["name"])].is_string() => "withdrawn",
             "viewer" => "joining",
             "participant" => "active",
             "terminating" => "leaving",
@@ -164,6 +165,12 @@ fn problems(cluster_status: &Value) -> Vec<String> {
         cluster_status["admitted"] == false,
         "the cluster is too small; scraping is paused (--cluster.wait-for-size)".to_owned(),
     );
+
+    let member_problems = cluster_status["memberProblems"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    problems.extend(member_problems.filter_map(Value::as_str).map(str::to_owned));
     problems
 }
 
@@ -228,6 +235,7 @@ pub(super) fn membership(
         },
         keys,
         balance_interval: flags.balance_interval,
+        order_timeout: flags.order_timeout,
     }))
 }
 

@@ -300,6 +300,10 @@ async fn start_background_tasks(
             let (storage, window) = (storage.display(), admin::window(app, address, prefix));
             tracing::info!(admin = %address, %storage, "corten is ready; web UI at {window}");
         }
+        // A node that starts is withdrawn until its first discovery has completed.
+        Err(reason @ crate::app::NotReadyError::Withdrawn(_)) => {
+            tracing::info!(admin = %address, "corten is not ready yet: {reason}")
+        }
         Err(missing) => tracing::error!(admin = %address, "corten is not ready: {missing}"),
     }
     if let Err(error) = notify_systemd("READY=1") {

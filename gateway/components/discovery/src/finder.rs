@@ -7,6 +7,7 @@ use std::{
 };
 
 use engine::{
+    cluster::PendingDiscovery,
     discovery::{DiscoveredTargets, TARGETS_MAX, Target},
     graph::{ComponentContext, Health},
 };
@@ -31,13 +32,18 @@ pub(super) struct DiscoveryState {
     refresh: Arc<DiscoveredTargets>,
     /// The last logged error, so that a repeated one is logged only once.
     said: Mutex<Option<String>>,
+    /// Keeps this node from owning targets that only other nodes know.
+    pending: Mutex<Option<PendingDiscovery>>,
     ctx: ComponentContext,
 }
 
 impl DiscoveryState {
     pub(super) fn new(ctx: ComponentContext) -> Self {
+        let refresh: Arc<DiscoveredTargets> = ctx.reload_state();
+        let pending = ctx.services().cluster().await_discovery();
         Self {
-            refresh: ctx.reload_state(),
+            pending: Mutex::new(pending.filter(|_| refresh.targets().is_empty())),
+            refresh,
             said: Mutex::default(),
             ctx,
         }
@@ -64,6 +70,7 @@ impl TargetSink for DiscoveryState {
         }
         match problem {
             None => {
+                *self.pending.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 *self.said.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 let found = format!("found {count} targets");
                 self.ctx.report(Health::healthy(found));

@@ -161,11 +161,12 @@ impl EndpointQueue {
             EndpointMetrics::new(ctx, &name, &engine::telemetry::redact::text(&url), sizes);
         let wal = arguments.wal.as_ref();
         let settings = DeliverySettings {
-            queue: Some(
-                endpoint
+            queue: Some(delivery::QueueSettings {
+                accepts_out_of_order: endpoint.accepts_out_of_order,
+                ..endpoint
                     .queue_config
-                    .queue(wal.and_then(|wal| wal.max_keepalive_time)),
-            ),
+                    .queue(wal.and_then(|wal| wal.max_keepalive_time))
+            }),
             retry: endpoint.queue_config.retry(),
             codec: match endpoint.protobuf_message.version() {
                 Version::V1 => Codec::Snappy,

@@ -103,6 +103,9 @@ pub struct BatchContext {
     pub takeover: SeriesTakeover,
     /// Why the batch is on this node of a cluster. It is not stored in the WAL.
     pub routing: BatchRouting,
+    /// The ownership epoch in which the batch's series moved to this node, or 0 if they have not
+    /// moved recently. Exporters send them after the samples that other nodes queued before it.
+    pub owned_since: u64,
     /// The component that submitted the batch, if there is no client that could retry it: the data is
     /// already acknowledged, or comes from a source that cannot wait.
     pub held_by: Option<Arc<str>>,

@@ -19,9 +19,10 @@ pub enum QueueLocation {
     First,
     /// The additional queue.
     Second,
-    /// A queue that another node has handed off, with the ID of its source queue.
+    /// A queue that was handed off or moved here, with the ID of its source queue.
     Inherited(u64),
-    /// A queue for data that keeps failing, with its level. A deeper level has older data.
+    /// A queue for data that other data may pass, with its level. The data either keeps failing, or
+    /// [waits](QueueLocation::waiting) for other nodes.
     Parked(u64),
 }
 
@@ -53,7 +54,31 @@ impl QueueLocation {
         matches!(self, Self::Inherited(_))
     }
 
+    /// The parked queue for series that moved to this node in an ownership epoch.
+    pub fn waiting(epoch: u64) -> Self {
+        Self::Parked(WAITING_LEVELS.saturating_add(epoch))
+    }
+
+    /// Whether the queue holds series that wait for their previous owners.
+    pub fn is_waiting(self) -> bool {
+        self.level() >= WAITING_LEVELS
+    }
+
     /// Whether the queue holds data that keeps failing.
+    pub fn is_failing(self) -> bool {
+        self.is_parked() && !self.is_waiting()
+    }
+
+    /// Of two queues with samples of one series, the deeper one has the older samples.
+    pub fn depth(self) -> u64 {
+        if self.is_failing() {
+            u64::MAX - WAITING_LEVELS + self.level()
+        } else {
+            self.level()
+        }
+    }
+
+    /// Whether other data passes the queue's data.
     pub fn is_parked(self) -> bool {
         matches!(self, Self::Parked(_))
     }
@@ -76,6 +101,9 @@ impl QueueLocation {
         }
     }
 }
+
+/// The first level of the parked queues that wait for other nodes.
+const WAITING_LEVELS: u64 = 1 << 32;
 
 /// The name prefix of second queues. No component ID starts with it.
 const SECOND: &str = "second-queue/";

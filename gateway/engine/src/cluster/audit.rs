@@ -35,6 +35,11 @@ impl OwnershipAudit {
         }
     }
 
+    /// The number of keys that this node knows of.
+    pub(super) fn known_keys(&self) -> u64 {
+        self.all.keys
+    }
+
     /// Updates the full set of keys.
     pub(super) fn of(self, all: KeyChecksum, now: Instant) -> Self {
         Self { all, ..self }.seen(self.claimed, now)

@@ -6,48 +6,42 @@
 //!
 //! 1. stops routing metrics, and finishes the requests and scrapes that it began under the old ring,
 //! 2. gossips the new ring's fingerprint, and waits until all members gossip the same one,
-//! 3. records the time as a *handover*, and resumes.
+//! 3. starts a new [epoch](super::epoch), and resumes.
 //!
-//! It also gossips the age of the metrics that it accepted before its last handover and has not
-//! delivered. [`QueueOrder`](super::QueueOrder) makes other nodes wait for those.
+//! These steps are a *handover*. They are not a consensus protocol: a node resumes after a timeout
+//! even if the members disagree.
 
+mod backlogs;
+mod peers;
 mod report;
+mod saved;
 mod stall;
 mod takeover;
 #[cfg(test)]
 mod tests;
 mod times;
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use ring::{Cluster, GOSSIP_INTERVAL, State, View};
+use ring::{Cluster, GOSSIP_INTERVAL, Ring, State, View};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::backlogs::HANDOFF_OVERLAP;
+pub(super) use self::stall::{StallDetector, StallGate};
 pub use self::times::HandoverTimes;
-use self::{report::HandoverReport, takeover::TakeoverTracker};
-pub(super) use self::{
-    report::queue_group,
-    stall::{StallDetector, StallGate},
-    times::HANDOVERS_FILE,
+use self::{
+    backlogs::BacklogReporter, peers::PeerReports, report::HandoverReport, saved::SavedEpoch,
+    takeover::TakeoverTracker,
 };
 use super::{
-    OwnershipSnapshot,
-    order::{DeliverySchedule, unix_milliseconds},
+    NodeClock, OrderStamp, OwnershipSnapshot,
+    epoch::{BacklogScan, BacklogScanner, DeliverySchedule, QueueHead, unix_milliseconds},
+    withdrawal::is_withdrawn,
 };
-use crate::batch::QueueLocation;
-
-/// Other nodes wait for parked samples only up to this age. Older ones may never be delivered, and
-/// would hide the node's real backlog.
-const PARKED_AGE_MAX: Duration = Duration::from_secs(2 * 60);
 
 /// How long a node waits for the others to apply the same ring. Clients wait too, and SDKs time out
 /// after ten seconds.
@@ -61,216 +55,297 @@ const FIRST_REPORT_TIMEOUT: Duration = GOSSIP_INTERVAL.saturating_mul(4);
 /// How often leases are checked during a handover.
 const LEASE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often a reported backlog is checked for progress.
-const BACKLOG_INTERVAL: Duration = Duration::from_millis(250);
-
 /// How often an idle node checks whether it was stalled.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The task that performs this node's handovers.
+/// The inputs and outputs of this node's handovers.
 pub(super) struct Handovers {
     pub(super) cluster: Arc<Cluster>,
     pub(super) wal: wal::Wal,
-    /// Where the times of handovers are kept, because a backlog outlives the process.
-    pub(super) file: PathBuf,
+    pub(super) storage: PathBuf,
+    pub(super) clock: NodeClock,
+    pub(super) order_timeout: Duration,
+    pub(super) owners: watch::Receiver<Arc<OwnershipSnapshot>>,
     pub(super) schedule: watch::Sender<DeliverySchedule>,
     /// Cancelled when the node's components have stopped.
     pub(super) stopped: CancellationToken,
-    /// Whether reported backlogs are kept when they leave the WAL. Any update refreshes the report.
-    pub(super) frozen: watch::Receiver<bool>,
+    /// Any update refreshes the report of the backlogs.
+    pub(super) is_handing_off: watch::Receiver<bool>,
 }
 
-/// A handover in progress.
-struct PendingHandover {
-    /// When it began, in Unix milliseconds.
-    since: u64,
-    deadline: Instant,
-    /// The replaced snapshots, which may still be leased.
-    replaced: Vec<Arc<OwnershipSnapshot>>,
-}
-
-impl PendingHandover {
-    fn new() -> Self {
-        Self {
-            since: unix_milliseconds(SystemTime::now()),
-            deadline: Instant::now() + AGREEMENT_TIMEOUT,
-            replaced: Vec::new(),
-        }
-    }
+struct HandoverTask {
+    node: Handovers,
+    started: Instant,
+    stalls: StallDetector,
+    takeovers: TakeoverTracker,
+    peers: PeerReports,
+    report: HandoverReport,
+    current: Arc<OwnershipSnapshot>,
+    /// The replaced snapshots that are still leased, each with its epoch.
+    leased: Vec<(Arc<OwnershipSnapshot>, u64)>,
+    /// The ring of the last handover, unless other members may have owned this node's keys since.
+    previous_ring: Option<Ring>,
+    /// When the handover in progress ends without an agreement.
+    deadline: Option<Instant>,
 }
 
 impl Handovers {
-    /// Loads the schedule. A backlog from an earlier run must not be sent before this returns.
-    pub(super) async fn restore(&self) {
-        let handovers = HandoverTimes::load(&self.file).await;
-        let peers = HandoverReport::merge(&peer_reports(&self.cluster.views().borrow()));
-        self.schedule.send_replace(DeliverySchedule {
-            handovers,
-            peers,
-            ..DeliverySchedule::default()
-        });
-    }
+    /// Loads the schedule, and returns the task that keeps it current. A backlog from an earlier run
+    /// must not be sent before this returns.
+    pub(super) async fn restore(self, stalls: StallDetector) -> impl Future<Output = ()> {
+        let saved = SavedEpoch::load(&self.storage).await;
+        let legacy_handovers = HandoverTimes::of_storage(&self.storage).await;
+        let epoch = unix_milliseconds((self.clock)()).max(saved.epoch.saturating_add(1));
 
-    /// Runs until the node stops.
-    pub(super) async fn run(
-        self,
-        owners: watch::Receiver<Arc<OwnershipSnapshot>>,
-        stalls: StallDetector,
-    ) {
-        let saved = self.schedule.borrow().handovers.clone();
-        // A stalled disk must not delay handovers.
-        let save = async {
-            let (mut schedule, mut saved) = (self.schedule.subscribe(), saved);
-            while schedule.changed().await.is_ok() {
-                let current = schedule.borrow_and_update().handovers.clone();
-                if current != saved {
-                    current.save(&self.file).await;
-                    saved = current;
-                }
-            }
+        let open_epoch = watch::Sender::new(Some(epoch));
+        let mut reporter = BacklogReporter {
+            wal: self.wal.clone(),
+            open_epoch: open_epoch.subscribe(),
+            is_handing_off: self.is_handing_off.clone(),
+            schedule: self.schedule.clone(),
+            reported: watch::Sender::default(),
+            scanner: BacklogScanner::default(),
         };
-        tokio::select! {
-            () = self.follow(owners, stalls) => {}
-            () = save => {}
+        let scan = reporter.scan().await;
+        reporter.reported.send_replace(scan);
+
+        let view = self.cluster.views().borrow().clone();
+        let mut peers = PeerReports::new(saved.members.clone(), self.order_timeout);
+        peers.update(&view);
+        self.schedule.send_modify(|schedule| {
+            schedule.epoch = epoch;
+            schedule.peer_heads = peers.heads(view.me());
+            schedule.order_timeout = self.order_timeout;
+            schedule.legacy_handovers = legacy_handovers;
+        });
+
+        let storage = self.storage.clone();
+        let current = self.owners.borrow().clone();
+        let task = HandoverTask {
+            takeovers: TakeoverTracker::new(view.me().to_owned(), current.clone(), (self.clock)()),
+            node: self,
+            started: Instant::now(),
+            stalls,
+            peers,
+            report: HandoverReport {
+                epoch,
+                ..HandoverReport::default()
+            },
+            current,
+            leased: Vec::new(),
+            previous_ring: None,
+            deadline: None,
+        };
+
+        let (saved, mut unsaved) = watch::channel(saved);
+        let backlogs = reporter.reported.subscribe();
+        async move {
+            // A stalled disk must not delay handovers.
+            let save = async {
+                while unsaved.changed().await.is_ok() {
+                    let current = unsaved.borrow_and_update().clone();
+                    current.save(&storage).await;
+                }
+            };
+            tokio::join!(task.run(open_epoch, backlogs, saved), reporter.run(), save);
         }
     }
+}
 
-    async fn follow(
-        &self,
-        mut owners: watch::Receiver<Arc<OwnershipSnapshot>>,
-        mut stalls: StallDetector,
+impl HandoverTask {
+    async fn run(
+        mut self,
+        open_epoch: watch::Sender<Option<u64>>,
+        mut backlogs: watch::Receiver<BacklogScan>,
+        saved: watch::Sender<SavedEpoch>,
     ) {
-        let (mut views, started) = (self.cluster.views(), Instant::now());
-        let mut current = owners.borrow_and_update().clone();
-        let mut pending = Some(PendingHandover::new());
-        let mut report = HandoverReport::default();
-        let (mut frozen, mut is_outdated) = (self.frozen.clone(), false);
-        let mut was_excluded = false;
-        let me = views.borrow().me().to_owned();
-        let mut takeovers = TakeoverTracker::new(me, current.clone(), SystemTime::now());
+        let mut views = self.node.cluster.views();
+        self.begin();
         loop {
-            let latest = owners.borrow_and_update().clone();
-            if !Arc::ptr_eq(&latest, &current) {
-                let replaced = std::mem::replace(&mut current, latest);
-                let pending = pending.get_or_insert_with(PendingHandover::new);
-                pending.replaced.push(replaced);
-            }
             let view = views.borrow_and_update().clone();
-            let peers = peer_reports(&view);
-            self.schedule.send_if_modified(|schedule| {
-                let backlogs = HandoverReport::merge(&peers);
-                std::mem::replace(&mut schedule.peers, backlogs) != schedule.peers
-            });
-            let is_stopped = self.stopped.is_cancelled();
-            if stalls.begin_round(&peers) {
-                takeovers.record_stall(SystemTime::now());
-                let pending = pending.get_or_insert_with(PendingHandover::new);
-                pending.deadline = Instant::now() + AGREEMENT_TIMEOUT;
-            }
-            report.stalls = stalls.count();
-            // The others can also remove a node that they cannot reach, while its own ring stays the
-            // same. What it accepts afterwards must still wait for what they accepted meanwhile.
-            let is_excluded = !peers
-                .iter()
-                .all(|peer| peer.agrees_on(current.fingerprint()));
-            if was_excluded && !is_excluded && pending.is_none() {
-                let now = unix_milliseconds(SystemTime::now());
-                self.schedule
-                    .send_modify(|schedule| schedule.handovers.push(now));
-                is_outdated = true;
-            }
-            was_excluded = is_excluded && pending.is_none();
-            let may_have_backlog = pending.is_some() || !report.backlogs.oldest.is_empty();
-            if let Some(handover) = &pending {
-                let ring = current.fingerprint();
-                let is_released = !handover.replaced.iter().any(|old| old.is_leased());
-                let awaits_report =
-                    started.elapsed() < FIRST_REPORT_TIMEOUT && has_unreported_joiner(&view);
-                let is_agreed = is_released
-                    && !awaits_report
-                    && peers.iter().all(|peer| stalls.is_confirmed(peer, ring));
-                let is_over = is_agreed || is_stopped || Instant::now() >= handover.deadline;
-                if is_released || is_over {
-                    report.ring = Some(ring);
-                }
-                if is_over {
-                    self.complete(&current, &mut takeovers, is_agreed || is_stopped);
-                    stalls.open();
-                    pending = None;
-                }
-            }
-            report.backlogs.changing_since = pending.as_ref().map(|pending| pending.since);
-            if std::mem::take(&mut is_outdated) || may_have_backlog {
-                let queued = self.backlogs(report.backlogs.changing_since);
-                let is_frozen = *frozen.borrow();
-                let kept = std::mem::take(&mut report.backlogs.oldest);
-                let kept = kept.into_iter().filter(|_| is_frozen);
-                report.backlogs.oldest = report::oldest_by_group(kept.chain(queued));
-            }
-            report.ring = report.ring.filter(|_| !is_stopped);
-            self.cluster.set_handover(&report.to_string()).await;
-            let is_idle = pending.is_none() && report.backlogs.oldest.is_empty();
-            let interval = match &pending {
-                Some(_) => LEASE_INTERVAL,
-                None if is_idle => IDLE_INTERVAL,
-                None => BACKLOG_INTERVAL,
-            };
+            let is_stopped = self.node.stopped.is_cancelled();
+            self.advance(&view, is_stopped);
+
+            let epoch = self.report.epoch;
+            let lowest_epoch = self.leased.first().map_or(epoch, |(_, epoch)| *epoch);
+            send_if_changed(&open_epoch, (!is_stopped).then_some(lowest_epoch));
+            let members = self.peers.names_with_backlog();
+            send_if_changed(&saved, SavedEpoch { epoch, members });
+
+            self.report_backlogs(&backlogs.borrow_and_update());
+            self.node
+                .cluster
+                .set_handover(&self.report.to_string())
+                .await;
+
+            let interval = self.deadline.map_or(IDLE_INTERVAL, |_| LEASE_INTERVAL);
             tokio::select! {
-                Ok(()) = owners.changed() => {}
+                biased;
+                Ok(()) = self.node.owners.changed() => {}
                 Ok(()) = views.changed() => {}
-                Ok(()) = frozen.changed(), if is_idle => is_outdated = true,
-                () = self.stopped.cancelled(), if !is_stopped => {}
+                Ok(()) = backlogs.changed() => {}
+                () = self.node.stopped.cancelled(), if !is_stopped => {}
                 () = sleep(interval) => {}
             }
         }
     }
 
-    /// Records a handover, and lets metrics be routed by `owners`.
-    fn complete(
-        &self,
-        owners: &Arc<OwnershipSnapshot>,
-        takeovers: &mut TakeoverTracker,
-        is_agreed: bool,
+    fn advance(&mut self, view: &View, is_stopped: bool) {
+        let latest = self.node.owners.borrow_and_update().clone();
+        if !Arc::ptr_eq(&latest, &self.current) {
+            let replaced = std::mem::replace(&mut self.current, latest);
+            self.leased.push((replaced, self.report.epoch));
+            self.begin();
+        }
+        self.leased.retain(|(snapshot, _)| snapshot.is_leased());
+
+        let has_reconnected = self.peers.update(view);
+        self.node.schedule.send_modify(|schedule| {
+            schedule.peer_heads = self.peers.heads(view.me());
+            schedule.tenure.expire(schedule.oldest_awaited_epoch());
+        });
+
+        let peers = self.peers.running();
+        if self.stalls.begin_round(&peers) {
+            self.takeovers.record_stall((self.node.clock)());
+            self.deadline = None;
+            self.begin();
+        }
+        self.report.stalls = self.stalls.count();
+        self.report.returned = self
+            .peers
+            .returned_epochs(self.previous_ring.as_ref(), self.report.epoch);
+        self.reclaim_keys(view.me(), &peers, has_reconnected);
+
+        match self.deadline {
+            Some(deadline) => self.seek_agreement(view, &peers, deadline, is_stopped),
+            None => self.follow_epoch(&peers),
+        }
+        self.report.ring = self.report.ring.filter(|_| !is_stopped);
+    }
+
+    /// Begins a handover, unless one is in progress.
+    fn begin(&mut self) {
+        if self.deadline.is_none() {
+            let now = unix_milliseconds((self.node.clock)());
+            self.deadline = Some(Instant::now() + AGREEMENT_TIMEOUT);
+            self.report.changing_since = Some(now);
+            self.report.next_epoch = now.max(self.report.epoch.saturating_add(1));
+        }
+    }
+
+    /// Treats all keys as moved if other members have had them while this node was cut off.
+    fn reclaim_keys(&mut self, me: &str, peers: &[HandoverReport], has_reconnected: bool) {
+        let notices = peers
+            .iter()
+            .filter_map(|peer| peer.returned.get(&OrderStamp::writer_id(me)));
+        let last_epoch = notices.copied().fold(self.report.reclaimed, u64::max);
+        if std::mem::replace(&mut self.report.reclaimed, last_epoch) == last_epoch
+            && !has_reconnected
+        {
+            return;
+        }
+
+        let is_routing = self.deadline.is_none();
+        self.previous_ring = None;
+        self.takeovers.record_stall((self.node.clock)());
+        self.begin();
+        self.report.next_epoch = self.report.next_epoch.max(last_epoch.saturating_add(1));
+        if is_routing {
+            self.complete(me);
+        }
+    }
+
+    fn seek_agreement(
+        &mut self,
+        view: &View,
+        peers: &[HandoverReport],
+        deadline: Instant,
+        is_stopped: bool,
     ) {
-        if !is_agreed {
+        let ring = self.current.fingerprint();
+        // The commits of a withdrawn node may hang. They keep their epoch open instead.
+        let is_released = self.leased.is_empty() || is_withdrawn(view, view.me());
+        let awaits_report =
+            self.started.elapsed() < FIRST_REPORT_TIMEOUT && has_unreported_joiner(view);
+        let is_agreed = is_stopped
+            || is_released
+                && !awaits_report
+                && self.peers.have_reclaimed()
+                && peers
+                    .iter()
+                    .all(|peer| self.stalls.is_confirmed(peer, ring));
+        let has_timed_out = !is_agreed && Instant::now() >= deadline;
+
+        if has_timed_out {
             tracing::warn!(
                 "cluster members did not agree on ownership within {AGREEMENT_TIMEOUT:?}; \
                  samples of series that moved may be delivered out of order"
             );
         }
-        let now = SystemTime::now();
-        self.schedule.send_modify(|schedule| {
-            schedule.handovers.push(unix_milliseconds(now));
-            schedule.takeover = takeovers.record_handover(owners, now);
-        });
-        owners.set_agreed();
+        if is_released || has_timed_out {
+            self.report.ring = Some(ring);
+        }
+        if is_agreed || has_timed_out {
+            self.complete(view.me());
+        }
     }
 
-    /// The oldest pending record of each group of metrics queues, unless it was accepted after the
-    /// handover in progress began, or else after the last one.
-    fn backlogs(&self, changing_since: Option<u64>) -> BTreeMap<u32, u64> {
-        let until = changing_since.or_else(|| self.schedule.borrow().handovers.last());
-        let queues = self.wal.queues().into_iter().filter_map(|queue| {
-            let age = queue.oldest?.elapsed().unwrap_or_default();
-            if QueueLocation::of(&queue.name).is_parked() && age > PARKED_AGE_MAX {
-                return None;
-            }
+    /// Starts the next epoch, and lets metrics be routed by the current ring.
+    fn complete(&mut self, me: &str) {
+        let now = (self.node.clock)();
+        let epoch = self
+            .peers
+            .next_epoch(self.current.fingerprint(), unix_milliseconds(now));
+        let epoch = epoch.max(self.report.next_epoch);
+        self.set_epoch(epoch);
 
-            let oldest = unix_milliseconds(queue.oldest?);
-            (oldest <= until?).then_some((queue_group(&queue.name)?, oldest))
+        self.node.schedule.send_modify(|schedule| {
+            schedule.takeover = self.takeovers.record_handover(&self.current, now);
+            if let Some(ring) = self.current.ring() {
+                schedule
+                    .tenure
+                    .record(me, self.previous_ring.as_ref(), ring, epoch);
+            }
         });
-        report::oldest_by_group(queues)
+        self.previous_ring = self.current.ring().cloned();
+        self.deadline = None;
+        self.report.changing_since = None;
+
+        self.current.set_agreed();
+        self.stalls.open();
+    }
+
+    /// Adopts a higher epoch of the same ring, whose records would otherwise wait for this node.
+    fn follow_epoch(&mut self, peers: &[HandoverReport]) {
+        let agreeing = peers.iter().filter(|peer| peer.ring == self.report.ring);
+        self.set_epoch(
+            agreeing
+                .map(|peer| peer.epoch)
+                .fold(self.report.epoch, u64::max),
+        );
+    }
+
+    fn set_epoch(&mut self, epoch: u64) {
+        self.report.epoch = epoch;
+        self.report.next_epoch = epoch;
+        self.node
+            .schedule
+            .send_modify(|schedule| schedule.epoch = epoch);
+    }
+
+    fn report_backlogs(&mut self, scan: &BacklogScan) {
+        self.report.heads = scan.summarize();
+        self.report
+            .heads
+            .extend(scan.open_epoch.map(QueueHead::open_epoch));
+        self.report.legacy_groups = scan.legacy_groups();
+        self.report.awaited = self.peers.absent_epochs();
     }
 }
 
-/// The reports of the other members, and of those that have left recently.
-fn peer_reports(view: &View) -> Vec<HandoverReport> {
-    let others = view.handovers().filter(|(name, ..)| *name != view.me());
-    let reports = others.filter_map(|(_, text, is_running)| {
-        let report: HandoverReport = text.parse().ok()?;
-        Some(if is_running { report } else { report.stopped() })
-    });
-    reports.collect()
+fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
 }
 
 /// Whether another member is joining and has published no report yet.

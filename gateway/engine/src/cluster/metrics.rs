@@ -85,6 +85,17 @@ impl MetricWriter<'_> {
         )?;
         let is = |what: bool| f64::from(u8::from(what));
         self.gauge(
+            "corten_cluster_withdrawn",
+            "Whether this node has left the ring because it cannot serve its keys",
+            is(super::withdrawal::is_withdrawn(&view, view.me())),
+        )?;
+        let skews = shared.clock_skews().into_values();
+        self.gauge(
+            "corten_cluster_clock_skew_seconds",
+            "Largest difference between the clocks of this node and another member, or 0 if it is below 10 seconds",
+            skews.map(i64::unsigned_abs).max().unwrap_or_default() as f64,
+        )?;
+        self.gauge(
             "corten_cluster_no_quorum",
             "Whether this node sees half of the known members or fewer",
             is(view.is_minority()),

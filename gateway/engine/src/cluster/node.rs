@@ -1,10 +1,11 @@
 //! Joins the cluster, follows its membership, and publishes key ownership to components.
 
+mod startup;
+
 use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
-    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -21,30 +22,19 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ClusterKeys, ClusterStatus, HandlerGuard, JoinAddresses, KeyOwnership, MinimumSize,
-    OwnershipLease, OwnershipSnapshot, PeerAck, PeerError, PeerHandler, PeerRequest, QueueOrder,
-    Workload,
+    ClusterKeys, ClusterStatus, DeliverySchedule, HandlerGuard, JoinAddresses, KeyOwnership,
+    KeyTenure, MinimumSize, NodeClock, OrderStamp, OwnershipLease, OwnershipSnapshot, PeerAck,
+    PeerError, PeerHandler, PeerLink, PeerRequest, PendingDiscovery, Workload,
     admission::ClusterAdmission,
     audit::{AuditResult, OwnershipAudit},
-    balance,
     events::{MembershipEvents, log_admission, log_changes, log_size},
     handlers::PeerHandlers,
-    handover::{HANDOVERS_FILE, HandoverTimes, Handovers, StallDetector, StallGate},
-    join::ClusterJoiner,
-    metrics::ClusterMetrics,
-    order::{DeliveryOrder, DeliverySchedule},
+    handover::{HandoverTimes, StallGate},
     ownership::PreviousRing,
-    rpc::{self, PeerClient, PeerServer},
     transfer::TransferRegistry,
+    withdrawal::{WithdrawalMonitor, evicted_members, is_withdrawn},
 };
-use crate::{
-    batch::{MemoryBudget, SeriesTakeover},
-    boxed,
-    error::{ComponentError, ErrorContext},
-    net::{ListenAddress, ListenerRegistry, pinned::NodeIdentity},
-    panic::restart_on_panic,
-    telemetry::MetricsRegistry,
-};
+use crate::{batch::SeriesTakeover, boxed, net::ListenAddress};
 
 /// Minimum time between ownership updates, so that a restart of many nodes causes few of them.
 const CHANGES_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,12 +42,15 @@ const CHANGES_INTERVAL: Duration = Duration::from_secs(1);
 /// How often claims are audited while the view does not change.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the key file is checked for changes.
-const KEYS_INTERVAL: Duration = Duration::from_secs(10);
-
 /// How long a leaving node waits for the others to take over. With the drain, it has to fit the
 /// grace period of Kubernetes.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Only a peer request that takes longer than this watches the state of its member.
+const SLOW_REQUEST: Duration = Duration::from_secs(1);
+
+/// The difference between two members' clocks from which it is reported.
+const CLOCK_SKEW_MIN: Duration = Duration::from_secs(10);
 
 /// Settings for joining a cluster.
 #[derive(Clone, Debug)]
@@ -86,6 +79,8 @@ pub struct NodeOptions {
     pub keys: ClusterKeys,
     /// The window over which load is measured before heavy keys are pinned. Zero disables pinning.
     pub balance_interval: Duration,
+    /// How long series that moved wait for a member that is absent or makes no progress.
+    pub order_timeout: Duration,
 }
 
 /// This node's handle on its cluster, if it has one. Cheap to clone.
@@ -100,11 +95,14 @@ pub struct ClusterNode {
 
 struct RunningNode {
     shared: Arc<NodeState>,
-    client: PeerClient,
-    order: DeliveryOrder,
+    /// See [`OrderStamp::writer`].
+    writer: u32,
+    link: Arc<dyn PeerLink>,
+    clock: NodeClock,
+    monitor: Arc<WithdrawalMonitor>,
+    schedule: watch::Receiver<DeliverySchedule>,
     stall_gate: StallGate,
-    /// See [`Handovers::frozen`].
-    frozen: watch::Sender<bool>,
+    is_handing_off: watch::Sender<bool>,
     /// Cancelled when the node's components have stopped.
     stopped: CancellationToken,
     /// Aborted when the last handle is dropped.
@@ -116,7 +114,7 @@ pub(super) struct NodeState {
     pub(super) name: String,
     pub(super) wait: MinimumSize,
     pub(super) events: MembershipEvents,
-    cluster: Arc<Cluster>,
+    pub(super) cluster: Arc<Cluster>,
     views: watch::Receiver<Arc<View>>,
     admission: Mutex<ClusterAdmission>,
     /// By component ID.
@@ -141,142 +139,6 @@ impl ClusterNode {
             workload: Workload::default(),
             node: None,
         }
-    }
-
-    /// Joins a cluster. The node owns nothing until [`ClusterNode::activate`]. Takes a few seconds
-    /// to check that the name is not in use.
-    ///
-    /// # Errors
-    ///
-    /// If the keys cannot be read, an address is in use, or a live member has the same name.
-    #[boxed]
-    pub async fn join(
-        options: NodeOptions,
-        metrics: &MetricsRegistry,
-        listeners: &ListenerRegistry,
-        memory: &MemoryBudget,
-        wal: &wal::Wal,
-        storage: &Path,
-    ) -> Result<Self, ComponentError> {
-        let transport = EncryptedUdp::new(options.keys.read().await?);
-        let joiner = ClusterJoiner {
-            seeds: options.seeds,
-            peers_max: options.join_peers_max,
-            interval: options.rejoin_interval,
-        };
-        let seeds = joiner.pick().await;
-        if seeds.is_empty() && !joiner.seeds.is_empty() {
-            tracing::warn!(
-                "no join address could be resolved yet; starting as a single-node cluster"
-            );
-        }
-        let identity = Arc::new(NodeIdentity::generate()?);
-        let listener = listeners
-            .open(&options.peer_listen)
-            .await
-            .map_err(|error| {
-                format!("{error} (the address for data from peers, --cluster.peer-listen-addr)")
-            })?;
-        let joined = ring::Options {
-            cluster: options.cluster.clone(),
-            name: options.name,
-            listen: options.listen,
-            advertise: Some(options.advertise),
-            join: seeds,
-            peer: Some(options.peer_advertise),
-            certificate: Some(identity.fingerprint().0),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        let cluster = Cluster::join(joined, &transport).await;
-        let cluster = Arc::new(cluster.context("cannot join the cluster")?);
-        let admission = ClusterAdmission::new(options.wait, Instant::now());
-        let views = cluster.views();
-        let view = views.borrow().clone();
-        let initial = owners(&view, build_ring(&view).await, admission);
-        let (sender, receiver) = watch::channel(Arc::new(initial));
-        let shared = Arc::new(NodeState {
-            name: options.cluster,
-            wait: options.wait,
-            events: MembershipEvents::default(),
-            cluster: cluster.clone(),
-            views,
-            admission: Mutex::new(admission),
-            audits: Mutex::default(),
-            transport,
-            owners: sender,
-            previous: Mutex::default(),
-        });
-        metrics.collect(Box::new(ClusterMetrics(Arc::downgrade(&shared))));
-        let mut tasks = JoinSet::new();
-        tasks.spawn(restart_on_panic(
-            "cluster membership",
-            shared.clone(),
-            follow,
-        ));
-        tasks.spawn(renew_keys(options.keys, shared.clone()));
-        tasks.spawn({
-            let cluster = cluster.clone();
-            async move { joiner.run(&cluster).await }
-        });
-        let (schedule, stopped) = (
-            watch::Sender::<DeliverySchedule>::default(),
-            CancellationToken::new(),
-        );
-        let order = DeliveryOrder::new(schedule.subscribe());
-        let frozen = watch::Sender::new(false);
-        let handovers = Handovers {
-            cluster: cluster.clone(),
-            wal: wal.clone(),
-            file: storage.join(HANDOVERS_FILE),
-            schedule,
-            stopped: stopped.clone(),
-            frozen: frozen.subscribe(),
-        };
-        handovers.restore().await;
-        let (stalls, stall_gate) = StallDetector::with_gate();
-        tasks.spawn(handovers.run(receiver.clone(), stalls));
-        let workload = match options.balance_interval {
-            Duration::ZERO => Workload::default(),
-            window => {
-                let workload = Workload::counting();
-                let shared = shared.clone();
-                tasks.spawn(balance::run(cluster, shared, workload.clone(), window));
-                workload
-            }
-        };
-        let handlers = PeerHandlers::default();
-        tasks.spawn({
-            let service = PeerServer {
-                handlers: handlers.clone(),
-                memory: memory.clone(),
-            };
-            let (identity, views) = (identity.clone(), shared.views.clone());
-            async move {
-                let stop = CancellationToken::new();
-                if let Err(error) = rpc::serve(listener, &identity, views, service, stop).await {
-                    tracing::error!(
-                        "the peer server failed, so other nodes cannot forward data to this \
-                         one: {error}"
-                    );
-                }
-            }
-        });
-        let node = Arc::new(RunningNode {
-            client: PeerClient::new(identity, shared.views.clone()),
-            shared,
-            order,
-            stall_gate,
-            frozen,
-            stopped,
-            _tasks: tasks,
-        });
-        Ok(Self {
-            owners: receiver,
-            handlers,
-            transfers: TransferRegistry::default(),
-            workload,
-            node: Some(node),
-        })
     }
 
     /// Whether clustering is enabled.
@@ -344,36 +206,79 @@ impl ClusterNode {
         }
     }
 
-    /// Orders the delivery of a WAL queue with the same queue on other nodes. Returns `None` without
-    /// a cluster, and for signals other than metrics.
-    pub fn queue_order(&self, queue: &str) -> Option<QueueOrder> {
-        self.node.as_ref()?.order.of_queue(queue)
+    /// The inputs for ordering queues across nodes, or `None` without a cluster.
+    pub(crate) fn schedule(&self) -> Option<watch::Ref<'_, DeliverySchedule>> {
+        Some(self.node.as_ref()?.schedule.borrow())
+    }
+
+    /// The value of [`BatchContext::owned_since`](crate::batch::BatchContext::owned_since) for the
+    /// series with this key.
+    pub fn owned_since(&self, key: RingKey) -> u64 {
+        self.schedule()
+            .map_or(0, |schedule| schedule.tenure.owned_since(key))
+    }
+
+    pub(crate) fn tenure(&self) -> KeyTenure {
+        self.schedule()
+            .map(|schedule| schedule.tenure.clone())
+            .unwrap_or_default()
+    }
+
+    /// Stamps a new metrics record with this node and its epoch.
+    pub(crate) fn stamp(&self, record: &mut wal::Record) {
+        if let Some(node) = &self.node {
+            let stamp = OrderStamp {
+                writer: node.writer,
+                epoch: node.schedule.borrow().epoch,
+                ..OrderStamp::default()
+            };
+            record.attributes = stamp.merge_into(&record.attributes);
+            record.accepted_at = (node.clock)();
+        }
     }
 
     /// When this node last took over series from another member.
     pub fn last_takeover(&self) -> SeriesTakeover {
-        let takeover = self.node.as_ref().map(|node| node.order.takeover());
-        takeover.unwrap_or_default()
+        self.schedule()
+            .map(|schedule| schedule.takeover)
+            .unwrap_or_default()
     }
 
-    /// The times of this node's handovers.
-    pub(crate) fn handover_times(&self) -> HandoverTimes {
-        let times = self.node.as_ref().map(|node| node.order.handovers());
-        times.unwrap_or_default()
+    pub(crate) fn legacy_handovers(&self) -> HandoverTimes {
+        self.schedule()
+            .map(|schedule| schedule.legacy_handovers.clone())
+            .unwrap_or_default()
     }
 
-    /// While frozen, the node keeps gossiping a backlog after it has left the WAL.
-    pub(crate) fn freeze_backlog_report(&self, is_frozen: bool) {
+    /// During a handoff, the node gossips a backlog for a while after it has left the WAL.
+    pub(crate) fn set_handing_off(&self, is_handing_off: bool) {
         if let Some(node) = &self.node {
-            node.frozen.send_replace(is_frozen);
+            node.is_handing_off.send_replace(is_handing_off);
         }
     }
 
-    /// Makes the node gossip old data that was just added to its WAL.
+    /// Makes the node gossip old data that was just added to an empty queue.
     pub(crate) fn refresh_backlog_report(&self) {
         if let Some(node) = &self.node {
-            node.frozen.send_modify(|_| {});
+            node.is_handing_off.send_modify(|_| {});
         }
+    }
+
+    /// Reports that a component has no discovery results yet, until the result is dropped.
+    pub fn await_discovery(&self) -> Option<PendingDiscovery> {
+        Some(self.node.as_ref()?.monitor.await_discovery())
+    }
+
+    /// Reports whether the WAL had no space for data that only its owner may store.
+    pub(crate) fn report_wal_full(&self, is_full: bool) {
+        if let Some(node) = &self.node {
+            node.monitor.report_wal_full(is_full);
+        }
+    }
+
+    /// Why this node has left the ring although it is running, if it has.
+    pub fn withdrawal(&self) -> Option<String> {
+        self.node.as_ref()?.monitor.withdrawal()
     }
 
     /// The names of the other active members.
@@ -424,19 +329,50 @@ impl ClusterNode {
     /// If the member did not confirm it.
     #[boxed]
     pub async fn send(&self, member: &str, request: PeerRequest) -> Result<PeerAck, PeerError> {
-        match &self.node {
-            Some(node) => node.client.send(member, request).await,
-            None => Err(PeerError::Unreachable(
+        let Some(node) = &self.node else {
+            return Err(PeerError::Unreachable(
                 "clustering is not enabled".to_owned(),
-            )),
+            ));
+        };
+
+        // A routed request holds a lease, so a hanging one would delay the next ring for all clients.
+        let is_routed = request.ring.is_some();
+        let member_failed = async {
+            sleep(SLOW_REQUEST).await;
+            let has_failed = |view: &Arc<View>| {
+                view.member(member).is_none()
+                    || is_withdrawn(view, member)
+                    || evicted_members(view).contains(&member)
+            };
+            node.shared.views.clone().wait_for(has_failed).await.is_ok()
+        };
+
+        tokio::select! {
+            biased;
+            result = node.monitor.reachability.send(&*node.link, member, request) => result,
+            true = member_failed, if is_routed => {
+                Err(PeerError::Unreachable(format!("member {member} has left the ring")))
+            }
         }
+    }
+
+    /// Handles a request from a simulated peer.
+    #[cfg(test)]
+    pub(crate) async fn receive(
+        &self,
+        request: PeerRequest,
+    ) -> Result<PeerAck, crate::batch::Refusal> {
+        self.handlers
+            .find(&request.component)?
+            .handle(request, None)
+            .await
     }
 
     /// Starts owning keys. Call this once the first configuration is running.
     #[boxed]
     pub async fn activate(&self) {
         if let Some(node) = &self.node {
-            node.shared.cluster.set_state(State::Active).await;
+            node.monitor.set_lifecycle(State::Active).await;
         }
     }
 
@@ -515,6 +451,16 @@ impl ClusterNode {
         pair.is_some_and(|(me, other)| me.configuration != other.configuration)
     }
 
+    /// Announces a decommission, and returns whether another member stays to receive the data. If
+    /// all members are decommissioned at once, one of them gets `false`.
+    #[boxed]
+    pub async fn announce_decommission(&self) -> bool {
+        match &self.node {
+            Some(node) => node.monitor.announce_decommission().await,
+            None => false,
+        }
+    }
+
     /// Gives up all keys and announces it to the other members. Takes two to three seconds, plus
     /// the transfer of their state. Gossip continues until [`ClusterNode::stop`].
     #[boxed]
@@ -522,7 +468,7 @@ impl ClusterNode {
         let Some(node) = &self.node else {
             return;
         };
-        node.shared.cluster.set_state(State::Leaving).await;
+        node.monitor.set_lifecycle(State::Leaving).await;
         let handed_over = async {
             let me = node.shared.view().me().to_owned();
             let has_left = |owners: &Arc<OwnershipSnapshot>| {
@@ -563,6 +509,7 @@ impl ClusterNode {
             &shared.view(),
             &shared.gossip(),
             &shared.events,
+            shared.clock_skews(),
         ))
     }
 }
@@ -590,6 +537,26 @@ impl NodeState {
 
     pub(super) fn counts(&self) -> Counts {
         self.transport.counts()
+    }
+
+    /// By how many seconds the clocks of other members are ahead, if that is significant.
+    pub(super) fn clock_skews(&self) -> BTreeMap<String, i64> {
+        let view = self.view();
+        let skews = self.transport.clock_skews().into_iter();
+        let skews = skews.filter(|(_, seconds)| seconds.unsigned_abs() >= CLOCK_SKEW_MIN.as_secs());
+        let named = skews.map(|(address, seconds)| {
+            let member = view.members().find(|member| member.gossip == address);
+            (
+                member.map_or_else(|| address.to_string(), |member| member.name.clone()),
+                seconds,
+            )
+        });
+        named.collect()
+    }
+
+    /// The number of targets that the clustered components know of.
+    pub(super) fn known_targets(&self) -> u64 {
+        self.audits(|audits| audits.values().map(OwnershipAudit::known_keys).sum())
     }
 
     pub(super) fn gossip(&self) -> Health {
@@ -647,7 +614,7 @@ impl NodeState {
         }
         // Most views differ only in the members' load, which changes no owner.
         let current = self.owners.borrow().clone();
-        let active = view.active().map(|member| &*member.name);
+        let active = ring_members(view).into_iter();
         if current.is_current(active, view.pins(), is_working(view, admission)) {
             return false;
         }
@@ -667,9 +634,10 @@ impl fmt::Debug for NodeState {
     }
 }
 
-/// The size that counts for `--cluster.wait-for-size`: active and leaving members, as in Alloy.
+/// The size that counts for `--cluster.wait-for-size`: all but joining members, as in Alloy.
 fn size(view: &View) -> usize {
-    let counts = |member: &&Member| member.state != State::Joining;
+    let counts =
+        |member: &&Member| member.state != State::Joining || is_withdrawn(view, &member.name);
     view.members().filter(counts).count()
 }
 
@@ -680,10 +648,22 @@ fn is_working(view: &View, admission: ClusterAdmission) -> bool {
 
 /// Builds the ring on a blocking thread: it sorts thousands of points per member.
 async fn build_ring(view: &Arc<View>) -> Ring {
+    let build = |view: &View| {
+        Ring::new(ring_members(view).into_iter().map(str::to_owned)).pinning(view.pins())
+    };
     let shared = view.clone();
-    let built = tokio::task::spawn_blocking(move || shared.ring()).await;
+    let built = tokio::task::spawn_blocking(move || build(&shared)).await;
     // The task is cancelled only when the runtime shuts down.
-    built.unwrap_or_else(|_| view.ring())
+    built.unwrap_or_else(|_| build(view))
+}
+
+/// The members that own keys, sorted by name.
+fn ring_members(view: &View) -> Vec<&str> {
+    let evicted = evicted_members(view);
+    view.active()
+        .map(|member| member.name.as_str())
+        .filter(|name| !evicted.contains(name))
+        .collect()
 }
 
 fn owners(view: &View, ring: Ring, admission: ClusterAdmission) -> OwnershipSnapshot {
@@ -722,30 +702,5 @@ async fn until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,
-    }
-}
-
-/// Reloads the key file when it changes. If it is invalid, the current keys remain in use.
-async fn renew_keys(keys: ClusterKeys, shared: Arc<NodeState>) {
-    let ClusterKeys::File(path) = &keys else {
-        return;
-    };
-    let written = || async { tokio::fs::metadata(path).await?.modified() };
-    // The first check always reloads, in case the file changed while the node was joining.
-    let mut known = None;
-    loop {
-        sleep(KEYS_INTERVAL).await;
-        let present = written().await.ok();
-        if present == known {
-            continue;
-        }
-        known = present;
-        match keys.read().await {
-            Ok(ring) => {
-                shared.transport.set_keys(ring);
-                tracing::info!(path = %path.display(), "reloaded the cluster keys");
-            }
-            Err(error) => tracing::error!("{error}; keeping the current keys"),
-        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ring::{Health, Member, State, View};
 use serde::Serialize;
 
-use super::{admission::ClusterAdmission, events::MembershipEvents};
+use super::{admission::ClusterAdmission, events::MembershipEvents, withdrawal::MemberCondition};
 
 /// A member, in the format of Alloy's API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -65,6 +65,12 @@ pub struct ClusterStatus {
     pub gossip_restarts: u64,
     /// Number of heavy targets and streams pinned to another member to balance the load.
     pub pinned: usize,
+    /// The members that own no keys because they cannot serve them, each with the reason.
+    pub withdrawn: BTreeMap<String, String>,
+    /// A sentence for each withdrawal, each fault of a member that keeps its keys, and each skew.
+    pub member_problems: Vec<String>,
+    /// By how many seconds the clocks of members are ahead of this node's, if they differ.
+    pub clock_skew_seconds: BTreeMap<String, i64>,
     /// The live members.
     pub peers: Vec<PeerStatus>,
 }
@@ -94,7 +100,29 @@ impl ClusterStatus {
         view: &View,
         gossip: &Health,
         events: &MembershipEvents,
+        clock_skew_seconds: BTreeMap<String, i64>,
     ) -> Self {
+        let mut withdrawn = BTreeMap::new();
+        let mut member_problems = Vec::new();
+        for member in view.members() {
+            let condition = MemberCondition::read(view, &member.name);
+            if let Some(reason) = condition.withdrawal {
+                member_problems.push(format!(
+                    "{} has withdrawn from the ring: {reason}",
+                    member.name
+                ));
+                withdrawn.insert(member.name.clone(), reason);
+            } else if let Some(fault) = condition.describe_fault(view) {
+                member_problems.push(format!(
+                    "{} has a fault and keeps its work: {fault}",
+                    member.name
+                ));
+            }
+        }
+        for (name, seconds) in &clock_skew_seconds {
+            member_problems.push(format!("clock skew: the clock of {name} differs from this node's by {seconds:+} s; synchronise the clocks"));
+        }
+
         Self {
             cluster: cluster.to_owned(),
             admitted: admission.admits(),
@@ -111,6 +139,9 @@ impl ClusterStatus {
                 .collect(),
             gossip_fault: gossip.fault.clone(),
             gossip_restarts: gossip.restarts,
+            withdrawn,
+            member_problems,
+            clock_skew_seconds,
             pinned: view.pins().len(),
             peers: view
                 .members()

@@ -205,7 +205,7 @@ impl InputBacklog {
             if tenant.is_some_and(|tenant| !in_use.contains(tenant)) {
                 let (wal, name) = (self.ctx.services().wal().clone(), stats.name.clone());
                 // The next rescan retries after a failure.
-                let _ = tokio::task::spawn_blocking(move || wal.remove_queue(&name)).await;
+                let _ = wal::spawn_blocking(move || wal.remove_queue(&name)).await;
             }
         }
     }
@@ -219,7 +219,7 @@ impl InputBacklog {
         let log = self.ctx.services().wal().clone();
         let name = key.queue_name(self.ctx.id(), QueueLocation::First);
         // Creating a queue blocks on an fsync.
-        let opened = tokio::task::spawn_blocking(move || {
+        let opened = wal::spawn_blocking(move || {
             let queue = log.queue(&name, wal::QueueLimits::default())?;
             queue.join_pool(wal::Pool::Staging).map(|()| queue)
         });
@@ -364,6 +364,7 @@ pub fn body_of(
         metadata: stored.metadata,
         merging: stored.merging,
         own: stored.own,
+        owned_since: stored.stamp.owned_since,
         ..BatchContext::default()
     };
     Ok((context, body))
@@ -383,6 +384,7 @@ pub fn batch_of(key: &QueueKey, record: &wal::Record) -> Result<Batch, record::R
             metadata: stored.metadata,
             merging: stored.merging,
             own: stored.own,
+            owned_since: stored.stamp.owned_since,
             ..BatchContext::default()
         },
         payload: Payload::Otlp(OtlpPayload::new(signal, stored.items, stored.frame, None)),

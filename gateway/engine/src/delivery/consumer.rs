@@ -46,6 +46,7 @@ use self::{
     retry::{RetryState, RetryableFailure},
 };
 use super::{
+    order::RecordOrder,
     pair::QueueSlot,
     pauses::BlockedQueues,
     settings::{QueueSettings, RetryPolicy},
@@ -76,6 +77,8 @@ pub(crate) struct QueueConsumer {
     pub(super) ctx: ComponentContext,
     pub(super) queue: wal::Queue,
     pub(super) slot: QueueSlot,
+    /// `None` if the queue never waits for another.
+    pub(super) order: Option<RecordOrder>,
     pub(super) context: RequestSender,
     pub(super) settings: QueueSettings,
     pub(super) retry: RetryPolicy,
@@ -89,6 +92,7 @@ impl QueueConsumer {
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let stall_key = format!("{}#stalled", self.queue.name());
         tokio::select! {
+            biased;
             () = self.deliver(&stop).boxed() => {}
             // One client's failing data does not make the destination unhealthy.
             () = self.report_stalls(&stall_key), if self.context.level == 0 => {}
@@ -157,7 +161,7 @@ impl QueueConsumer {
                 .slot
                 .pair
                 .parked
-                .is_far_ahead(self.context.level, &self.queue)
+                .is_far_ahead(self.slot.place, &self.queue)
     }
 
     /// Logs a read error and returns the delay before the next read.
@@ -184,11 +188,15 @@ impl QueueConsumer {
         let (services, (failures, failing_for)) = (self.ctx.services(), state.failing());
         let mut backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
         let is_parked = self.context.level > 0;
-        if is_parked {
-            self.slot.pair.parked.record_failure(self.context.level);
-            if failure.requested_delay().is_none() {
-                backoff = backoff.min(PARKED_BACKOFF_MAX);
-            }
+        self.slot
+            .pair
+            .parked
+            .record_failure(self.slot.place.level());
+        if is_parked && failure.requested_delay().is_none() {
+            backoff = backoff.min(PARKED_BACKOFF_MAX);
+        }
+        if let Some(order) = &self.order {
+            order.record_failure(failures);
         }
         if failures > 1 {
             self.context.health.record_outage(self.queue.end());
@@ -251,6 +259,7 @@ impl QueueConsumer {
             }
         };
         tokio::select! {
+            biased;
             () = sleep_until(deadline) => {}
             () = shutdown.draining(), if !was_draining => {}
             () = new_data, if probes && is_idle && may_send_early => prober.make_due(),

@@ -286,6 +286,14 @@ impl QueueName {
         }
     }
 
+    /// The position of the endpoint in its component.
+    pub(super) fn position(&self) -> usize {
+        match self {
+            Self::Known(_) => 0,
+            Self::Endpoint(_, position) => *position,
+        }
+    }
+
     /// The name in this WAL.
     pub(super) fn get(&self, log: &wal::Wal) -> Arc<str> {
         match self {

@@ -5,11 +5,10 @@
 //! ```
 //!
 //! Each exporter queue of the source becomes an *inherited* queue on the receiver, with its own
-//! consumer. Records are neither decoded nor split by owner: [`order`] makes newer data wait for
+//! consumer. Records are neither decoded nor split by owner: [`order`](super::order) makes newer data wait for
 //! them, whichever node holds them.
 
 mod inbox;
-pub(super) mod order;
 mod peers;
 mod source;
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod ha_labels;
 mod handoff;
 mod intake;
 mod operations;
+mod order;
 mod pair;
 mod parking;
 mod partitioning;

@@ -1,5 +1,6 @@
 //! Commands that an operator runs on the queues of a running gateway.
 
+mod ordered;
 mod pacing;
 mod unread;
 
@@ -14,6 +15,7 @@ use crate::{
         exporter_type,
     },
     boxed,
+    cluster::unix_milliseconds,
     services::Services,
 };
 
@@ -37,7 +39,8 @@ pub struct QueueSelector {
     pub signal: Option<Signal>,
     /// The tenant; the empty string selects data without a tenant.
     pub tenant: Option<String>,
-    /// Whether the data is parked because it keeps failing.
+    /// Whether the data is parked because it keeps failing. Data that waits for another node matches
+    /// neither value.
     pub parked: Option<bool>,
 }
 
@@ -162,9 +165,10 @@ impl QueueAdmin {
     pub fn list(&self, selector: &QueueSelector) -> Vec<QueueContents> {
         let queues = self.services.wal().queues().into_iter();
         let queues = queues.filter(|stats| {
-            selector
-                .parked
-                .is_none_or(|parked| parked == QueueLocation::of(&stats.name).is_parked())
+            selector.parked.is_none_or(|parked| {
+                let location = QueueLocation::of(&stats.name);
+                parked == location.is_parked() && !location.is_waiting()
+            })
         });
         let selected = queues.filter_map(|mut stats| {
             if let Some(unread) = self.services.shared_log().unread(&stats.name) {
@@ -237,7 +241,7 @@ impl QueueAdmin {
             self.check_target(source, operation)?;
             if let QueueOperation::Skip { records } = *operation {
                 let (queues, whole) = (self.oldest_first(source), source.clone());
-                let head = tokio::task::spawn_blocking(move || head(whole, &queues, records));
+                let head = wal::spawn_blocking(move || head(whole, &queues, records));
                 *source = head.await.unwrap_or(Err(wal::Error::Closed))?;
                 self.estimate_unread_head(source, records);
             }
@@ -259,10 +263,14 @@ impl QueueAdmin {
         let mut sources = self.plan(selector, operation).await?;
         for source in &mut sources {
             let target = match operation.target(source) {
-                Some((destination, key)) if destination != source.destination => {
-                    Some(self.open(&destination, &key).await?.for_move())
+                Some((destination, key)) if destination != source.destination => Some(
+                    self.open(&destination, &key, QueueLocation::First)
+                        .await?
+                        .for_move(),
+                ),
+                Some((destination, key)) => {
+                    Some(self.open(&destination, &key, QueueLocation::First).await?)
                 }
-                Some((destination, key)) => Some(self.open(&destination, &key).await?),
                 None => None,
             };
             (source.stats.records, source.stats.items, source.stats.bytes) = (0, 0, 0);
@@ -294,6 +302,7 @@ impl QueueAdmin {
         };
 
         let mut reader = queue.reader()?;
+        let mut barrier = None;
         while queue.pending_records() > 0 {
             let Ok(first) = tokio::time::timeout(READ_TIMEOUT, reader.next()).await else {
                 continue;
@@ -330,12 +339,8 @@ impl QueueAdmin {
                     .shared_log()
                     .store_moved(target, records)
                     .await?;
-                let append = |record| wal::Append {
-                    queues: target.into(),
-                    record,
-                };
-                self.commit(records.into_iter().map(append).collect())
-                    .await?;
+                let barrier = *barrier.get_or_insert(unix_milliseconds(step[0].record.accepted_at));
+                self.commit_moved(queue, target, records, barrier).await?;
             }
             for entry in step {
                 let reason = operation.reason();
@@ -401,7 +406,7 @@ impl QueueAdmin {
             .collect();
         queues.sort_by_cached_key(|queue| {
             (
-                std::cmp::Reverse(QueueLocation::of(queue.name()).level()),
+                std::cmp::Reverse(QueueLocation::of(queue.name()).depth()),
                 queue.oldest(),
             )
         });
@@ -409,16 +414,21 @@ impl QueueAdmin {
     }
 
     /// Opens a target queue, and makes its destination read it.
-    async fn open(&self, destination: &str, key: &QueueKey) -> Result<wal::Queue, wal::Error> {
+    async fn open(
+        &self,
+        destination: &str,
+        key: &QueueKey,
+        location: QueueLocation,
+    ) -> Result<wal::Queue, wal::Error> {
         let (log, name) = (
             self.services.wal().clone(),
-            key.queue_name(destination, QueueLocation::First),
+            key.queue_name(destination, location),
         );
         let open = move || match log.find_queue(&name) {
             Some(queue) => Ok(queue),
             None => log.queue(&name, wal::QueueLimits::default()),
         };
-        let queue = tokio::task::spawn_blocking(open)
+        let queue = wal::spawn_blocking(open)
             .await
             .unwrap_or(Err(wal::Error::Closed))?;
         queue.join_pool(wal::Pool::Destination(Arc::from(destination)))?;

@@ -19,6 +19,7 @@ use std::{
 };
 
 use super::{
+    order::PairOrder,
     parking::{FIRST_LEVEL, ParkedQueues},
     payload_format::{OvertakePolicy, PayloadFormat},
     sender::OpenedQueues,
@@ -65,6 +66,7 @@ pub(super) struct QueuePair {
     pub(super) charge: QueueCharge,
     state: Mutex<PairState>,
     pub(super) parked: ParkedQueues,
+    pub(super) order: PairOrder,
     /// Notified when the second queue is opened.
     opened: Arc<OpenedQueues>,
     /// Queues inherited from a removed endpoint. They are drained first if order matters.
@@ -107,7 +109,7 @@ impl QueueSlot {
             return;
         }
         let (log, pair, place) = (ctx.services().wal().clone(), self.pair.clone(), self.place);
-        let split = tokio::task::spawn_blocking(move || pair.split(&log, place)).await;
+        let split = wal::spawn_blocking(move || pair.split(&log, place)).await;
         let (component, key) = (ctx.id(), &self.pair.key);
         match split {
             Ok(Ok(())) => tracing::info!(
@@ -167,6 +169,7 @@ impl QueuePair {
                 current,
             }),
             parked: ParkedQueues::new(payload_format),
+            order: PairOrder::default(),
             opened,
             elders: Mutex::default(),
         })
@@ -247,14 +250,20 @@ impl QueuePair {
         }
     }
 
-    /// The oldest record in the queues that were not filled by the same source as this one.
-    pub(super) fn oldest_of_other_origins(&self, place: QueueLocation) -> Option<SystemTime> {
+    /// The oldest record of each queue that was not filled by the same source as this one.
+    pub(super) fn oldest_of_other_sources(
+        &self,
+        location: QueueLocation,
+    ) -> Vec<(QueueLocation, SystemTime)> {
         let state = self.lock();
-        let own = std::iter::once(&state.first).chain(&state.second);
-        let own = own.filter(|_| place.is_inherited());
-        let inherited = state.inherited.iter().filter(|(other, _)| *other != place);
-        let queues = own.chain(inherited.map(|(_, queue)| queue));
-        queues.filter_map(wal::Queue::oldest).min()
+        let own = location
+            .is_inherited()
+            .then_some((QueueLocation::First, &state.first));
+        let inherited = state.inherited.iter().map(|(other, queue)| (*other, queue));
+        let others = inherited.filter(|(other, _)| *other != location).chain(own);
+        others
+            .filter_map(|(other, queue)| Some((other, queue.oldest()?)))
+            .collect()
     }
 
     /// Items that the queues have ever accepted, or `None` if one of them was removed.
@@ -274,7 +283,7 @@ impl QueuePair {
     /// Parked data may never be delivered, so a successor waits for it only until it fails again.
     fn has_deliverable_data(&self) -> bool {
         let mut queues = self.queues().into_iter();
-        queues.any(|(location, queue)| !location.is_parked() && queue.pending_records() > 0)
+        queues.any(|(location, queue)| !location.is_failing() && queue.pending_records() > 0)
             || self.parked.has_deliverable()
     }
 

@@ -10,6 +10,9 @@
 //! a deeper level *holds* an origin (a series, stream or resource), newer items of that origin are
 //! appended to it instead of being sent. Which origins a level holds is derived from its records, so
 //! a crash needs no recovery beyond that of the WAL.
+//!
+//! Series that [wait for another node](super::order) are parked too. Their levels lie side by side
+//! between level 0 and level 1, and each origin is in at most one of them.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -21,6 +24,7 @@ use protos::Signal;
 use tokio::time::Instant;
 
 use super::{payload_format::PayloadFormat, record};
+use crate::batch::QueueLocation;
 
 /// The first level. Its queue exists whenever a deeper one does, so one lookup finds parked data.
 pub(super) const FIRST_LEVEL: u64 = 1;
@@ -73,6 +77,17 @@ impl ParkedLevel {
     }
 }
 
+/// Whether a level has older data than a queue, for the origins that both have. An inherited queue
+/// may hold the very data for which a level waits.
+fn is_below(level: u64, queue: QueueLocation) -> bool {
+    let parked = QueueLocation::Parked(level);
+    if parked.is_waiting() {
+        !queue.is_parked() && !queue.is_inherited()
+    } else {
+        parked.depth() > queue.depth()
+    }
+}
+
 impl ParkedQueues {
     pub(super) fn new(format: PayloadFormat) -> Self {
         let levels = Mutex::default();
@@ -116,9 +131,13 @@ impl ParkedQueues {
     }
 
     /// Whether a level below this one may hold any origin. Frees the origins of empty levels.
-    pub(super) fn holds_any(&self, below: u64) -> bool {
+    pub(super) fn holds_any(&self, below: QueueLocation) -> bool {
         let mut holds_any = false;
-        for (level, parked) in self.lock().range_mut(below + 1..) {
+        for (level, parked) in self
+            .lock()
+            .iter_mut()
+            .filter(|(level, _)| is_below(**level, below))
+        {
             if parked.queue.pending_records() == 0 {
                 parked.origin_ends = HashMap::new();
             } else {
@@ -129,9 +148,16 @@ impl ParkedQueues {
     }
 
     /// For each of these origins that a level below this one holds, the level with its newest data.
-    pub(super) fn holders(&self, below: u64, origins: &[u64]) -> HashMap<u64, u64> {
+    pub(super) fn holders(&self, below: QueueLocation, origins: &[u64]) -> HashMap<u64, u64> {
         let mut holders = HashMap::new();
-        for (level, parked) in self.lock().range(below + 1..) {
+        let levels = self.lock();
+        let mut deeper: Vec<_> = levels
+            .iter()
+            .filter(|(level, _)| is_below(**level, below))
+            .collect();
+        deeper.sort_by_key(|(level, _)| QueueLocation::Parked(**level).depth());
+
+        for (level, parked) in deeper {
             let first_pending = parked.queue.first_pending();
             for origin in origins {
                 if parked.origin_ends.get(origin) > Some(&first_pending) {
@@ -240,14 +266,15 @@ impl ParkedQueues {
 
     /// Whether sending the backlog of a level's queue could make deliverable samples in a deeper
     /// level too old for the backend. Current data never waits.
-    pub(super) fn is_far_ahead(&self, level: u64, queue: &wal::Queue) -> bool {
+    pub(super) fn is_far_ahead(&self, location: QueueLocation, queue: &wal::Queue) -> bool {
         if !self.format.has_series() {
             return false;
         }
 
         let levels = self.lock();
         let deliverable = levels
-            .range(level + 1..)
+            .iter()
+            .filter(|(level, _)| is_below(**level, location))
             .filter(|(_, parked)| !parked.is_failing && parked.queue.pending_records() > 0);
         let oldest_parked = deliverable
             .filter_map(|(_, parked)| parked.queue.oldest())

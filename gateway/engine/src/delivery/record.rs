@@ -9,8 +9,10 @@ use base64::Engine;
 use prost::Message;
 
 use crate::batch::{
-    BatchContext, Codec, CodecError, MergeSettings, OtlpFrame, RequestMetadata, Signal, Tenant,
+    BatchContext, Codec, CodecError, MergeSettings, OtlpFrame, QueueLocation, RequestMetadata,
+    Signal, Tenant,
 };
+use crate::cluster::OrderStamp;
 
 /// Why a WAL record cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -49,9 +51,11 @@ pub(super) struct RecordAttributes {
     /// Whether the data is the gateway's own telemetry.
     #[prost(bool, tag = "6")]
     own: bool,
-    /// The [barrier](super::handoff::order) of a handed-off record, in Unix milliseconds.
+    /// The [barrier](super::order) of a handed-off or moved record, in Unix milliseconds.
     #[prost(uint64, tag = "15")]
     barrier: u64,
+    #[prost(message, optional, tag = "20")]
+    stamp: Option<OrderStamp>,
     /// Identifies the message of a shared log that the record was copied from.
     #[prost(bytes = "bytes", tag = "999")]
     log_origin: bytes::Bytes,
@@ -103,6 +107,7 @@ pub(crate) struct StoredRecord {
     pub(super) metadata: RequestMetadata,
     pub(super) merging: Option<MergeSettings>,
     pub(super) own: bool,
+    pub(super) stamp: OrderStamp,
     log_origin: bytes::Bytes,
 }
 
@@ -115,6 +120,10 @@ pub(super) fn encode(
 ) -> wal::Record {
     let attributes = RecordAttributes {
         own: context.own,
+        stamp: (context.owned_since > 0).then(|| OrderStamp {
+            owned_since: context.owned_since,
+            ..OrderStamp::default()
+        }),
         ..RecordAttributes::new(frame, metadata, context.merging)
     };
     wal::Record {
@@ -147,6 +156,7 @@ impl RecordAttributes {
             letter: None,
             own: false,
             barrier: 0,
+            stamp: None,
             log_origin: bytes::Bytes::new(),
         }
     }
@@ -193,13 +203,22 @@ pub(super) fn barrier(record: &wal::Record) -> u64 {
     attributes(record).map_or(0, |attributes| attributes.barrier)
 }
 
-/// The attributes of a record, with a barrier of at least `time`.
-pub(super) fn attributes_with_barrier(record: &wal::Record, time: u64) -> bytes::Bytes {
-    if barrier(record) >= time {
+/// The attributes of a record that leaves its queue for an inherited one. They keep its place in the
+/// order, and have a barrier of at least `time`.
+pub(super) fn attributes_for_transfer(
+    record: &wal::Record,
+    source: QueueLocation,
+    time: u64,
+) -> bytes::Bytes {
+    if barrier(record) >= time && !source.is_parked() {
         return record.attributes.clone();
     }
     let field = RecordAttributes {
         barrier: time,
+        stamp: source.is_parked().then(|| OrderStamp {
+            depth: source.depth(),
+            ..OrderStamp::default()
+        }),
         ..RecordAttributes::default()
     };
     // The last value of a field wins, and appending keeps the fields of newer versions.
@@ -254,6 +273,7 @@ pub(super) fn stored(
             wait_milliseconds: merging.wait_milliseconds,
         }),
         own: attributes.own,
+        stamp: attributes.stamp.unwrap_or_default(),
         log_origin: attributes.log_origin,
     })
 }
@@ -297,6 +317,7 @@ impl StoredRecord {
     pub(super) fn encode_part(&self, frame: &OtlpFrame, items: u64) -> wal::Record {
         let attributes = RecordAttributes {
             own: self.own,
+            stamp: Some(self.stamp).filter(|stamp| stamp.writer != 0),
             log_origin: self.log_origin.clone(),
             ..RecordAttributes::new(frame, &self.metadata, self.merging)
         };

@@ -14,8 +14,8 @@ use super::{AcceptedBatch, Intake};
 use crate::{
     batch::{Batch, BatchContext, Consumer, MemoryReservation, Payload, Refusal, Signal},
     cluster::{
-        ClusterNode, HandlerGuard, OwnershipLease, OwnershipSnapshot, PeerAck, PeerError,
-        PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
+        ClusterNode, HandlerGuard, KeyTenure, OwnershipLease, OwnershipSnapshot, PeerAck,
+        PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
     },
     graph::{ComponentContext, ComponentError},
     tenancy::TenantGuard,
@@ -202,7 +202,58 @@ impl ShardRouter {
         self.cluster
             .workload()
             .add(self.format.size(&batch.payload));
-        self.intake.submit(&self.consumer, batch).await
+
+        let is_ordered = self.format.is_ordered(batch.signal());
+        let tenure = (batch.signal() == Signal::Metrics).then(|| self.cluster.tenure());
+        let result = match tenure.filter(|tenure| !tenure.moves().is_empty()) {
+            Some(tenure) => Box::pin(self.store_by_tenure(batch, &tenure)).await,
+            None => self.intake.submit(&self.consumer, batch).await,
+        };
+
+        if is_ordered {
+            self.cluster.report_wal_full(
+                result
+                    .as_ref()
+                    .is_err_and(|refusal| refusal.reason == "log_full"),
+            );
+        }
+        result
+    }
+
+    /// Stores series that have moved here separately, so that the others need not wait with them.
+    async fn store_by_tenure(
+        &self,
+        batch: Batch,
+        tenure: &KeyTenure,
+    ) -> Result<AcceptedBatch, Refusal> {
+        let mut parts = Vec::new();
+        let mut unmoved = vec![batch.payload];
+        for key_move in tenure.moves() {
+            for payload in std::mem::take(&mut unmoved) {
+                let Some((ring, me)) = &key_move.previous else {
+                    parts.push((key_move.epoch, payload));
+                    continue;
+                };
+                for (owner, part) in self.format.split(&payload, ring, &Workload::default())? {
+                    if owner == *me {
+                        unmoved.push(part);
+                    } else {
+                        parts.push((key_move.epoch, part));
+                    }
+                }
+            }
+        }
+        parts.extend(unmoved.into_iter().map(|payload| (0, payload)));
+
+        let commits = parts.into_iter().map(|(owned_since, payload)| {
+            let context = BatchContext {
+                owned_since,
+                ..batch.context.clone()
+            };
+            self.intake
+                .submit(&self.consumer, Batch { context, payload })
+        });
+        AcceptedBatch::combine(join_all(commits).await)
     }
 
     /// Forwards a shard to its owner or, if that is unreachable, to its owners in the next ring.

@@ -1,5 +1,6 @@
 //! Connects an exporter's input to its backend: stages batches to queues and runs their consumers.
 
+mod rename;
 mod supervisor;
 
 use std::{
@@ -9,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +26,7 @@ use super::{
         merged_request, request_limits::RequestLimits, request_sender::RequestSender,
     },
     endpoints::QueueName,
+    order::RecordOrder,
     pair::{QueuePair, QueueSlot},
     pauses::BlockedQueues,
     payload_format::PayloadFormat,
@@ -124,9 +127,28 @@ impl QueueSender {
                 .reserve_share(wal::Pool::Destination(self.name()))
         };
         let _share = self.settings.queue.as_ref().map(reserve);
+
+        let mut takeover = Box::pin(stop.run_until_cancelled(self.take_over_renamed()));
+        // A move into a queue with a size limit needs the consumers to make space.
+        let limits = self.limits().queue;
+        let is_limited = limits.records.or(limits.items).or(limits.bytes).is_some();
+        let head_start = if is_limited {
+            READY_PAUSES[0]
+        } else {
+            RESCAN_INTERVAL
+        };
+        let is_moving = tokio::time::timeout(head_start, &mut takeover)
+            .await
+            .is_err();
+
         self.open_leftovers().await?;
         self.until_ready(&stop).await;
-        ConsumerSupervisor::new(self, &stop).run(&rescan).await
+        let rest_of_move = OptionFuture::from(is_moving.then_some(takeover));
+        tokio::join!(
+            ConsumerSupervisor::new(self, &stop).run(&rescan),
+            rest_of_move
+        )
+        .0
     }
 
     fn limits(&self) -> DestinationLimits {
@@ -174,6 +196,7 @@ impl QueueSender {
         permits: QueuePermits,
         bisection_limiter: &Arc<BisectionRateLimiter>,
     ) -> RequestSender {
+        let location = batch::QueueLocation::of(queue.name());
         RequestSender {
             component: self.name(),
             payload_format: PayloadFormat::of(self.family, key.signal),
@@ -187,7 +210,11 @@ impl QueueSender {
             context_keys: self.settings.context_keys.clone(),
             link: LinkWindow::new(self.destination.timeout()),
             health: BackendHealth::default(),
-            level: batch::QueueLocation::of(queue.name()).level(),
+            level: if location.is_failing() {
+                location.level()
+            } else {
+                0
+            },
             limits: RequestLimits::new(self.settings.queue.as_ref()),
         }
     }
@@ -200,7 +227,9 @@ impl QueueSender {
         settings: &QueueSettings,
         is_sparse: bool,
     ) -> QueueConsumer {
+        let is_ordered = context.payload_format.is_ordered() && !settings.accepts_out_of_order;
         QueueConsumer {
+            order: RecordOrder::new(self.ctx.services(), &queue, &slot).filter(|_| is_ordered),
             ctx: self.ctx.clone(),
             queue,
             slot,
@@ -312,7 +341,7 @@ impl QueueSender {
                 charge,
             )
         };
-        let pair = tokio::task::spawn_blocking(open).await;
+        let pair = wal::spawn_blocking(open).await;
         let pair = Arc::new(pair.unwrap_or(Err(wal::Error::Closed))?);
         for (_, queue) in pair.queues() {
             self.ctx
@@ -406,8 +435,11 @@ impl QueueSender {
     async fn stage_record(
         &self,
         key: QueueKey,
-        record: wal::Record,
+        mut record: wal::Record,
     ) -> Result<StagedWrites, Refusal> {
+        if key.signal == Signal::Metrics {
+            self.ctx.services().cluster().stamp(&mut record);
+        }
         if self.is_crowded(&key) {
             let message = format!(
                 "{} has reached its limit of {QUEUES_MAX} queues (one per tenant and signal); retry when idle ones have been removed",

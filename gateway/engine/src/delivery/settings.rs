@@ -34,6 +34,8 @@ pub struct QueueSettings {
     pub merging: Option<crate::batch::MergeSettings>,
     /// The order in which a backlog and fresh data are sent.
     pub catch_up: CatchUp,
+    /// Whether samples are sent without waiting for older ones on other nodes.
+    pub accepts_out_of_order: bool,
     /// The uncompressed size above which records are not merged into a request.
     pub merge_bytes_max: u64,
     /// The configured uncompressed size above which a single record is split.
@@ -55,6 +57,7 @@ impl Default for QueueSettings {
             block_on_overflow: false,
             merging: None,
             catch_up: CatchUp::default(),
+            accepts_out_of_order: false,
             merge_bytes_max: MERGE_BYTES_MAX,
             request_bytes_max: None,
         }

@@ -110,6 +110,8 @@ pub struct ComponentContext {
     pub(super) port: Arc<ComponentPort>,
     pub(super) publisher: ExportPublisher,
     pub(super) health: HealthReport,
+    /// A hash of the block's module, type and body, which a change of its label leaves the same.
+    pub(crate) block_hash: Option<u64>,
 }
 
 impl ComponentContext {
@@ -141,6 +143,7 @@ impl ComponentContext {
             port,
             publisher,
             health: HealthReport::new(),
+            block_hash: None,
         }
     }
 

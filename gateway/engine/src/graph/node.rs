@@ -83,8 +83,20 @@ impl ComponentSlot {
             port: self.port.clone(),
             publisher: publisher.of_next_instance(),
             health: self.health.clone(),
+            block_hash: hash_block(node),
         }
     }
+}
+
+fn hash_block(node: &PlannedNode) -> Option<u64> {
+    let (unlabelled, _) = node
+        .id
+        .rsplit_once('.')
+        .filter(|_| crate::batch::exporter_type(&node.id).is_some())?;
+    let (_, body) = node.source.slice(node.block.span).split_once('{')?;
+    Some(xxhash_rust::xxh3::xxh3_64(
+        format!("{unlabelled}{body}").as_bytes(),
+    ))
 }
 
 fn services_of(node: &PlannedNode, services: &Services) -> Services {

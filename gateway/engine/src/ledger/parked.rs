@@ -12,9 +12,31 @@ use crate::batch::{QueueKey, QueueLocation};
 
 impl LedgerState {
     pub(super) fn encode_parked(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        self.encode_items(
+            encoder,
+            "corten_queue_parked_items",
+            "Number of queued items that are retried separately, because the backend keeps failing \
+             on them while it accepts other data",
+            QueueLocation::is_failing,
+        )?;
+        self.encode_items(
+            encoder,
+            "corten_queue_waiting_items",
+            "Number of queued samples that wait until other cluster members have delivered older ones",
+            QueueLocation::is_waiting,
+        )
+    }
+
+    fn encode_items(
+        &self,
+        encoder: &mut DescriptorEncoder<'_>,
+        name: &str,
+        help: &str,
+        is_selected: fn(QueueLocation) -> bool,
+    ) -> fmt::Result {
         let mut parked_items: BTreeMap<QueueLabels, u64> = BTreeMap::new();
         for stats in self.log.get().into_iter().flat_map(wal::Wal::iter_queues) {
-            if QueueLocation::of(&stats.name).is_parked()
+            if is_selected(QueueLocation::of(&stats.name))
                 && let Some((component, key)) = QueueKey::parse(&stats.name)
             {
                 let labels = QueueLabels {
@@ -26,13 +48,7 @@ impl LedgerState {
             }
         }
 
-        let mut family = encoder.encode_descriptor(
-            "corten_queue_parked_items",
-            "Number of queued items that are retried separately, because the backend keeps failing \
-             on them while it accepts other data",
-            None,
-            MetricType::Gauge,
-        )?;
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (labels, items) in parked_items {
             ConstGauge::new(items as f64).encode(family.encode_family(&labels)?)?;
         }

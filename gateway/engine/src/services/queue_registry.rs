@@ -26,6 +26,8 @@ pub struct QueueLockRegistry {
     /// The names of the client headers that each running destination forwards.
     headers: Mutex<HashMap<Arc<str>, Weak<[String]>>>,
     limits: Mutex<HashMap<Arc<str>, Weak<DestinationLimits>>>,
+    /// The IDs of the components in the latest configuration.
+    pub configured: tokio::sync::watch::Sender<Vec<Arc<str>>>,
 }
 
 /// The configured limits at which a destination refuses or drops data.

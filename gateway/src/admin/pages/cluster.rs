@@ -113,7 +113,10 @@ fn faults(cluster_status: &ClusterStatus) -> Vec<String> {
     let gossip = cluster_status.gossip_fault.iter();
     let gossip =
         gossip.map(|fault| format!("This node receives no gossip from other members: {fault}"));
-    told.chain(conflicts).chain(gossip).collect()
+    told.chain(conflicts)
+        .chain(gossip)
+        .chain(cluster_status.member_problems.clone())
+        .collect()
 }
 
 /// Conditions that are normal during a rollout, or if nodes differ on purpose.

@@ -21,6 +21,7 @@ pub(super) async fn forward(
     // Derived series belong to this node, whatever the keys of their input.
     batch.context.routing = BatchRouting::Untracked;
     batch.context.takeover = SeriesTakeover::default();
+    batch.context.owned_since = 0;
     let mut staged = output.consume(batch).await?;
     staged.mark_as_subset();
 

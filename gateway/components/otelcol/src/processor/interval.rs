@@ -300,6 +300,7 @@ impl IntervalWorker {
 
     fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), ComponentError> {
         let (context, body) = body_of(key, &entry.record)?;
+        self.context.owned_since = self.context.owned_since.max(context.owned_since);
         if self.records.is_empty() {
             self.context = context;
         } else if self.context.metadata != context.metadata {

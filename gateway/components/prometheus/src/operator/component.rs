@@ -155,6 +155,8 @@ struct MonitorReconciler<'a, M: MonitorKind> {
     lists: DiscoveryTasks,
     made: JobCache<M>,
     scrapers: ScraperCache,
+    /// Keeps this node from owning targets until the initial sync has completed.
+    pending: Option<engine::cluster::PendingDiscovery>,
 }
 
 impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
@@ -177,6 +179,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
             ),
             made: JobCache::default(),
             scrapers: ScraperCache::default(),
+            pending: operator.ctx.services().cluster().await_discovery(),
             operator,
             kept,
             watch_context,
@@ -298,6 +301,9 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
             report.log(&reported, M::KIND, ctx.id());
         }
         *reported = reports;
+        if self.is_settled() {
+            self.pending.take();
+        }
         plan
     }
 }

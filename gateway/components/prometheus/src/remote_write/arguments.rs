@@ -58,6 +58,10 @@ pub struct EndpointBlock {
     /// share a request, because Mimir and Cortex accept or discard a request by its first series.
     #[attr(default = "__replica__")]
     pub(super) ha_replica_label: String,
+    /// Whether the backend accepts samples that are older than the newest of their series. Series that
+    /// move between cluster nodes are then sent at once, without waiting for their previous node.
+    #[attr(default = false)]
+    pub(super) accepts_out_of_order: bool,
     /// Headers to send with every request. They are not forwarded to another host on a redirect,
     /// and cannot override the headers of the protocol.
     #[attr(default)]

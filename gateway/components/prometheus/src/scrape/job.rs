@@ -159,6 +159,10 @@ impl JobContext {
                 origin: Some(origin),
                 takeover: takeover.unwrap_or_default(),
                 routing,
+                owned_since: match routing {
+                    BatchRouting::Key(key) => cluster.owned_since(key),
+                    _ => 0,
+                },
                 ..BatchContext::default()
             },
             payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),

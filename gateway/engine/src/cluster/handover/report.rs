@@ -1,29 +1,32 @@
-//! What a node gossips about its handovers.
+//! What a node gossips about its handovers and backlogs.
 
 use std::{collections::BTreeMap, fmt, num::ParseIntError, str::FromStr};
 
-use xxhash_rust::xxh64::xxh64;
+use crate::cluster::QueueHead;
 
-use crate::{
-    batch::{QueueKey, Signal},
-    cluster::order::HandoverBacklogs,
-};
-
-/// The tenants of a destination are reported in this many groups, which bounds the size of gossip.
-const TENANT_GROUPS: u64 = 16;
-
-/// The most groups in a report. Those with the oldest data are kept.
-const GROUPS_MAX: usize = 128;
-
-/// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST...`, in hexadecimal, with `-`
-/// for an absent value. `stalls=COUNT` follows unless the count is 0.
+/// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST... NAME=VALUE...`, in
+/// hexadecimal, with `-` for an absent value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HandoverReport {
     /// The fingerprint of the only ring by which it may route metrics, or `None` if it routes none.
     pub(super) ring: Option<u64>,
-    pub(super) backlogs: HandoverBacklogs,
     /// The highest [stall](super::stall) count that it has seen.
     pub(super) stalls: u64,
+    /// Its current epoch, or 0 for a version without epochs.
+    pub(super) epoch: u64,
+    /// The lowest epoch that a handover in progress may start; otherwise the current one.
+    pub(super) next_epoch: u64,
+    pub(super) heads: Vec<QueueHead>,
+    /// The lowest epoch of each absent member that it awaits, by writer ID.
+    pub(super) awaited: BTreeMap<u32, u64>,
+    /// The members that have reconnected, each with the last epoch in which others had its keys.
+    pub(super) returned: BTreeMap<u32, u64>,
+    /// The highest such epoch that it has seen for itself, and now waits for.
+    pub(super) reclaimed: u64,
+    /// For versions without epochs, in Unix milliseconds: the start of a handover in progress, and
+    /// the oldest record of each group of queues.
+    pub(super) changing_since: Option<u64>,
+    pub(super) legacy_groups: BTreeMap<u32, u64>,
 }
 
 impl HandoverReport {
@@ -32,53 +35,57 @@ impl HandoverReport {
         self.ring.is_none_or(|own| own == ring)
     }
 
-    /// The part of the report that still applies after the node has exited.
-    pub(super) fn stopped(mut self) -> Self {
-        (self.ring, self.backlogs.changing_since) = (None, None);
-        self
-    }
+    fn read_word(&mut self, word: &str) -> Option<()> {
+        let parse_number = |text| u64::from_str_radix(text, 16).ok();
+        let parse_entry =
+            |(key, value)| Some((u32::from_str_radix(key, 16).ok()?, parse_number(value)?));
 
-    /// The oldest backlogs of all these nodes.
-    pub(super) fn merge(reports: &[Self]) -> HandoverBacklogs {
-        let all = || reports.iter().map(|report| &report.backlogs);
-        HandoverBacklogs {
-            changing_since: all().filter_map(|one| one.changing_since).min(),
-            oldest: oldest_by_group(all().flat_map(|one| one.oldest.clone())),
+        match word.split_once('=') {
+            Some(("stalls", value)) => self.stalls = parse_number(value)?,
+            Some(("epoch", value)) => self.epoch = parse_number(value)?,
+            Some(("next", value)) => self.next_epoch = parse_number(value)?,
+            Some(("head", value)) => self.heads.push(QueueHead::parse(value)?),
+            Some(("await", value)) => self.awaited.extend(parse_entry(value.split_once(',')?)),
+            Some(("back", value)) => self.returned.extend(parse_entry(value.split_once(',')?)),
+            Some(("reclaimed", value)) => self.reclaimed = parse_number(value)?,
+            Some(_) => {}
+            None => self
+                .legacy_groups
+                .extend(parse_entry(word.split_once(':')?)),
         }
+        Some(())
     }
-}
-
-/// Identifies a queue across nodes. Returns `None` unless it holds metrics.
-pub(in crate::cluster) fn queue_group(queue: &str) -> Option<u32> {
-    let (destination, key) = QueueKey::parse(queue)?;
-    let tenants = xxh64(key.tenant.as_str().as_bytes(), 0) % TENANT_GROUPS;
-    (key.signal == Signal::Metrics).then(|| xxh64(destination.as_bytes(), tenants) as u32)
-}
-
-/// The earliest time of each group.
-pub(super) fn oldest_by_group(times: impl Iterator<Item = (u32, u64)>) -> BTreeMap<u32, u64> {
-    let mut groups = BTreeMap::new();
-    for (group, time) in times {
-        let oldest = groups.entry(group).or_insert(time);
-        *oldest = time.min(*oldest);
-    }
-    groups
 }
 
 impl fmt::Display for HandoverReport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let optional = |value: Option<u64>| value.map_or("-".to_owned(), |it| format!("{it:x}"));
-        let (ring, since) = (optional(self.ring), optional(self.backlogs.changing_since));
-        write!(formatter, "{ring} {since}")?;
-        let mut groups: Vec<_> = self.backlogs.oldest.iter().collect();
-        groups.sort_by_key(|(_, oldest)| **oldest);
-        for (group, oldest) in groups.into_iter().take(GROUPS_MAX) {
+        let optional =
+            |value: Option<u64>| value.map_or("-".to_owned(), |number| format!("{number:x}"));
+        write!(
+            formatter,
+            "{} {}",
+            optional(self.ring),
+            optional(self.changing_since)
+        )?;
+        for (group, oldest) in &self.legacy_groups {
             write!(formatter, " {group:x}:{oldest:x}")?;
         }
-        if self.stalls > 0 {
-            write!(formatter, " stalls={:x}", self.stalls)?;
+
+        write!(
+            formatter,
+            " stalls={:x} epoch={:x} next={:x}",
+            self.stalls, self.epoch, self.next_epoch
+        )?;
+        for head in &self.heads {
+            write!(formatter, " head={head}")?;
         }
-        Ok(())
+        for (writer, epoch) in &self.awaited {
+            write!(formatter, " await={writer:x},{epoch:x}")?;
+        }
+        for (writer, epoch) in &self.returned {
+            write!(formatter, " back={writer:x},{epoch:x}")?;
+        }
+        write!(formatter, " reclaimed={:x}", self.reclaimed)
     }
 }
 
@@ -92,62 +99,88 @@ impl FromStr for HandoverReport {
             "-" => Ok(None),
             word => u64::from_str_radix(word, 16).map(Some),
         };
-        let (ring, changing_since) = (optional()?, optional()?);
-        let stalls = words.clone().find_map(|word| word.strip_prefix("stalls="));
-        let stalls = u64::from_str_radix(stalls.unwrap_or("0"), 16)?;
-        let groups = words.filter_map(|word| {
-            let (group, oldest) = word.split_once(':')?;
-            let group = u32::from_str_radix(group, 16).ok()?;
-            Some((group, u64::from_str_radix(oldest, 16).ok()?))
-        });
-        let backlogs = HandoverBacklogs {
-            changing_since,
-            oldest: groups.take(GROUPS_MAX).collect(),
+        let mut report = Self {
+            ring: optional()?,
+            changing_since: optional()?,
+            ..Self::default()
         };
-        Ok(Self {
-            ring,
-            backlogs,
-            stalls,
-        })
+        for word in words {
+            report.read_word(word);
+        }
+
+        if report.epoch == 0 {
+            let groups = report.legacy_groups.iter();
+            report.heads = groups
+                .map(|(group, oldest)| QueueHead::unstamped(*group, *oldest))
+                .collect();
+            report
+                .heads
+                .extend(report.changing_since.map(QueueHead::open_epoch));
+        }
+        Ok(report)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn report(text: &str) -> HandoverReport {
-        text.parse().unwrap()
-    }
+    use crate::{
+        batch::QueueLocation,
+        cluster::{QueueScopes, epoch::BacklogScan},
+    };
 
     #[test]
-    fn reports_round_trip_and_keep_the_oldest_groups() {
-        for text in ["- -", "ab 10 2:5 1:7", "ab - 2:5 stalls=1f"] {
-            assert_eq!(report(text).to_string(), text);
-        }
-        assert_eq!(report("ab - future 1:7"), report("ab - 1:7"));
+    fn report_without_epochs_is_read() {
+        let report: HandoverReport = "ab 10 future 1:7 stalls=1f".parse().unwrap();
+        assert!(report.agrees_on(0xab) && !report.agrees_on(0xcd));
+        assert_eq!(report.stalls, 0x1f);
+        assert_eq!(
+            report.heads,
+            [QueueHead::unstamped(1, 7), QueueHead::open_epoch(0x10)]
+        );
         "".parse::<HandoverReport>().unwrap_err();
-        let mut large = HandoverReport::default();
-        large.backlogs.oldest = (0..1000).map(|n| (n, 1000 - u64::from(n))).collect();
-        let sent = report(&large.to_string()).backlogs.oldest;
-        assert_eq!(sent.into_values().max(), Some(GROUPS_MAX as u64));
     }
 
     #[test]
-    fn stopped_node_keeps_its_backlog_and_blocks_no_handover() {
-        let running = report("ab 10 1:7");
-        assert!(running.agrees_on(0xab) && !running.agrees_on(0xcd));
-        let stopped = running.stopped();
-        assert!(stopped.agrees_on(0xcd));
-        let merged = HandoverReport::merge(&[stopped, report("cd 20 1:9 2:3")]);
-        assert_eq!(merged, report("- 20 1:7 2:3").backlogs);
-    }
+    fn report_of_many_queues_fits_in_gossip_and_covers_each() {
+        const EPOCH: u64 = 0xfff_ffff_0000;
+        let queues = (0..5000).map(|number| {
+            let name = format!("otelcol.exporter.otlp.d{}/metrics/t{number}", number % 20);
+            let scopes = QueueScopes::from_name(&name).unwrap();
+            let head = QueueHead {
+                writer: u32::MAX,
+                depth: u64::MAX,
+                ..QueueHead::unstamped(scopes.tenant, EPOCH + number)
+            };
+            (scopes, QueueLocation::First, head)
+        });
+        let scan = BacklogScan {
+            open_epoch: None,
+            queues: queues.collect(),
+        };
+        let report = HandoverReport {
+            ring: Some(u64::MAX),
+            stalls: 9,
+            epoch: EPOCH,
+            next_epoch: EPOCH + 1,
+            heads: scan.summarize(),
+            awaited: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
+            returned: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
+            reclaimed: EPOCH,
+            changing_since: Some(EPOCH),
+            legacy_groups: scan.legacy_groups(),
+        };
 
-    #[test]
-    fn only_metrics_queues_are_reported_by_destination() {
-        let group = queue_group("a.b/metrics/red");
-        assert!(group.is_some());
-        assert_ne!(group, queue_group("a.c/metrics/red"));
-        assert_eq!(queue_group("a.b/logs/red"), None);
+        let text = report.to_string();
+        assert!(text.len() < 4000, "{}", text.len());
+        assert_eq!(text.parse(), Ok(report.clone()));
+        for (scopes, _, head) in scan.queues {
+            assert!(
+                report
+                    .heads
+                    .iter()
+                    .any(|bound| scopes.contains(bound.scope) && bound.epoch <= head.epoch)
+            );
+        }
     }
 }

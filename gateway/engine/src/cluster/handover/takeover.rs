@@ -6,7 +6,7 @@ use ring::Ring;
 
 use crate::{
     batch::SeriesTakeover,
-    cluster::{OwnershipSnapshot, order::unix_milliseconds},
+    cluster::{OwnershipSnapshot, unix_milliseconds},
 };
 
 /// Compares the rings of consecutive handovers. Times are Unix nanoseconds.

@@ -1,7 +1,6 @@
 use std::net::SocketAddr;
 
 use chitchat::transport::ChannelTransport;
-use ring::Ring;
 
 use super::*;
 
@@ -30,21 +29,23 @@ async fn first_handover_duration(peer_state: State) -> Duration {
     cluster.views().wait_for(is_visible).await.unwrap();
 
     let directory = tempfile::tempdir().unwrap();
-    let frozen = watch::Sender::new(false);
+    let alone = OwnershipSnapshot::member("a".to_owned(), Ring::new(["a".to_owned()]), true);
     let handovers = Handovers {
         cluster,
         wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
-        file: directory.path().join(HANDOVERS_FILE),
+        storage: directory.path().to_owned(),
+        clock: Arc::new(std::time::SystemTime::now),
+        order_timeout: Duration::from_secs(120),
+        owners: watch::channel(Arc::new(alone.clone())).1,
         schedule: watch::Sender::default(),
         stopped: CancellationToken::new(),
-        frozen: frozen.subscribe(),
+        is_handing_off: watch::channel(false).1,
     };
-    let alone = OwnershipSnapshot::member("a".to_owned(), Ring::new(["a".to_owned()]), true);
-    let owners = watch::Sender::new(Arc::new(alone.clone()));
     let (stalls, _gate) = StallDetector::with_gate();
+    let task = handovers.restore(stalls).await;
     let started = Instant::now();
     tokio::select! {
-        () = handovers.follow(owners.subscribe(), stalls) => unreachable!(),
+        () = task => unreachable!(),
         () = alone.agreed() => started.elapsed(),
     }
 }

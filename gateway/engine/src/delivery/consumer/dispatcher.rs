@@ -69,7 +69,7 @@ impl<'a> RequestDispatcher<'a> {
         stop: &CancellationToken,
     ) -> DispatchEnd {
         let mut builder = match consumer.queue.reader() {
-            Ok(reader) => RequestBuilder::new(reader, consumer.record_order()),
+            Ok(reader) => RequestBuilder::new(reader),
             Err(error) => return DispatchEnd::Unreadable(error.into()),
         };
         let mut this = Self {
@@ -256,6 +256,7 @@ impl<'a> RequestDispatcher<'a> {
         loop {
             self.bisections.end(self.consumer, state);
             tokio::select! {
+                biased;
                 Some(result) = self.in_flight.next() => self.main_task_ended(result, state),
                 Some(result) = self.bisections.running.next() => self.bisection_ended(result, state),
                 else => return,

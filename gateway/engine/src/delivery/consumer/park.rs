@@ -1,6 +1,9 @@
 //! Moves the failing items of a request to the [parked queues](crate::delivery::parking).
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::Range,
+};
 
 use super::{
     QueueConsumer,
@@ -8,9 +11,12 @@ use super::{
     retry::RetryableFailure,
 };
 use crate::{
-    batch::CodecError,
+    batch::{CodecError, QueueLocation},
     delivery::{
-        bisect::progress::{ParkScope, RequestProgress},
+        bisect::{
+            item_order::ItemOrder,
+            progress::{ParkScope, RequestProgress},
+        },
         parking::ITEM_LEVEL,
     },
 };
@@ -38,11 +44,12 @@ impl QueueConsumer {
 
         let wal = wal.clone();
         let pair = self.slot.pair.clone();
-        let loaded = tokio::task::spawn_blocking(move || pair.load_parked(&wal)).await;
+        let loaded = wal::spawn_blocking(move || pair.load_parked(&wal)).await;
         loaded.unwrap_or(Err(wal::Error::Closed))
     }
 
-    /// Marks the items for parking whose origins have older data in a parked queue.
+    /// Marks the items for parking whose origins have older data in a parked queue or on another
+    /// node.
     pub(super) fn divert_held_origins(
         &self,
         request: &MergedRequest,
@@ -50,7 +57,8 @@ impl QueueConsumer {
         includes_suspects: bool,
     ) {
         let parked = &self.slot.pair.parked;
-        if !parked.holds_any(self.context.level) {
+        let waiting = self.waiting_items(request);
+        if !parked.holds_any(self.slot.place) && waiting.is_empty() {
             return;
         }
 
@@ -64,13 +72,36 @@ impl QueueConsumer {
         let origins = order.origins(&all_items);
         let origins: Vec<u64> = origins.map(|origin| format.order_key(origin)).collect();
 
-        let holders = parked.holders(self.context.level, &origins);
+        let mut holders = parked.holders(self.slot.place, &origins);
+        holders.extend(waiting_levels(request, &order, waiting));
         if !holders.is_empty() {
             request.ensure_order(progress, None);
             progress.park_origins(includes_suspects, |origin| {
                 holders.contains_key(&format.order_key(origin))
             });
         }
+    }
+
+    /// The items that must wait for their previous owners, each range with the epoch of its move.
+    fn waiting_items(&self, request: &MergedRequest) -> Vec<(Range<u64>, u64)> {
+        let mut moved = self.moved_items(request);
+        moved.retain(|(_, epoch)| {
+            self.order
+                .as_ref()
+                .is_some_and(|order| order.has_backlog_before(*epoch))
+        });
+        moved
+    }
+
+    /// The items of this node's main queue whose series have moved here recently.
+    fn moved_items(&self, request: &MergedRequest) -> Vec<(Range<u64>, u64)> {
+        if self.order.is_none() || self.slot.place != QueueLocation::First {
+            return Vec::new();
+        }
+        let spans = request
+            .spans()
+            .map(|(record, span)| (span, record.stamp.owned_since));
+        spans.filter(|(_, epoch)| *epoch > 0).collect()
     }
 
     /// Commits the items that are marked for parking.
@@ -115,6 +146,13 @@ impl QueueConsumer {
         let order = request.ensure_order(progress, None);
         let origin_of = |item: &u64| request.payload_format.order_key(order.origin_of(*item));
 
+        // The wait may have ended since the items were marked.
+        let moved = match progress.park_cause {
+            Some(_) => self.waiting_items(request),
+            None => self.moved_items(request),
+        };
+        let waiting = waiting_levels(request, &order, moved);
+
         let mut items_by_level: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for (sub, scope) in progress.parking() {
             let next_level = match scope {
@@ -123,9 +161,16 @@ impl QueueConsumer {
             };
             let items = order.items(&sub.range);
             let origins: Vec<u64> = items.iter().map(origin_of).collect();
-            let holders = parked.holders(self.context.level, &origins);
+            let holders = parked.holders(self.slot.place, &origins);
             for (item, origin) in items.into_iter().zip(origins) {
-                let level = holders.get(&origin).copied().unwrap_or(next_level);
+                let level = match holders.get(&origin) {
+                    Some(level) if QueueLocation::Parked(*level).is_waiting() => *level,
+                    holder => waiting
+                        .get(&origin)
+                        .or(holder)
+                        .copied()
+                        .unwrap_or(next_level),
+                };
                 items_by_level.entry(level).or_default().push(item);
             }
         }
@@ -168,7 +213,26 @@ impl QueueConsumer {
 
         let wal = self.ctx.services().wal().clone();
         let pair = self.slot.pair.clone();
-        let opened = tokio::task::spawn_blocking(move || pair.open_parked(&wal, level)).await;
+        let opened = wal::spawn_blocking(move || pair.open_parked(&wal, level)).await;
         opened.unwrap_or(Err(wal::Error::Closed))
     }
+}
+
+/// The level in which each origin of these items waits.
+fn waiting_levels(
+    request: &MergedRequest,
+    order: &ItemOrder,
+    items: Vec<(Range<u64>, u64)>,
+) -> HashMap<u64, u64> {
+    let mut levels = HashMap::new();
+    for (range, epoch) in items {
+        let level = QueueLocation::waiting(epoch).level();
+        levels.extend(range.map(|item| {
+            (
+                request.payload_format.order_key(order.origin_of(item)),
+                level,
+            )
+        }));
+    }
+    levels
 }

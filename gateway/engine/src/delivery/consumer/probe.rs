@@ -101,7 +101,7 @@ impl QueuePeeker {
             let from = self.next?;
             let queue = self.queue.clone();
             let peek = move || queue.peek_with_positions(from, wal::READ_CHUNK_BYTES_MIN);
-            let (records, next) = tokio::task::spawn_blocking(peek).await.ok()?.ok()?;
+            let (records, next) = wal::spawn_blocking(peek).await.ok()?.ok()?;
             self.records = records.into();
             self.next = next;
         }
@@ -167,14 +167,14 @@ impl QueueConsumer {
     async fn find_candidates(&self, prober: &mut BackendProber, state: &RetryState) -> Option<()> {
         let _scanning = self.context.permits.acquire_scan().await;
         let mut peeker = QueuePeeker::new(&self.queue, prober.candidates.resume_scan());
-        let record_order = self.record_order();
         let mut bytes_left = SCAN_BYTES_MIN << prober.rounds.min(SCAN_DOUBLINGS_MAX);
 
         while bytes_left > 0 {
             let first = peeker.next().await?;
             let is_parked = self.context.level > 0;
             let format = self.context.payload_format;
-            if record_order
+            if self
+                .order
                 .as_ref()
                 .is_some_and(|order| order.must_wait(&first.record))
                 || !prober
@@ -240,7 +240,7 @@ impl QueueConsumer {
             .slot
             .pair
             .parked
-            .holders(sender.level, &[candidate.origin]);
+            .holders(self.slot.place, &[candidate.origin]);
         request.ensure_order(&mut progress, None);
         if !holders.is_empty() || !progress.remove_item(item) {
             return None;

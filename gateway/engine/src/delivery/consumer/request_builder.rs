@@ -7,10 +7,8 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
 use crate::{
     batch::Codec,
-    cluster::QueueOrder,
     delivery::{
         bisect::{progress::RequestProgress, sub_request::SendState},
-        handoff::order::RecordOrder,
         permits::RequestPermit,
     },
 };
@@ -56,19 +54,17 @@ pub(super) struct RequestBuilder {
     next: Option<wal::Entry>,
     /// When the next request may be sent if it is not full.
     due: Instant,
-    order: Option<RecordOrder>,
     /// How long the last response took, counted from the start of the newest request.
     pub(super) response_time: Duration,
 }
 
 impl RequestBuilder {
-    pub(super) fn new(reader: wal::Reader, order: Option<RecordOrder>) -> Self {
+    pub(super) fn new(reader: wal::Reader) -> Self {
         Self {
             reader,
             partial: None,
             next: None,
             due: Instant::now(),
-            order,
             response_time: Duration::ZERO,
         }
     }
@@ -90,7 +86,7 @@ impl RequestBuilder {
                 // A shared log copies more of its backlog only after these records are delivered.
                 (None, Some(_)) if shared_log.unread(consumer.queue.name()).is_some() => self.due,
                 // Parked records have already waited for a batch.
-                (None, Some(merging)) if consumer.context.level == 0 => {
+                (None, Some(merging)) if !consumer.slot.place.is_parked() => {
                     Instant::now() + Duration::from_millis(merging.wait_milliseconds)
                 }
                 (None, _) => self.due,
@@ -143,7 +139,7 @@ impl RequestBuilder {
         if self.next.is_none() {
             self.next = Some(self.reader.next().await?);
         }
-        if let Some((order, first)) = self.order.as_mut().zip(self.next.as_ref()) {
+        if let Some((order, first)) = consumer.order.as_ref().zip(self.next.as_ref()) {
             let queue = consumer.queue.name();
             order.wait_for_turn(queue, &first.record).await;
         }
@@ -195,8 +191,10 @@ impl RequestBuilder {
             let is_added = match last {
                 Some(last) => entry.position <= last && request.append(&entry).is_ok(),
                 None => {
-                    let (first, order) = (request.first().accepted_at, self.order.as_ref());
-                    order.is_none_or(|order| order.may_merge(first, &entry.record))
+                    consumer
+                        .order
+                        .as_ref()
+                        .is_none_or(|order| order.may_merge(request.first(), &entry.record))
                         && state.may_merge(request.first_position(), entry.position)
                         && request.add(&entry, codec, merging)
                 }
@@ -210,16 +208,6 @@ impl RequestBuilder {
 }
 
 impl QueueConsumer {
-    /// The order of this queue among the nodes of a cluster, if it matters.
-    pub(super) fn cluster_order(&self) -> Option<QueueOrder> {
-        self.ctx.services().cluster().queue_order(self.queue.name())
-    }
-
-    /// The order of this queue among all queues with data of the same series or streams.
-    pub(super) fn record_order(&self) -> Option<RecordOrder> {
-        RecordOrder::of(self)
-    }
-
     /// Starts a request with its first record.
     pub(super) fn start_request(&self, first: &wal::Entry) -> Result<MergedRequest, ReadError> {
         let bytes_max = self

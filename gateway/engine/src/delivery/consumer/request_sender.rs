@@ -191,6 +191,7 @@ impl RequestSender {
                     break;
                 };
                 tokio::select! {
+                    biased;
                     () = sleep_until(until) => {}
                     () = end.cancelled() => {}
                     () = shutdown.draining(), if !shutdown.is_draining() => {}

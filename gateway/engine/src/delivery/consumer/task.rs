@@ -308,8 +308,8 @@ impl QueueConsumer {
             }
             self.queue.ack(*position, outcome);
         }
-        if let Some(order) = self.cluster_order().filter(|_| sender.level == 0) {
-            order.record_completed(request.first().accepted_at);
+        if let Some(order) = &self.order {
+            order.record_completed(request.first());
         }
         sender.health.record_completed();
     }

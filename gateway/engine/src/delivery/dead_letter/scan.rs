@@ -49,7 +49,7 @@ pub(super) async fn read_chunk(
     selection: &DeadLetterSelection,
 ) -> Result<LetterChunk, wal::Error> {
     let queue = queue.clone();
-    let peeked = tokio::task::spawn_blocking(move || queue.peek_with_positions(start, CHUNK_BYTES));
+    let peeked = wal::spawn_blocking(move || queue.peek_with_positions(start, CHUNK_BYTES));
     let (records, next) = peeked.await.unwrap_or(Err(wal::Error::Closed))?;
 
     let records = records.iter().filter(|(position, _)| *position < end);

@@ -324,7 +324,7 @@ pub(super) async fn open_queue(wal: &wal::Wal, name: String) -> Result<wal::Queu
 
     let wal = wal.clone();
     // Creating a queue blocks for an fsync.
-    let opened = tokio::task::spawn_blocking(move || wal.queue(&name, wal::QueueLimits::default()));
+    let opened = wal::spawn_blocking(move || wal.queue(&name, wal::QueueLimits::default()));
     opened.await.unwrap_or(Err(wal::Error::Closed))
 }
 

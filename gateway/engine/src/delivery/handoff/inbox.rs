@@ -134,7 +134,10 @@ impl HandoffInbox {
         if was_empty {
             self.services.queues().rescan();
         }
-        self.services.cluster().refresh_backlog_report();
+        // The consumer may have emptied the queue during the commit.
+        if queue.pending_records() <= records.len() as u64 {
+            self.services.cluster().refresh_backlog_report();
+        }
         Ok(committed?)
     }
 
@@ -185,7 +188,7 @@ impl HandoffInbox {
         }
         // Creating a queue blocks on an fsync.
         let open = move || wal.queue(&name, wal::QueueLimits::default());
-        let opened = tokio::task::spawn_blocking(open).await;
+        let opened = wal::spawn_blocking(open).await;
         let queue = opened.unwrap_or(Err(wal::Error::Closed))?;
         queue.join_pool(pool)?;
         Ok(queue)

@@ -9,25 +9,21 @@ use super::{HandoffSource, HandoffSummary, HandoffTarget, wire::HANDLER};
 use crate::{
     batch::{RequestMetadata, Tenant},
     boxed,
-    cluster::{ClusterNode, PeerError, PeerRequest},
+    cluster::{ClusterNode, HANDOFF_OVERLAP, PeerError, PeerRequest},
     services::Services,
 };
-
-/// How long the receivers get to gossip the backlogs that they have inherited.
-const GOSSIP_DELAY: Duration = Duration::from_secs(3);
 
 /// Hands off the WAL of a node that has left the ring and stopped its components.
 #[boxed]
 pub async fn hand_off_to_peers(services: &Services, timeout: Duration) -> HandoffSummary {
     let cluster = services.cluster();
-    // Without an overlap, a third node could see the data on neither side and overtake it.
-    cluster.freeze_backlog_report(true);
-    let source = HandoffSource::new(services.wal(), cluster.handover_times(), cluster);
+    cluster.set_handing_off(true);
+    let source = HandoffSource::new(services.wal(), cluster.legacy_handovers(), cluster);
     let summary = source.run(timeout).await;
     if summary.records > 0 {
-        tokio::time::sleep(GOSSIP_DELAY).await;
+        tokio::time::sleep(HANDOFF_OVERLAP).await;
     }
-    cluster.freeze_backlog_report(false);
+    cluster.set_handing_off(false);
     summary
 }
 

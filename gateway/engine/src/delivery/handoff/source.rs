@@ -4,8 +4,9 @@
 //! a crash of either side, the receiver therefore has to recognise only the last chunk of a queue.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, HashMap, HashSet},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -14,12 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{
-    order::LAST_HANDOFF,
-    wire::{EndpointReference, HandoffChunk, HandoffRecord},
-};
+use super::wire::{EndpointReference, HandoffChunk, HandoffRecord};
 use crate::{
-    batch::{QueueKey, dead_letters_of},
+    batch::{QueueKey, QueueLocation, dead_letters_of},
     cluster::{HandoverTimes, PeerError, unix_milliseconds},
     delivery::record,
 };
@@ -137,24 +135,31 @@ impl<'a> HandoffSource<'a> {
             Some((destination, stats))
         });
         let mut queues: Vec<_> = queues.collect();
-        queues.sort_by(|one, other| (&one.0, one.1.oldest).cmp(&(&other.0, other.1.oldest)));
+        queues.sort_by_cached_key(|(destination, stats)| {
+            (
+                destination.clone(),
+                Reverse(QueueLocation::of(&stats.name).depth()),
+                stats.oldest,
+            )
+        });
         queues
     }
 
     async fn transfer_all(&mut self) -> Result<(), wal::Error> {
-        let (identity, began) = (self.wal.tally(IDENTITY)?, self.wal.tally(LAST_HANDOFF)?);
+        let identity = self.wal.tally(IDENTITY)?;
         if identity.get() == 0 {
             identity.add(rand::random());
         }
-        began.add(unix_milliseconds(SystemTime::now()).saturating_sub(began.get()));
         self.sync().await?;
         let mut progressed = Instant::now();
         loop {
             let records = self.summary.records;
             self.unreachable.clear();
             for (destination, stats) in self.pending() {
-                let origin = xxh3_64_with_seed(stats.name.as_bytes(), identity.get());
-                if let Err(error) = self.transfer(&destination, &stats.name, origin).await {
+                if let Err(error) = self
+                    .transfer(&destination, &stats.name, identity.get())
+                    .await
+                {
                     self.summary.errors.insert(destination, error.to_string());
                 }
             }
@@ -173,7 +178,7 @@ impl<'a> HandoffSource<'a> {
         &mut self,
         destination: &str,
         name: &str,
-        origin: u64,
+        identity: u64,
     ) -> Result<(), TransferError> {
         let Some(queue) = self.wal.find_queue(name) else {
             return Ok(());
@@ -181,14 +186,18 @@ impl<'a> HandoffSource<'a> {
         let endpoint = self.endpoints.entry(destination.to_owned());
         let header = HandoffChunk {
             queue: name.to_owned(),
-            origin,
+            origin: xxh3_64_with_seed(name.as_bytes(), identity),
             endpoint: *endpoint.or_insert_with(|| EndpointReference::of(self.wal, destination)),
             ..HandoffChunk::default()
         };
         let mut nodes = self.target.nodes();
         nodes.retain(|node| !self.unreachable.contains(node));
         // Rendezvous hashing spreads the queues, and resumes each on the node that has its start.
-        nodes.sort_by_key(|node| xxh3_64_with_seed(node.as_bytes(), origin));
+        // Queues with the same series stay together, where ordering them needs no gossip.
+        let first_name =
+            QueueKey::parse(name).map(|(_, key)| key.queue_name(destination, QueueLocation::First));
+        let seed = xxh3_64_with_seed(first_name.as_deref().unwrap_or(name).as_bytes(), identity);
+        nodes.sort_by_key(|node| xxh3_64_with_seed(node.as_bytes(), seed));
         let mut last_error = TransferError::NoNode;
         for node in nodes {
             match self.transfer_to(&node, &queue, &header).await {
@@ -212,7 +221,7 @@ impl<'a> HandoffSource<'a> {
                 return Ok(());
             };
             let start = *start.get_or_insert(unix_milliseconds(first.record.accepted_at));
-            let encode = |entry: &wal::Entry| self.encode(entry, header.origin, start);
+            let encode = |entry: &wal::Entry| self.encode(entry, header, start);
             let chunk = HandoffChunk {
                 records: entries.iter().map(encode).collect(),
                 ..header.clone()
@@ -229,17 +238,21 @@ impl<'a> HandoffSource<'a> {
     }
 
     /// Records of the queue from before `start` may be on another node than this record.
-    fn encode(&self, entry: &wal::Entry, origin: u64, start: u64) -> HandoffRecord {
+    fn encode(&self, entry: &wal::Entry, header: &HandoffChunk, start: u64) -> HandoffRecord {
         let stored = &entry.record;
         let accepted = unix_milliseconds(stored.accepted_at);
         let handover = self.handovers.at_or_before(accepted).unwrap_or_default();
         // The position alone would repeat in a copy of the volume, with other data.
         let position = [entry.position.sequence(), accepted].map(u64::to_le_bytes);
-        let seed = xxh3_64_with_seed(position.as_flattened(), origin);
+        let seed = xxh3_64_with_seed(position.as_flattened(), header.origin);
         HandoffRecord {
             id: xxh3_64_with_seed(&stored.payload, seed),
             payload: stored.payload.clone(),
-            attributes: record::attributes_with_barrier(stored, start.max(handover)),
+            attributes: record::attributes_for_transfer(
+                stored,
+                QueueLocation::of(&header.queue),
+                start.max(handover),
+            ),
             items: stored.items,
             accepted_milliseconds: accepted,
         }
@@ -273,7 +286,7 @@ impl<'a> HandoffSource<'a> {
 
     async fn sync(&self) -> Result<(), wal::Error> {
         let wal = self.wal.clone();
-        let synced = tokio::task::spawn_blocking(move || wal.sync_progress()).await;
+        let synced = wal::spawn_blocking(move || wal.sync_progress()).await;
         synced.unwrap_or(Err(wal::Error::Closed))
     }
 }

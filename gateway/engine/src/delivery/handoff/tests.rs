@@ -166,7 +166,7 @@ async fn hand_off_paused(source: &TestNode, target: &FaultyTarget) -> HandoffSum
             while source.services.wal().is_busy() || target.wals.iter().any(wal::Wal::is_busy) {
                 // Tokio does not advance the clock during a blocking task.
                 let pause = || std::thread::sleep(Duration::from_micros(50));
-                tokio::task::spawn_blocking(pause).await.unwrap();
+                wal::spawn_blocking(pause).await.unwrap();
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

@@ -160,7 +160,9 @@ impl<'a> ConsumerSupervisor<'a> {
         let (sender, stop) = (self.sender, self.stop.clone());
         let mut next_round = Instant::now() + RESCAN_INTERVAL;
         let mut removable = Vec::new();
-        let all = lock(&sender.queues).keys().cloned().collect();
+        let mut all: Vec<Owned> = lock(&sender.queues).keys().cloned().collect();
+        // A fixed order makes simulations repeatable.
+        all.sort_by_cached_key(|(owner, key)| key.queue_name(owner, QueueLocation::First));
         self.start_consumers(all);
         loop {
             tokio::select! {

@@ -60,6 +60,10 @@ pub struct SendingQueue {
     /// the backlog is less than 30 minutes old. `in_order` always sends the oldest data first.
     #[attr(default = "auto")]
     pub catch_up: CatchUpOrder,
+    /// Whether the backend accepts samples that are older than the newest of their series. Series that
+    /// move between cluster nodes are then sent at once, without waiting for their previous node.
+    #[attr(default = false)]
+    pub accepts_out_of_order: bool,
     /// Whether a request waits a few seconds for space in a full queue before it is refused.
     /// Equivalent to `on_full = "block"`.
     #[attr(default = false)]
@@ -175,6 +179,7 @@ impl SendingQueue {
                     QueueFullPolicy::DropOldest => OnFull::DropOldest,
                 },
             },
+            accepts_out_of_order: self.accepts_out_of_order,
             catch_up: match self.catch_up {
                 CatchUpOrder::Auto => CatchUp::Auto,
                 CatchUpOrder::InOrder => CatchUp::InOrder,

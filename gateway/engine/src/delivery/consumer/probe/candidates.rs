@@ -28,6 +28,10 @@ const FAILING_LINES_MAX: u64 = 16;
 /// The candidates of one request that are not the oldest item of their origin.
 const LATER_ITEMS_PER_REQUEST: usize = 4;
 
+/// After this many probes, an item that has failed on its own is a candidate again. Only the first
+/// failed request is retried, so nothing else would notice that a later one has recovered.
+const RETEST_AFTER_PROBES: u64 = 64;
+
 /// These limit the memory of a failing queue to a few megabytes.
 const CANDIDATES_MAX: usize = 4096;
 const ORIGINS_MAX: usize = 100_000;
@@ -111,9 +115,19 @@ impl ProbeCandidates {
         let timestamps = line_timestamps(request);
         let mut later_items = Vec::new();
         let mut oldest_items = Vec::new();
+        let is_retried = self.origins.is_empty();
+
+        // Later samples must not pass those that are about to be parked.
+        for (sub, _) in progress.parking().iter().filter(|_| format.has_series()) {
+            for origin in order.origins(&sub.range) {
+                self.origins.entry(format.order_key(origin)).or_default().1 += 1;
+            }
+        }
 
         for sub in progress.pending() {
-            let has_failed_alone = sub.items() == 1 && (sub.retries > 0 || sub.failures > 0);
+            let has_failed_alone = sub.items() == 1
+                && (sub.retries > 0 || sub.failures > 0)
+                && (is_retried || self.popped < RETEST_AFTER_PROBES);
 
             for item in order.items(&sub.range) {
                 let origin = format.order_key(order.origin_of(item));

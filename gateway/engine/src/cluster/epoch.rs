@@ -1,0 +1,65 @@
+//! Ownership epochs, which order the samples of a series across nodes.
+//!
+//! Each [handover](super::handover) starts an *epoch*, whose number is higher than any that a member
+//! has used. A queued record is [stamped](OrderStamp) with its epoch and, if its series have moved
+//! recently, with the epoch since which this node has owned them. Members gossip the
+//! [heads](QueueHead) of the queues that hold earlier epochs. Series that moved wait for the epochs
+//! before their move, and other series never wait.
+//!
+//! A record waits only for lower epochs, so nodes cannot deadlock.
+//!
+//! Epoch numbers are at least the Unix time in milliseconds. Their order does not depend on that,
+//! but it lets them be compared with unstamped records and with the WAL of another cluster.
+
+mod head;
+mod scan;
+mod stamp;
+mod tenure;
+
+use std::{
+    collections::HashMap,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+pub(super) use self::scan::{BacklogScan, BacklogScanner};
+pub(crate) use self::{
+    head::{QueueHead, QueueScopes},
+    stamp::OrderStamp,
+    tenure::KeyTenure,
+};
+use super::HandoverTimes;
+use crate::batch::{QueueLocation, SeriesTakeover};
+
+/// The inputs that decide which records may be sent.
+#[derive(Debug, Default)]
+pub(crate) struct DeliverySchedule {
+    pub(crate) epoch: u64,
+    pub(crate) tenure: KeyTenure,
+    /// The backlogs of other members, including those that are absent and still awaited.
+    pub(crate) peer_heads: Vec<QueueHead>,
+    /// This node's backlogs, by [`QueueScopes::tenant`].
+    pub(crate) local_heads: HashMap<u32, Vec<(QueueLocation, QueueHead)>>,
+    /// How long a backlog that makes no progress is awaited.
+    pub(crate) order_timeout: Duration,
+    pub(crate) legacy_handovers: HandoverTimes,
+    /// The last handover that moved series to this node.
+    pub(super) takeover: SeriesTakeover,
+}
+
+impl DeliverySchedule {
+    /// The lowest epoch for which this node's own records may have to wait.
+    pub(super) fn oldest_awaited_epoch(&self) -> Option<u64> {
+        let local = self.local_heads.values().flatten();
+        let inherited =
+            local.filter_map(|(location, head)| location.is_inherited().then_some(head));
+        inherited
+            .chain(&self.peer_heads)
+            .map(|head| head.epoch)
+            .min()
+    }
+}
+
+pub(crate) fn unix_milliseconds(time: SystemTime) -> u64 {
+    let elapsed = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    elapsed.as_millis() as u64
+}

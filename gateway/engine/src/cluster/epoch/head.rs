@@ -1,0 +1,165 @@
+//! Describes the oldest record of a queue to other nodes.
+
+use std::{cmp::Reverse, fmt};
+
+use xxhash_rust::xxh64::xxh64;
+
+use super::{OrderStamp, unix_milliseconds};
+use crate::batch::{QueueKey, QueueLocation, Signal, exporter_type};
+
+/// Versions without epochs report the tenants of a destination in this many groups.
+const LEGACY_GROUPS: u64 = 16;
+
+/// The hashes by which nodes refer to a metrics queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct QueueScopes {
+    /// The queues of its destination and tenant.
+    pub(crate) tenant: u32,
+    /// All queues of its destination.
+    pub(crate) destination: u32,
+    pub(crate) legacy_group: u32,
+}
+
+impl QueueScopes {
+    /// The scope of a head that stands for every queue.
+    pub(crate) const ALL: u32 = 0;
+
+    /// Returns `None` unless the queue holds metrics for a backend.
+    pub(crate) fn from_name(queue: &str) -> Option<Self> {
+        let (destination, key) = QueueKey::parse(queue)?;
+        exporter_type(destination)?;
+
+        let tenant_hash = xxh64(key.tenant.as_str().as_bytes(), 0);
+        let hash_destination = |seed| xxh64(destination.as_bytes(), seed) as u32;
+        (key.signal == Signal::Metrics).then(|| Self {
+            tenant: hash_destination(tenant_hash),
+            destination: hash_destination(LEGACY_GROUPS),
+            legacy_group: hash_destination(tenant_hash % LEGACY_GROUPS),
+        })
+    }
+
+    pub(crate) fn contains(self, scope: u32) -> bool {
+        [Self::ALL, self.tenant, self.destination, self.legacy_group].contains(&scope)
+    }
+}
+
+/// The oldest record of a queue, or a lower bound for several queues. See [`OrderStamp`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct QueueHead {
+    pub(crate) epoch: u64,
+    /// Unix milliseconds on the writer's clock.
+    pub(crate) accepted: u64,
+    /// One of the queue's [`QueueScopes`].
+    pub(crate) scope: u32,
+    pub(crate) writer: u32,
+    pub(crate) depth: u64,
+    /// Whether the record may itself be waiting for another queue.
+    pub(crate) may_wait: bool,
+}
+
+impl QueueHead {
+    /// Stands for the data that a member may have accepted in this epoch without reporting it.
+    pub(crate) fn open_epoch(epoch: u64) -> Self {
+        Self {
+            epoch,
+            accepted: u64::MAX,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn unstamped(scope: u32, accepted: u64) -> Self {
+        Self {
+            epoch: accepted,
+            accepted,
+            scope,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn from_record(scope: u32, location: QueueLocation, record: &wal::Record) -> Self {
+        let stamp = OrderStamp::read(record);
+        let accepted = unix_milliseconds(record.accepted_at);
+        if stamp.writer == 0 {
+            return Self::unstamped(scope, accepted);
+        }
+
+        Self {
+            epoch: stamp.epoch,
+            accepted,
+            scope,
+            // Failing data must not stop the writer's other series.
+            writer: if location.is_failing() {
+                0
+            } else {
+                stamp.writer
+            },
+            depth: stamp.depth.max(location.depth()),
+            may_wait: location.is_waiting() || location.is_inherited(),
+        }
+    }
+
+    /// Whether one node accepted both records, and would have sent this one first.
+    pub(crate) fn precedes_on_writer(&self, other: &Self) -> bool {
+        let position = |head: &Self| (head.epoch, Reverse(head.depth), head.accepted);
+        self.writer != 0 && self.writer == other.writer && position(self) < position(other)
+    }
+
+    /// A lower bound of two heads, for a scope that includes both.
+    pub(super) fn widen(self, other: Self, scope: u32) -> Self {
+        Self {
+            epoch: self.epoch.min(other.epoch),
+            accepted: self.accepted.min(other.accepted),
+            scope,
+            may_wait: self.may_wait || other.may_wait,
+            ..Self::default()
+        }
+    }
+
+    /// Reads the output of `to_string`.
+    pub(in crate::cluster) fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.split(',');
+        let mut next_field = || u64::from_str_radix(fields.next()?, 16).ok();
+        Some(Self {
+            epoch: next_field()?,
+            accepted: next_field()?,
+            scope: next_field()?.try_into().ok()?,
+            writer: next_field()?.try_into().ok()?,
+            depth: next_field()?,
+            may_wait: next_field()? != 0,
+        })
+    }
+}
+
+impl fmt::Display for QueueHead {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            epoch,
+            accepted,
+            scope,
+            writer,
+            depth,
+            may_wait,
+        } = *self;
+        let may_wait = u8::from(may_wait);
+        write!(
+            formatter,
+            "{epoch:x},{accepted:x},{scope:x},{writer:x},{depth:x},{may_wait}"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scopes_separate_destinations_tenants_and_signals() {
+        let scopes = |rest| QueueScopes::from_name(&format!("otelcol.exporter.otlp.{rest}"));
+        let red = scopes("a/metrics/red").unwrap();
+        let blue = scopes("a/metrics/blue").unwrap();
+
+        assert!(red.contains(blue.destination) && !red.contains(blue.tenant));
+        assert!(!red.contains(scopes("b/metrics/red").unwrap().destination));
+        assert_eq!(scopes("a/logs/red"), None);
+    }
+}

@@ -1,0 +1,160 @@
+//! Finds this node's queues that other queues may have to wait for.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
+
+use super::{QueueHead, QueueScopes, unix_milliseconds};
+use crate::batch::QueueLocation;
+
+/// Failing samples are awaited up to this age, at which backends reject them by default.
+const FAILING_AGE_MAX: Duration = Duration::from_secs(3600);
+
+/// These keep a report within the 4 KiB that members accept.
+const TENANT_HEADS_MAX: usize = 30;
+const DESTINATION_HEADS_MAX: usize = 8;
+const LEGACY_GROUPS_MAX: usize = 40;
+
+/// The heads of the queues with records from before the open epoch, or from other queues.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::cluster) struct BacklogScan {
+    /// The lowest epoch in which the node still commits, or `None` if it has stopped.
+    pub(in crate::cluster) open_epoch: Option<u64>,
+    pub(in crate::cluster) queues: Vec<(QueueScopes, QueueLocation, QueueHead)>,
+}
+
+impl BacklogScan {
+    pub(in crate::cluster) fn by_tenant(&self) -> HashMap<u32, Vec<(QueueLocation, QueueHead)>> {
+        let mut heads = HashMap::<_, Vec<_>>::new();
+        for (scopes, location, head) in &self.queues {
+            heads
+                .entry(scopes.tenant)
+                .or_default()
+                .push((*location, *head));
+        }
+        heads
+    }
+
+    /// The heads for gossip. The oldest are exact, so that a blocked tenant delays no other.
+    pub(in crate::cluster) fn summarize(&self) -> Vec<QueueHead> {
+        let (exact, rest) = self
+            .queues
+            .split_at(self.queues.len().min(TENANT_HEADS_MAX));
+
+        let mut widened = BTreeMap::new();
+        for (scopes, _, head) in rest {
+            let fits =
+                widened.len() < DESTINATION_HEADS_MAX || widened.contains_key(&scopes.destination);
+            let scope = if fits {
+                scopes.destination
+            } else {
+                QueueScopes::ALL
+            };
+            let bound = widened.entry(scope).or_insert(*head);
+            *bound = bound.widen(*head, scope);
+        }
+
+        exact
+            .iter()
+            .map(|(.., head)| *head)
+            .chain(widened.into_values())
+            .collect()
+    }
+
+    /// When the oldest record of each group was accepted, for versions without epochs.
+    pub(in crate::cluster) fn legacy_groups(&self) -> BTreeMap<u32, u64> {
+        let mut groups = BTreeMap::new();
+        for (scopes, _, head) in &self.queues {
+            if groups.len() < LEGACY_GROUPS_MAX {
+                let oldest = groups.entry(scopes.legacy_group).or_insert(head.accepted);
+                *oldest = head.accepted.min(*oldest);
+            }
+        }
+        groups
+    }
+}
+
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct BacklogScanner {
+    /// By queue name. A head is read from disk only when its queue has advanced.
+    cache: HashMap<String, (wal::Position, QueueHead)>,
+}
+
+impl BacklogScanner {
+    /// Blocks.
+    pub(in crate::cluster) fn scan(
+        &mut self,
+        wal: &wal::Wal,
+        open_epoch: Option<u64>,
+    ) -> BacklogScan {
+        let mut previous = std::mem::take(&mut self.cache);
+        let mut queues = Vec::new();
+
+        // Records move to deeper queues during the scan, so those are listed and read later.
+        for is_parked in [false, true] {
+            let names = wal
+                .iter_queues()
+                .filter(|stats| is_parked || stats.records > 0)
+                .map(|stats| stats.name);
+            let mut names: Vec<String> = names
+                .filter(|name| QueueLocation::of(name).is_parked() == is_parked)
+                .collect();
+            names.sort_by_key(|name| QueueLocation::of(name).depth());
+
+            for name in names {
+                let Some((scopes, queue)) =
+                    QueueScopes::from_name(&name).zip(wal.find_queue(&name))
+                else {
+                    continue;
+                };
+                let location = QueueLocation::of(&name);
+                if !is_awaited(&queue, location) {
+                    continue;
+                }
+
+                let position = queue.first_pending();
+                let cached = previous
+                    .remove(&name)
+                    .filter(|(known, _)| *known == position);
+                let head = cached.map(|(_, head)| head);
+                if let Some(head) = head.or_else(|| read_head(&queue, scopes.tenant, location)) {
+                    self.cache.insert(name, (position, head));
+                    queues.push((scopes, location, head));
+                }
+            }
+        }
+
+        // A queue that was moved within this node is merged with the current records of its target.
+        let has_inherited = queues
+            .iter()
+            .any(|(_, location, _)| location.is_inherited());
+        queues
+            .retain(|(.., head)| has_inherited || open_epoch.is_none_or(|open| head.epoch < open));
+        queues.sort_by_key(|(.., head)| *head);
+        BacklogScan { open_epoch, queues }
+    }
+}
+
+fn is_awaited(queue: &wal::Queue, location: QueueLocation) -> bool {
+    queue.oldest().is_some_and(|oldest| {
+        !location.is_failing() || oldest.elapsed().unwrap_or_default() < FAILING_AGE_MAX
+    })
+}
+
+fn read_head(queue: &wal::Queue, scope: u32, location: QueueLocation) -> Option<QueueHead> {
+    let mut from = wal::Position::default();
+    loop {
+        let Ok((records, next)) = queue.peek_with_positions(from, wal::READ_CHUNK_BYTES_MIN) else {
+            // The queue's consumer reports the error.
+            return Some(QueueHead::unstamped(
+                scope,
+                unix_milliseconds(queue.oldest()?),
+            ));
+        };
+        if let Some((_, record)) = records.first() {
+            return Some(QueueHead::from_record(scope, location, record));
+        }
+        from = next?;
+    }
+}

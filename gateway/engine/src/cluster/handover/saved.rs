@@ -1,0 +1,44 @@
+//! The part of the ownership history that survives a restart of the whole cluster.
+
+use std::{io, path::Path};
+
+use serde::{Deserialize, Serialize};
+use tokio::{fs, io::AsyncWriteExt};
+
+const EPOCH_FILE: &str = "cluster-epoch.json";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SavedEpoch {
+    pub(super) epoch: u64,
+    /// The other members that may have undelivered samples.
+    pub(super) members: Vec<String>,
+}
+
+impl SavedEpoch {
+    /// A missing or corrupt file is not an error, because running members have the same information.
+    pub(super) async fn load(storage: &Path) -> Self {
+        let contents = fs::read(storage.join(EPOCH_FILE)).await.unwrap_or_default();
+        serde_json::from_slice(&contents).unwrap_or_default()
+    }
+
+    pub(super) async fn save(&self, storage: &Path) {
+        let path = storage.join(EPOCH_FILE);
+        if let Err(error) = self.write(&path).await {
+            tracing::warn!(
+                path = %path.display(),
+                "failed to save the cluster's members; after a restart of all nodes, queued samples \
+                 may be delivered out of order: {error}"
+            );
+        }
+    }
+
+    async fn write(&self, path: &Path) -> io::Result<()> {
+        let temporary = path.with_extension("tmp");
+        let mut file = fs::File::create(&temporary).await?;
+        file.write_all(&serde_json::to_vec(self)?).await?;
+        file.flush().await?;
+        file.sync_all().await?;
+        fs::rename(&temporary, path).await
+    }
+}

@@ -1,0 +1,234 @@
+//! Opens a node's sockets, and starts its background tasks.
+
+use std::{
+    path::Path,
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime},
+};
+
+use ring::{Cluster, EncryptedUdp};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{ClusterNode, NodeOptions, NodeState, RunningNode, build_ring, follow, owners};
+use crate::{
+    batch::MemoryBudget,
+    boxed,
+    cluster::{
+        ClusterKeys, NodeEnvironment, OrderStamp, Workload,
+        admission::ClusterAdmission,
+        balance,
+        events::MembershipEvents,
+        handover::{Handovers, StallDetector},
+        join::ClusterJoiner,
+        metrics::ClusterMetrics,
+        rpc::{self, PeerClient, PeerServer},
+        withdrawal::WithdrawalMonitor,
+    },
+    error::{ComponentError, ErrorContext},
+    net::{ListenerRegistry, pinned::NodeIdentity},
+    panic::restart_on_panic,
+    telemetry::MetricsRegistry,
+};
+
+/// How often the key file is checked for changes.
+const KEYS_INTERVAL: Duration = Duration::from_secs(10);
+
+impl ClusterNode {
+    /// Joins a cluster. The node owns nothing until [`ClusterNode::activate`]. Takes a few seconds
+    /// to check that the name is not in use.
+    ///
+    /// # Errors
+    ///
+    /// If the keys cannot be read, an address is in use, or a live member has the same name.
+    #[boxed]
+    pub async fn join(
+        options: NodeOptions,
+        metrics: &MetricsRegistry,
+        listeners: &ListenerRegistry,
+        memory: &MemoryBudget,
+        wal: &wal::Wal,
+        storage: &Path,
+    ) -> Result<Self, ComponentError> {
+        let transport = EncryptedUdp::new(options.keys.read().await?);
+        let joiner = ClusterJoiner {
+            seeds: options.seeds,
+            peers_max: options.join_peers_max,
+            interval: options.rejoin_interval,
+        };
+        let seeds = joiner.pick().await;
+        if seeds.is_empty() && !joiner.seeds.is_empty() {
+            tracing::warn!(
+                "no join address could be resolved yet; starting as a single-node cluster"
+            );
+        }
+        let identity = Arc::new(NodeIdentity::generate()?);
+        let listener = listeners
+            .open(&options.peer_listen)
+            .await
+            .map_err(|error| {
+                format!("{error} (the address for data from peers, --cluster.peer-listen-addr)")
+            })?;
+        let joined = ring::Options {
+            cluster: options.cluster.clone(),
+            name: options.name,
+            listen: options.listen,
+            advertise: Some(options.advertise),
+            join: seeds,
+            peer: Some(options.peer_advertise),
+            certificate: Some(identity.fingerprint().0),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
+        let cluster = Cluster::join(joined, &transport).await;
+        let cluster = Arc::new(cluster.context("cannot join the cluster")?);
+
+        let mut tasks = JoinSet::new();
+        tasks.spawn(renew_keys(options.keys, transport.clone()));
+        tasks.spawn({
+            let cluster = cluster.clone();
+            async move { joiner.run(&cluster).await }
+        });
+
+        let node = Self::alone();
+        let service = PeerServer {
+            handlers: node.handlers.clone(),
+            memory: memory.clone(),
+        };
+        let link = Arc::new(PeerClient::new(identity.clone(), cluster.views()));
+        let views = cluster.views();
+        tasks.spawn(async move {
+            let stop = CancellationToken::new();
+            if let Err(error) = rpc::serve(listener, &identity, views, service, stop).await {
+                tracing::error!("the peer server failed, so other nodes cannot forward data to this one: {error}");
+            }
+        });
+
+        let environment = NodeEnvironment {
+            cluster_name: options.cluster,
+            minimum_size: options.wait,
+            balance_interval: options.balance_interval,
+            order_timeout: options.order_timeout,
+            cluster,
+            transport,
+            link,
+            disk: Arc::new(wal.clone()),
+            clock: Arc::new(SystemTime::now),
+            wal: wal.clone(),
+            storage: storage.to_owned(),
+            tasks,
+        };
+        Ok(node.start(environment, metrics).await)
+    }
+
+    /// Makes a node without a cluster a member.
+    pub(crate) async fn start(
+        mut self,
+        environment: NodeEnvironment,
+        metrics: &MetricsRegistry,
+    ) -> Self {
+        let NodeEnvironment {
+            cluster,
+            link,
+            clock,
+            wal,
+            mut tasks,
+            ..
+        } = environment;
+
+        let admission = ClusterAdmission::new(environment.minimum_size, Instant::now());
+        let view = cluster.views().borrow().clone();
+        let initial = owners(&view, build_ring(&view).await, admission);
+        let shared = Arc::new(NodeState {
+            name: environment.cluster_name,
+            wait: environment.minimum_size,
+            events: MembershipEvents::default(),
+            cluster: cluster.clone(),
+            views: cluster.views(),
+            admission: Mutex::new(admission),
+            audits: Mutex::default(),
+            transport: environment.transport,
+            owners: watch::Sender::new(Arc::new(initial)),
+            previous: Mutex::default(),
+        });
+        self.owners = shared.owners();
+        metrics.collect(Box::new(ClusterMetrics(Arc::downgrade(&shared))));
+        tasks.spawn(restart_on_panic(
+            "cluster membership",
+            shared.clone(),
+            follow,
+        ));
+
+        let monitor = Arc::new(WithdrawalMonitor::new(shared.clone(), wal.clone()));
+        tasks.spawn(monitor.clone().run(link.clone(), environment.disk));
+
+        let (schedule_sender, schedule) = watch::channel(Default::default());
+        let stopped = CancellationToken::new();
+        let is_handing_off = watch::Sender::new(false);
+        let handovers = Handovers {
+            cluster: cluster.clone(),
+            wal,
+            storage: environment.storage,
+            clock: clock.clone(),
+            order_timeout: environment.order_timeout,
+            owners: shared.owners(),
+            schedule: schedule_sender,
+            stopped: stopped.clone(),
+            is_handing_off: is_handing_off.subscribe(),
+        };
+        let (stalls, stall_gate) = StallDetector::with_gate();
+        tasks.spawn(handovers.restore(stalls).await);
+
+        if !environment.balance_interval.is_zero() {
+            self.workload = Workload::counting();
+            tasks.spawn(balance::run(
+                cluster,
+                shared.clone(),
+                self.workload.clone(),
+                environment.balance_interval,
+            ));
+        }
+
+        self.node = Some(Arc::new(RunningNode {
+            writer: OrderStamp::writer_id(view.me()),
+            shared,
+            link,
+            clock,
+            monitor,
+            schedule,
+            stall_gate,
+            is_handing_off,
+            stopped,
+            _tasks: tasks,
+        }));
+        self
+    }
+}
+
+/// Reloads the key file when it changes. If it is invalid, the current keys remain in use.
+async fn renew_keys(keys: ClusterKeys, transport: EncryptedUdp) {
+    let ClusterKeys::File(path) = &keys else {
+        return;
+    };
+    let written = || async { tokio::fs::metadata(path).await?.modified() };
+    // The first check always reloads, in case the file changed while the node was joining.
+    let mut known = None;
+    loop {
+        sleep(KEYS_INTERVAL).await;
+        let present = written().await.ok();
+        if present == known {
+            continue;
+        }
+        known = present;
+        match keys.read().await {
+            Ok(ring) => {
+                transport.set_keys(ring);
+                tracing::info!(path = %path.display(), "reloaded the cluster keys");
+            }
+            Err(error) => tracing::error!("{error}; keeping the current keys"),
+        }
+    }
+}

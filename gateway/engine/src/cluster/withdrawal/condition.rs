@@ -1,0 +1,296 @@
+//! What members gossip about their ability to serve, and which of them are at fault.
+
+use std::collections::BTreeMap;
+
+use ring::{State, View};
+use serde::{Deserialize, Serialize};
+
+/// A member of a version that publishes no condition counts as healthy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::cluster) struct MemberCondition {
+    /// Why it has left the ring.
+    pub(in crate::cluster) withdrawal: Option<String>,
+    pub(super) write_error: Option<String>,
+    pub(super) is_disk_slow: bool,
+    pub(super) is_wal_full: bool,
+    /// The members that do not respond to its requests.
+    pub(super) unreachable: Vec<String>,
+    /// Those of them that have had the time to withdraw.
+    pub(super) long_unreachable: Vec<String>,
+    /// Whether a discovery component has had no result since it started.
+    pub(super) lacks_discovery: bool,
+    /// The number of targets that its clustered components know of.
+    pub(super) targets: u64,
+    pub(super) is_decommissioning: bool,
+}
+
+/// Why a member cannot serve its keys.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ServingFault {
+    #[error("its WAL refuses writes: {0}")]
+    Unwritable(String),
+    #[error("its disk takes several seconds to complete a write")]
+    SlowDisk,
+    #[error("its WAL is full")]
+    FullWal,
+    #[error("other members cannot reach its peer address")]
+    Unreachable,
+    #[error("it cannot reach the peer addresses of other members")]
+    Isolated,
+    #[error("its service discovery has no results yet")]
+    NoDiscovery,
+}
+
+impl MemberCondition {
+    pub(in crate::cluster) fn read(view: &View, member: &str) -> Self {
+        let condition = view
+            .condition(member)
+            .and_then(|text| serde_json::from_str(text).ok());
+        condition.unwrap_or_default()
+    }
+
+    /// Describes a fault that no withdrawal has remedied.
+    pub(in crate::cluster) fn describe_fault(&self, view: &View) -> Option<String> {
+        let storage = self
+            .write_error
+            .clone()
+            .map(ServingFault::Unwritable)
+            .or(self.overload());
+        storage.map(|fault| fault.to_string()).or_else(|| {
+            let peer = view
+                .active()
+                .find(|member| self.unreachable.contains(&member.name))?;
+            Some(format!("it cannot reach the peer address of {}", peer.name))
+        })
+    }
+
+    /// A fault that more load could cause on the other members too.
+    fn overload(&self) -> Option<ServingFault> {
+        self.is_disk_slow
+            .then_some(ServingFault::SlowDisk)
+            .or(self.is_wal_full.then_some(ServingFault::FullWal))
+    }
+}
+
+pub(in crate::cluster) fn is_withdrawn(view: &View, member: &str) -> bool {
+    view.member(member)
+        .is_some_and(|member| member.state == State::Joining)
+        && MemberCondition::read(view, member).withdrawal.is_some()
+}
+
+/// The active members that at least half of the others cannot reach. They own no keys. There are none
+/// while a member runs a version that would not agree.
+pub(in crate::cluster) fn evicted_members(view: &View) -> Vec<&str> {
+    if view
+        .active()
+        .any(|member| view.condition(&member.name).is_none())
+    {
+        return Vec::new();
+    }
+
+    let members = view
+        .members()
+        .filter(|member| member.state == State::Active || is_withdrawn(view, &member.name));
+    let conditions = ClusterConditions(
+        members
+            .map(|member| {
+                (
+                    member.name.as_str(),
+                    MemberCondition::read(view, &member.name),
+                )
+            })
+            .collect(),
+    );
+    let is_evicted = |name: &&str| {
+        let count = |list: fn(&MemberCondition) -> &[String]| {
+            conditions
+                .0
+                .values()
+                .filter(|condition| list(condition).iter().any(|other| other == name))
+                .count()
+        };
+        conditions.0[name].withdrawal.is_none()
+            && count(|condition| &condition.long_unreachable) > 0
+            && 2 * count(|condition| &condition.unreachable) + 1 >= conditions.0.len()
+    };
+
+    let evicted: Vec<&str> = conditions
+        .network_faults()
+        .into_keys()
+        .filter(is_evicted)
+        .collect();
+    if evicted.len() < view.active().count() {
+        evicted
+    } else {
+        Vec::new()
+    }
+}
+
+/// The conditions of the members that are active, or would be without a fault.
+pub(super) struct ClusterConditions<'a>(BTreeMap<&'a str, MemberCondition>);
+
+impl<'a> ClusterConditions<'a> {
+    pub(super) fn new(view: &'a View, own: MemberCondition) -> Self {
+        let members = view
+            .members()
+            .filter(|member| member.state == State::Active || is_withdrawn(view, &member.name));
+        let mut conditions: BTreeMap<_, _> = members
+            .map(|member| {
+                (
+                    member.name.as_str(),
+                    MemberCondition::read(view, &member.name),
+                )
+            })
+            .collect();
+        conditions.insert(view.me(), own);
+        Self(conditions)
+    }
+
+    pub(super) fn faults(&self) -> BTreeMap<&'a str, ServingFault> {
+        let mut faults = self.network_faults();
+
+        // Leaving the work to a minority would overload it too, so those that left first stay out.
+        let mut overloaded: Vec<_> = self
+            .0
+            .iter()
+            .filter_map(|(name, condition)| Some((*name, condition.overload()?)))
+            .collect();
+        if overloaded.len() > self.0.len() / 2 {
+            overloaded.retain(|(name, _)| self.0[name].withdrawal.is_some());
+            overloaded.truncate(self.0.len() / 2);
+        }
+        faults.extend(overloaded);
+
+        for (name, condition) in &self.0 {
+            faults.extend(
+                condition
+                    .write_error
+                    .clone()
+                    .map(|error| (*name, ServingFault::Unwritable(error))),
+            );
+        }
+
+        let healthy = self
+            .0
+            .iter()
+            .filter(|(name, _)| !faults.contains_key(*name));
+        let targets_max = healthy
+            .map(|(_, condition)| condition.targets)
+            .max()
+            .unwrap_or_default();
+        for (name, condition) in &self.0 {
+            if condition.lacks_discovery && condition.targets < targets_max {
+                faults.entry(name).or_insert(ServingFault::NoDiscovery);
+            }
+        }
+        faults
+    }
+
+    /// Blames the member with the most broken links until the rest can reach each other.
+    fn network_faults(&self) -> BTreeMap<&'a str, ServingFault> {
+        let mut links: Vec<(&str, &str)> = Vec::new();
+        for (from, condition) in &self.0 {
+            let targets = condition
+                .unreachable
+                .iter()
+                .filter(|to| self.0.contains_key(to.as_str()));
+            links.extend(targets.map(|to| (*from, to.as_str())));
+        }
+
+        let mut faults = BTreeMap::new();
+        // For example, a firewall blocks the peer port everywhere.
+        if self
+            .0
+            .values()
+            .all(|condition| !condition.unreachable.is_empty())
+            && self
+                .0
+                .keys()
+                .all(|name| 2 * links.iter().filter(|(_, to)| to == name).count() >= self.0.len())
+        {
+            return faults;
+        }
+
+        while !links.is_empty() {
+            let ranked = self.0.iter().map(|(name, condition)| {
+                let inbound = links.iter().filter(|(_, to)| to == name).count();
+                let outbound = links.iter().filter(|(from, _)| from == name).count();
+                (
+                    inbound + outbound,
+                    condition.withdrawal.is_some(),
+                    inbound,
+                    *name,
+                )
+            });
+            let Some((.., inbound, name)) = ranked.max() else {
+                break;
+            };
+
+            faults.insert(
+                name,
+                if inbound > 0 {
+                    ServingFault::Unreachable
+                } else {
+                    ServingFault::Isolated
+                },
+            );
+            links.retain(|(from, to)| *from != name && *to != name);
+        }
+        faults
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faulty(conditions: [MemberCondition; 3]) -> String {
+        ClusterConditions(["a", "b", "c"].into_iter().zip(conditions).collect())
+            .faults()
+            .into_keys()
+            .collect()
+    }
+
+    #[test]
+    fn broken_links_are_blamed_on_the_fewest_members() {
+        for (unreachable, expected) in [
+            (["c", "c", ""], "c"),
+            (["bc", "", ""], "a"),
+            (["b", "ac", "b"], "b"),
+            (["b", "", ""], "b"),
+            (["x", "", ""], ""),
+            (["bc", "ac", "ab"], ""),
+        ] {
+            let conditions = unreachable.map(|names| MemberCondition {
+                unreachable: names.chars().map(String::from).collect(),
+                ..MemberCondition::default()
+            });
+            assert_eq!(faulty(conditions), expected, "{unreachable:?}");
+        }
+    }
+
+    #[test]
+    fn discovery_matters_only_if_another_member_knows_more_targets() {
+        let condition = |(lacks_discovery, targets)| MemberCondition {
+            lacks_discovery,
+            targets,
+            ..MemberCondition::default()
+        };
+        assert_eq!(
+            faulty([(true, 2), (false, 0), (true, 9)].map(condition)),
+            "a"
+        );
+        assert_eq!(faulty([(true, 0); 3].map(condition)), "");
+    }
+
+    #[test]
+    fn overloaded_majority_keeps_its_work() {
+        let condition = |is_disk_slow| MemberCondition {
+            is_disk_slow,
+            ..MemberCondition::default()
+        };
+        assert_eq!(faulty([true, false, false].map(condition)), "a");
+        assert_eq!(faulty([true, true, false].map(condition)), "");
+    }
+}

@@ -1,0 +1,284 @@
+//! Keeps series and streams in order when their backlog is in several queues, here or on other nodes.
+//!
+//! A record waits for another queue whose oldest record
+//!
+//! - is from an ownership epoch before the record's series moved to their node, or
+//! - was ahead of it on the same node, before a handoff or a move separated the two.
+//!
+//! A node's main queue does not stop for the first reason. It [parks](super::parking) those series.
+//!
+//! Logs, data from outside a cluster and data from older versions have no epoch, and are compared by
+//! time. A transferred record waits for data from before its *barrier*, the time from which its queue
+//! has held all data of its series. A node's own record waits for all older data that it inherited.
+
+mod stall;
+
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep};
+
+use self::stall::StallTracker;
+use super::{
+    pair::{QueuePair, QueueSlot},
+    record::{self, StoredRecord},
+};
+use crate::{
+    batch::QueueLocation,
+    cluster::{ClusterNode, OrderStamp, QueueHead, QueueScopes, unix_milliseconds},
+    services::Services,
+};
+
+/// The shortest and the longest interval at which a waiting queue checks the others.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// How long a stalled queue is awaited outside a cluster.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// A longer wait is logged. Every handover causes a short one.
+const LOG_AFTER: Duration = Duration::from_secs(10);
+
+/// The state that the queues of one signal and tenant share.
+#[derive(Debug, Default)]
+pub(super) struct PairOrder {
+    /// Series that moved in this epoch have been delivered, so waiting can save no earlier backlog.
+    released_epoch: AtomicU64,
+    /// When this node last found the backend down.
+    outage_at: Mutex<Option<Instant>>,
+}
+
+/// Decides when the records of one ordered queue may be sent.
+pub(crate) struct RecordOrder {
+    cluster: ClusterNode,
+    /// `None` if the queue is not ordered across nodes.
+    scopes: Option<QueueScopes>,
+    pair: Arc<QueuePair>,
+    location: QueueLocation,
+    timeout: Duration,
+    stalls: Mutex<StallTracker>,
+}
+
+impl RecordOrder {
+    /// Returns `None` for failing data, which had its turn before it was parked.
+    pub(super) fn new(services: &Services, queue: &wal::Queue, slot: &QueueSlot) -> Option<Self> {
+        let cluster = services.cluster();
+        // A shared log orders its data itself, and keeps the backlog of a departed node.
+        let is_replicated = services
+            .shared_log()
+            .get()
+            .is_some_and(|log| log.replicates(queue.name()));
+        let scopes = QueueScopes::from_name(queue.name())
+            .filter(|_| cluster.is_clustered() && !is_replicated);
+        let timeout = scopes
+            .and(cluster.schedule())
+            .map_or(LOCAL_TIMEOUT, |schedule| schedule.order_timeout);
+
+        (!slot.place.is_failing()).then(|| Self {
+            cluster: cluster.clone(),
+            scopes,
+            pair: slot.pair.clone(),
+            location: slot.place,
+            timeout,
+            stalls: Mutex::default(),
+        })
+    }
+
+    /// Whether series that moved here in this epoch have to wait.
+    pub(super) fn has_backlog_before(&self, epoch: u64) -> bool {
+        if self.timeout.is_zero() || self.scopes.is_none() || self.is_released(epoch) {
+            return false;
+        }
+        self.local_heads()
+            .iter()
+            .chain(&self.peer_heads())
+            .any(|head| head.epoch < epoch)
+    }
+
+    /// Whether a record has to wait for older data in another queue.
+    pub(super) fn must_wait(&self, record: &wal::Record) -> bool {
+        let blockers = self.blockers(record);
+        blockers.iter().any(|head| !self.stalls().may_pass(head))
+    }
+
+    /// Whether a record may join the request that starts with `first`. A request stays within one
+    /// epoch, so that the epochs of its parked parts ascend.
+    pub(super) fn may_merge(&self, first: &StoredRecord, next: &wal::Record) -> bool {
+        (self.scopes.is_none() || OrderStamp::read(next).epoch == first.stamp.epoch)
+            && !self.must_wait(next)
+    }
+
+    /// Waits until a record may be sent, or until the data before it has stalled. Cancel safe.
+    pub(super) async fn wait_for_turn(&self, queue: &str, record: &wal::Record) {
+        let started = Instant::now();
+        let mut is_logged = false;
+        loop {
+            let blockers = self.blockers(record);
+            if !self.stalls().update(blockers) {
+                return;
+            }
+
+            if !self.has_recent_outage() && self.stalls().try_overtake(queue, self.timeout) {
+                return;
+            }
+            if started.elapsed() >= LOG_AFTER && !std::mem::replace(&mut is_logged, true) {
+                tracing::info!(
+                    queue,
+                    "waiting for another node or queue to deliver older data"
+                );
+            }
+            sleep((started.elapsed() / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
+        }
+    }
+
+    /// Records that the request that starts with this record has left the queue.
+    pub(super) fn record_completed(&self, first: &StoredRecord) {
+        self.stalls().record_success();
+        if self.location.is_waiting() {
+            self.pair
+                .order
+                .released_epoch
+                .fetch_max(first.stamp.owned_since, Ordering::Relaxed);
+        }
+    }
+
+    /// Records the latest of this many consecutive failures.
+    pub(super) fn record_failure(&self, failures: u32) {
+        self.stalls().record_failure(self.timeout);
+        if failures > 1 && self.location == QueueLocation::First {
+            *self.outage_at() = Some(Instant::now());
+        }
+    }
+
+    /// During an outage no backlog makes progress, and afterwards its node has a backoff to finish.
+    fn has_recent_outage(&self) -> bool {
+        self.outage_at()
+            .is_some_and(|time| time.elapsed() < self.timeout / 2)
+    }
+
+    fn is_released(&self, epoch: u64) -> bool {
+        epoch <= self.pair.order.released_epoch.load(Ordering::Relaxed)
+    }
+
+    /// The heads of the queues that the consumer has to wait for before it sends a record.
+    fn blockers(&self, record: &wal::Record) -> Vec<QueueHead> {
+        let mut local = self.local_heads();
+        let peers = self.peer_heads();
+        if local.is_empty() && peers.is_empty() {
+            return Vec::new();
+        }
+
+        let own = QueueHead::from_record(QueueScopes::ALL, self.location, record);
+        let has_epoch = own.writer != 0 && self.scopes.is_some();
+        let barrier = if has_epoch {
+            0
+        } else {
+            self.barrier(record).min(own.accepted)
+        };
+        let owned_since = OrderStamp::read(record).owned_since;
+        let waits_for_epochs = has_epoch
+            && (self.location.is_inherited()
+                || self.location.is_waiting() && !self.is_released(owned_since));
+
+        let precedes = |head: &QueueHead| {
+            waits_for_epochs && head.epoch < owned_since
+                || head.precedes_on_writer(&own)
+                || head.accepted < barrier
+        };
+        local.retain(|head| {
+            let is_compared_by_time =
+                !self.location.is_inherited() && (!has_epoch || head.writer == 0);
+            *head == QueueHead::default()
+                || precedes(head)
+                || is_compared_by_time && head.accepted < own.accepted
+        });
+        local.extend(peers.into_iter().filter(precedes));
+        local
+    }
+
+    fn barrier(&self, record: &wal::Record) -> u64 {
+        if self.location.is_inherited() {
+            return record::barrier(record);
+        }
+        let accepted = unix_milliseconds(record.accepted_at);
+        let handover = self
+            .cluster
+            .schedule()
+            .and_then(|schedule| schedule.legacy_handovers.at_or_before(accepted));
+        handover.unwrap_or_default()
+    }
+
+    fn peer_heads(&self) -> Vec<QueueHead> {
+        let Some((scopes, schedule)) = self.scopes.zip(self.cluster.schedule()) else {
+            return Vec::new();
+        };
+        schedule
+            .peer_heads
+            .iter()
+            .filter(|head| scopes.contains(head.scope))
+            .copied()
+            .collect()
+    }
+
+    /// The heads of the pair's queues from other sources. Parking orders the node's own queues among
+    /// themselves. An inherited queue that has not been read yet has the default head.
+    fn local_heads(&self) -> Vec<QueueHead> {
+        let pending = self.pair.oldest_of_other_sources(self.location);
+        let Some((scopes, schedule)) = self.scopes.zip(self.cluster.schedule()) else {
+            let times = pending
+                .into_iter()
+                .map(|(_, oldest)| unix_milliseconds(oldest));
+            return times
+                .map(|oldest| QueueHead::unstamped(QueueScopes::ALL, oldest))
+                .collect();
+        };
+
+        let scanned = schedule
+            .local_heads
+            .get(&scopes.tenant)
+            .map_or(&[][..], Vec::as_slice);
+        let mut heads = Vec::new();
+        for (location, head) in scanned {
+            let is_other_source = location.is_inherited() || self.location.is_inherited();
+            if is_other_source && *location != self.location && !location.is_failing() {
+                // Two queues that alternate record by record cannot wait for each scan.
+                let oldest = pending.iter().find(|(other, _)| other == location);
+                let oldest = oldest.map_or(0, |(_, oldest)| unix_milliseconds(*oldest));
+                heads.push(QueueHead {
+                    accepted: head.accepted.max(oldest),
+                    ..*head
+                });
+            }
+        }
+
+        let is_unread = |location: QueueLocation| {
+            location.is_inherited() && scanned.iter().all(|(other, _)| *other != location)
+        };
+        if pending
+            .iter()
+            .map(|(location, _)| *location)
+            .chain([self.location])
+            .any(is_unread)
+        {
+            heads.push(QueueHead::default());
+        }
+        heads
+    }
+
+    fn stalls(&self) -> MutexGuard<'_, StallTracker> {
+        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn outage_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.pair
+            .order
+            .outage_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}

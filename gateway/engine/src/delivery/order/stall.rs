@@ -1,0 +1,93 @@
+//! Decides when a queue stops waiting for backlogs that make no progress.
+//!
+//! A node that only waits cannot tell a stuck peer from a backend outage. It finds out by sending,
+//! and waits again if that fails.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::Instant;
+
+use crate::cluster::QueueHead;
+
+/// The wait doubles this often. Rare attempts seldom hit the moment at which an outage ends.
+const DOUBLINGS_MAX: u32 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct StallTracker {
+    /// Since when each head has blocked the queue.
+    blockers: BTreeMap<QueueHead, Instant>,
+    changed_at: Option<Instant>,
+    /// Whether the queue is sending although it has blockers.
+    is_overtaking: bool,
+    /// The heads that a completed request has passed.
+    overtaken: Vec<QueueHead>,
+    failed_attempts: u32,
+    /// When the last attempt failed, and the wait before the next.
+    backoff: Option<(Instant, Duration)>,
+}
+
+impl StallTracker {
+    /// Records the heads that precede the next record, and returns whether any is still awaited.
+    pub(super) fn update(&mut self, mut heads: Vec<QueueHead>) -> bool {
+        heads.retain(|head| !self.overtaken.contains(head));
+        heads.sort_unstable();
+        heads.dedup();
+
+        if !self.blockers.keys().eq(&heads) {
+            let now = Instant::now();
+            let with_time = |head| (head, self.blockers.get(&head).copied().unwrap_or(now));
+            self.blockers = heads.into_iter().map(with_time).collect();
+            self.changed_at = Some(now);
+            self.is_overtaking = false;
+            self.failed_attempts = 0;
+            self.backoff = None;
+        }
+        !self.blockers.is_empty()
+    }
+
+    pub(super) fn may_pass(&self, head: &QueueHead) -> bool {
+        self.overtaken.contains(head) || self.is_overtaking && self.blockers.contains_key(head)
+    }
+
+    /// Returns whether all blockers have stalled. One that may itself be waiting gets the time to
+    /// give up first.
+    pub(super) fn try_overtake(&mut self, queue: &str, timeout: Duration) -> bool {
+        let has_stalled = |(head, since): (&QueueHead, &Instant)| match self.changed_at {
+            Some(changed_at) if head.may_wait => {
+                changed_at.elapsed() >= timeout.saturating_add(timeout / 2)
+            }
+            _ => since.elapsed() >= timeout,
+        };
+        let is_due = self
+            .backoff
+            .is_none_or(|(since, wait)| since.elapsed() >= wait)
+            && self.blockers.iter().all(has_stalled);
+
+        let was_overtaking = std::mem::replace(&mut self.is_overtaking, is_due);
+        if is_due && !was_overtaking && !timeout.is_zero() {
+            tracing::warn!(
+                queue,
+                "older data on another node or in another queue has not been delivered for \
+                 {timeout:?}; sending newer data first"
+            );
+        }
+        is_due
+    }
+
+    pub(super) fn record_success(&mut self) {
+        const OVERTAKEN_MAX: usize = 1024;
+
+        if std::mem::take(&mut self.is_overtaking) {
+            self.overtaken.splice(..0, self.blockers.keys().copied());
+            self.overtaken.truncate(OVERTAKEN_MAX);
+        }
+    }
+
+    pub(super) fn record_failure(&mut self, timeout: Duration) {
+        if self.is_overtaking {
+            let factor = 1 << self.failed_attempts.min(DOUBLINGS_MAX);
+            self.backoff = Some((Instant::now(), timeout.saturating_mul(factor)));
+            self.failed_attempts += 1;
+        }
+    }
+}
