@@ -15,7 +15,7 @@ use tokio::time::Instant;
 const POLL_INTERVAL: Duration = Duration::from_micros(50);
 
 thread_local! {
-    static WAL: RefCell<Option<wal::Wal>> = const { RefCell::new(None) };
+    static WALS: RefCell<Vec<wal::Wal>> = const { RefCell::new(Vec::new()) };
     static START: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
@@ -34,17 +34,18 @@ pub(in crate::delivery) fn jitter() -> Option<f64> {
 
 /// Stops the clock of this thread whenever this WAL is busy.
 pub(super) fn wait_for(wal: &wal::Wal) {
-    WAL.set(Some(wal.clone()));
+    WALS.with_borrow_mut(|wals| wals.push(wal.clone()));
 }
 
 /// Runs a test on a new runtime.
 pub(super) fn run(test: impl Future<Output = ()>) {
     // The WAL wakes its caller before it becomes idle, and a wakeup prevents the advance.
     let wait_for_wal = || {
-        while WAL.with_borrow(|wal| wal.as_ref().is_some_and(wal::Wal::is_busy)) {
+        while WALS.with_borrow(|wals| wals.iter().any(wal::Wal::is_busy)) {
             std::thread::sleep(POLL_INTERVAL);
         }
     };
+    wal::enable_lockstep();
     let test = Box::pin(test);
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -57,5 +58,5 @@ pub(super) fn run(test: impl Future<Output = ()>) {
             test.await;
         });
     START.set(None);
-    WAL.set(None);
+    WALS.set(Vec::new());
 }

@@ -1,11 +1,12 @@
 //! Simulates intake, WAL and delivery under random faults, on a paused clock.
 //!
 //! A seed determines the pipeline, the traffic, the faults, the backends' behaviour and the jitter.
-//! The WAL's threads are real, so the order of simultaneous events can differ between runs, and
+//! The WAL's threads run in lockstep, so a seed replays the same history, and
 //! a failure prints the events that led to it. `CORTEN_SIMULATION_SEEDS` selects the seeds, as a
 //! count (`10000`) or a range (`17..18`).
 
 mod backend;
+mod cluster;
 mod fan_out;
 mod gateway;
 mod invariants;
@@ -18,7 +19,7 @@ mod stage;
 use std::{
     num::NonZeroUsize,
     ops::Range,
-    panic::catch_unwind,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, Mutex},
     thread,
     time::Duration,
@@ -28,7 +29,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
 use self::{
-    backend::{FailureMode, ModelBackend},
+    backend::{FailureMode, HA_REPLICAS, ModelBackend},
     gateway::SimulatedGateway,
     plan::{EXPIRED_BEFORE, FaultKind, Plan},
 };
@@ -59,7 +60,7 @@ struct Simulation {
 impl Simulation {
     fn new(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let plan = Plan::new(&mut random);
+        let plan = Plan::new(seed, &mut random);
         let backends = plan.destinations.iter().map(|destination| {
             let protocol = plan.pipeline.protocol;
             Arc::new(ModelBackend::new(
@@ -79,7 +80,7 @@ impl Simulation {
         }
     }
 
-    async fn run(mut self) {
+    async fn run(&mut self) {
         let settings = self
             .plan
             .destinations
@@ -103,6 +104,22 @@ impl Simulation {
             invariants::check(&self.plan, &gateway, index).await;
         }
         gateway.stop().await;
+    }
+
+    /// The faults and all requests, by time.
+    fn history(&self) -> Vec<String> {
+        let mut events = self.events.clone();
+        for (index, backend) in self.backends.iter().enumerate() {
+            for (time, ids, verdict) in &backend.state().requests {
+                events.push((*time, format!("  d{index} {ids:?}: {verdict:?}")));
+            }
+        }
+
+        events.sort();
+        events
+            .iter()
+            .map(|(time, event)| format!("{:.3?} {event}", *time - self.start))
+            .collect()
     }
 
     fn record(&mut self, event: impl Into<String>) {
@@ -147,6 +164,12 @@ impl Simulation {
                     self.record(format!("tenant {tenant} submits old samples: {ids:?}"));
                 }
                 std::mem::swap(&mut gateway.time, &mut self.backlog_time);
+            }
+            35..45 if self.plan.has_ha_pair => {
+                for series in HA_REPLICAS.into_iter().rev() {
+                    let ids = gateway.submit(tenant, series, |_| false).await;
+                    self.record(format!("a replica of tenant {tenant} submits: {ids:?}"));
+                }
             }
             _ => self.submit(gateway, tenant, self.plan.poison).await,
         }
@@ -277,25 +300,20 @@ impl Simulation {
 impl Drop for Simulation {
     /// Prints the plan, the faults and all requests of a failed run.
     fn drop(&mut self) {
-        if !thread::panicking() {
-            return;
+        if thread::panicking() {
+            println!(
+                "seed {}: {:?}\n{}",
+                self.seed,
+                self.plan,
+                self.history().join("\n")
+            );
         }
-        for (index, backend) in self.backends.iter().enumerate() {
-            for (at, ids, verdict) in &backend.state().requests {
-                self.events
-                    .push((*at, format!("  d{index} {ids:?}: {verdict:?}")));
-            }
-        }
-        self.events.sort_by_key(|(at, _)| *at);
-        let line = |(at, event): &(Instant, String)| format!("{:.3?} {event}", *at - self.start);
-        let lines: Vec<String> = self.events.iter().map(line).collect();
-        println!("seed {}: {:?}\n{}", self.seed, self.plan, lines.join("\n"));
     }
 }
 
-fn seeds() -> Range<u64> {
+fn seeds(default: Range<u64>) -> Range<u64> {
     let Ok(text) = std::env::var("CORTEN_SIMULATION_SEEDS") else {
-        return DEFAULT_SEEDS;
+        return default;
     };
     let (start, end) = text.split_once("..").unwrap_or(("0", &text));
     let parse = |text: &str| {
@@ -307,11 +325,39 @@ fn seeds() -> Range<u64> {
 
 #[test]
 fn acknowledged_data_is_accounted_for_under_random_faults() {
-    let (seeds, failures) = (Mutex::new(seeds()), Mutex::new(Vec::new()));
+    run_seeds(DEFAULT_SEEDS, async |seed| {
+        Simulation::new(seed).run().await
+    });
+}
+
+#[test]
+fn seed_replays_the_same_history() {
+    run_seeds(0..8, async |seed| {
+        let record_history = || {
+            let mut history = Vec::new();
+            clock::run(async {
+                let mut simulation = Simulation::new(seed);
+                simulation.run().await;
+                history = simulation.history();
+            });
+            history
+        };
+        let [first, second] =
+            [(); 2].map(|()| thread::scope(|scope| scope.spawn(record_history).join().unwrap()));
+
+        let difference = first.iter().zip(&second).find(|(one, other)| one != other);
+        assert!(first == second, "the histories differ at {difference:?}");
+    });
+}
+
+/// Runs the selected seeds in parallel, each on its own paused clock.
+fn run_seeds(default: Range<u64>, simulate: impl AsyncFn(u64) + Sync) {
+    let seeds = Mutex::new(seeds(default));
+    let failures = Mutex::new(Vec::new());
     let next_seed = || seeds.lock().unwrap().next();
     let work = || {
         while let Some(seed) = next_seed() {
-            let run = || clock::run(async { Simulation::new(seed).run().await });
+            let run = AssertUnwindSafe(|| clock::run(simulate(seed)));
             if let Err(panic) = catch_unwind(run) {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or(panic.downcast_ref::<&str>().copied());
@@ -335,4 +381,10 @@ fn acknowledged_data_is_accounted_for_under_random_faults() {
 #[test]
 fn partly_rejected_request_supplies_probes() {
     clock::run(async { Simulation::new(1256).run().await });
+}
+
+/// In this run, a sample fails on its own during an outage, and is parked behind poison.
+#[test]
+fn parked_item_is_probed_again_after_an_outage() {
+    clock::run(async { Simulation::new(4424).run().await });
 }

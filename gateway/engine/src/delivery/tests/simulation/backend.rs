@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    ops::Range,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -30,6 +31,9 @@ const MIMIR_RATE_LIMIT: &str = "the request has been rejected because the tenant
                                 ingestion rate limit (err-mimir-tenant-max-ingestion-rate)";
 const NO_QUORUM: &str = "at least 2 live replicas required, could only find 1";
 
+/// The series of the elected and the standby replica of an HA pair.
+pub(super) const HA_REPLICAS: [Range<u32>; 2] = [40..42, 42..44];
+
 /// A sample, line or span. Its ID is unique and is the only thing that a backend decodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SimulatedItem {
@@ -38,6 +42,17 @@ pub(super) struct SimulatedItem {
     pub(super) series: u32,
     pub(super) time: i64,
     pub(super) is_poison: bool,
+}
+
+impl SimulatedItem {
+    fn ha_labels(&self) -> Vec<(&'static str, &'static str)> {
+        let replica = HA_REPLICAS
+            .iter()
+            .position(|series| series.contains(&self.series));
+        replica.map_or_else(Vec::new, |index| {
+            vec![("__replica__", ["a", "b"][index]), ("cluster", "c")]
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +147,9 @@ impl BackendProtocol {
                 for item in items {
                     let (mut labels, mut encoded) = (LabelSet::new(), Vec::new());
                     labels.push("__name__", &format!("s{}", item.series));
+                    for (name, value) in item.ha_labels() {
+                        labels.push(name, value);
+                    }
                     labels.encode(&mut encoded).unwrap();
                     writer.sample(&encoded, f64::from(item.id), item.time, None);
                 }
@@ -140,7 +158,12 @@ impl BackendProtocol {
             Self::OtlpMetrics => {
                 let point = |item: &SimulatedItem| {
                     let (series, time) = (item.series.to_string(), item.time as u64 * 1_000_000);
-                    otlp_series::tests::gauge(&[], &[("s", &series)], time, f64::from(item.id))
+                    otlp_series::tests::gauge(
+                        &item.ha_labels(),
+                        &[("s", &series)],
+                        time,
+                        f64::from(item.id),
+                    )
                 };
                 items.iter().flat_map(point).collect::<Vec<u8>>().into()
             }
@@ -325,6 +348,16 @@ impl ModelBackend {
         {
             return self.respond(413, "request body too large", items.len());
         }
+        // Mimir discards a request that starts with the standby. That replica's own samples count as
+        // stored, because the elected one has the same.
+        let is_standby = |item: &&SimulatedItem| HA_REPLICAS[1].contains(&item.series);
+        if !self.behaviour.rolls_back && items.first().as_ref().is_some_and(is_standby) {
+            for item in items.iter().filter(is_standby) {
+                state.stored.entry(item.id).or_insert_with(Instant::now);
+            }
+            return self.respond(202, "", items.len());
+        }
+
         // How far an item may be behind its series. A repeat of the newest one is always accepted.
         let (window, too_old, rolls_back) = match self.protocol {
             BackendProtocol::OtlpTraces => (i64::MAX, "", true),

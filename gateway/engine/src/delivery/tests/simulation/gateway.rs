@@ -105,7 +105,22 @@ impl QueueTotals {
     }
 }
 
-fn open(options: &wal::Options) -> Services {
+pub(super) fn storage_directory() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
+}
+
+pub(super) fn wal_options(path: &std::path::Path) -> wal::Options {
+    wal::Options {
+        disk_reserve_bytes: 0,
+        memtable_bytes: 1 << 20,
+        linger: Duration::ZERO,
+        ..wal::Options::new(path)
+    }
+}
+
+pub(super) fn open(options: &wal::Options) -> Services {
     let wal = wal::Wal::open(options.clone()).unwrap();
     assert!(wal.recovery().damage.is_empty(), "{:?}", wal.recovery());
     clock::wait_for(&wal);
@@ -114,8 +129,26 @@ fn open(options: &wal::Options) -> Services {
     services
 }
 
-fn name(destination: usize) -> String {
+pub(super) fn name(destination: usize) -> String {
     format!("otelcol.exporter.d{destination}")
+}
+
+pub(super) async fn dead_letters(
+    services: &Services,
+    protocol: BackendProtocol,
+    destination: usize,
+) -> BTreeSet<u32> {
+    let selection = DeadLetterSelection {
+        component: Some(name(destination)),
+        ..DeadLetterSelection::default()
+    };
+    let kept = DeadLetters::new(services.wal().clone())
+        .list(&selection)
+        .await;
+    let letters = kept.unwrap().into_iter().flat_map(|kept| kept.letters);
+    letters
+        .flat_map(|letter| protocol.decode(&letter.plain().unwrap()))
+        .collect()
 }
 
 impl SimulatedGateway {
@@ -123,14 +156,10 @@ impl SimulatedGateway {
         pipeline: Pipeline,
         destinations: Vec<(Arc<ModelBackend>, DeliverySettings)>,
     ) -> Self {
-        let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-        let directory = directory.unwrap();
+        let directory = storage_directory();
         let options = wal::Options {
             budget_bytes: pipeline.wal_budget,
-            disk_reserve_bytes: 0,
-            memtable_bytes: 1 << 20,
-            linger: Duration::ZERO,
-            ..wal::Options::new(directory.path())
+            ..wal_options(directory.path())
         };
         let mut gateway = Self {
             pipeline,
@@ -372,17 +401,7 @@ impl SimulatedGateway {
 
     /// The IDs of the items in a destination's dead letters.
     pub(super) async fn dead_letters(&self, destination: usize) -> BTreeSet<u32> {
-        let selection = DeadLetterSelection {
-            component: Some(name(destination)),
-            ..DeadLetterSelection::default()
-        };
-        let kept = DeadLetters::new(self.services.wal().clone())
-            .list(&selection)
-            .await;
-        let letters = kept.unwrap().into_iter().flat_map(|kept| kept.letters);
-        letters
-            .flat_map(|letter| self.pipeline.protocol.decode(&letter.plain().unwrap()))
-            .collect()
+        dead_letters(&self.services, self.pipeline.protocol, destination).await
     }
 
     /// The valid, acknowledged items that a destination's backend has not stored.

@@ -47,6 +47,8 @@ pub(super) struct Plan {
     pub(super) has_bad_client: bool,
     /// Whether one more client sends a backlog of which the start has expired.
     pub(super) has_old_backlog: bool,
+    /// Whether two more clients are the replicas of an HA pair.
+    pub(super) has_ha_pair: bool,
     pub(super) has_kills: bool,
     /// Whether the disk is full after some restarts.
     pub(super) has_full_disk: bool,
@@ -65,7 +67,7 @@ fn one_of<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
 }
 
 impl Plan {
-    pub(super) fn new(random: &mut StdRng) -> Self {
+    pub(super) fn new(seed: u64, random: &mut StdRng) -> Self {
         let pipeline = Pipeline {
             protocol: one_of(random, &BackendProtocol::ALL),
             is_scraped: random.random_bool(0.25),
@@ -89,6 +91,7 @@ impl Plan {
             poison: if has_poison { 0.02 } else { 0.0 },
             has_bad_client: has_poison && random.random_bool(0.5),
             has_old_backlog: has_series && random.random_bool(0.25),
+            has_ha_pair: has_series && seed.is_multiple_of(3),
             has_kills,
             has_full_disk: random.random_bool(0.1),
             destinations,
