@@ -31,7 +31,7 @@ FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm so
 SUITES := azure-gcp bench-pipelines chart chart-install clients compare counters discovery edge elastic exporters \
   handoff-faults kafka kafka-queues kafka-scenarios kafka-upgrade \
   kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
-  sampling sdk stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
+  sampling sdk sick-node stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
@@ -78,16 +78,22 @@ counters: tested
 elastic: tested
 	gateway/tests/prometheus/run $(TESTED) elastic
 
+.PHONY: sick-node
+sick-node: tested
+	gateway/tests/prometheus/run $(TESTED) sick-node $(ARGS)
+
 .PHONY: handoff-faults
 handoff-faults: tested
 	gateway/tests/prometheus/run $(TESTED) handoff-faults
 
 .PHONY: upgrade
-OLD_COMMITS := 681dae0 1abed3ef
+OLD_COMMITS := 681dae0 1abed3ef 60d7fa5b
 upgrade: tested
 	$(if $(OLD),,gateway/tests/upgrade/build $(CARGO_TARGET_DIR)/tools $(OLD_COMMITS))
 	PYTHONPATH=gateway/tests:gateway/tests/prometheus python3 -B gateway/tests/upgrade/roll.py $(TESTED) \
 	  $(or $(OLD),$(OLD_COMMITS:%=$(CARGO_TARGET_DIR)/tools/corten-%))
+	PYTHONPATH=gateway/tests:gateway/tests/prometheus python3 -B gateway/tests/upgrade/order.py $(TESTED) \
+	  $(or $(lastword $(OLD)),$(CARGO_TARGET_DIR)/tools/corten-$(lastword $(OLD_COMMITS)))
 
 syslog: tested
 	gateway/tests/syslog/run $(TESTED)

@@ -49,6 +49,16 @@ impl Gateway {
 
     /// Like `start`, with additional receiver arguments.
     pub(crate) async fn with(folder: &Path, remote_write: &str, receiver: &str) -> Self {
+        Self::labelled("out", folder, remote_write, receiver).await
+    }
+
+    /// Like `with`, and sets the label of `prometheus.remote_write`.
+    pub(crate) async fn labelled(
+        label: &str,
+        folder: &Path,
+        remote_write: &str,
+        receiver: &str,
+    ) -> Self {
         let services = Services::new(MemoryBudget::new(256 << 20), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
         let address = free_address();
@@ -58,10 +68,10 @@ impl Gateway {
                     listen_address = \"127.0.0.1\"
                     listen_port    = {}
                 }}
-                forward_to = [prometheus.remote_write.out.receiver]
+                forward_to = [prometheus.remote_write.{label}.receiver]
                 {receiver}
             }}
-            prometheus.remote_write \"out\" {{ {remote_write} }}",
+            prometheus.remote_write {label:?} {{ {remote_write} }}",
             address.port()
         );
         let sources = Arc::new(Mutex::new(text));

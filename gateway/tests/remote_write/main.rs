@@ -9,5 +9,6 @@ mod ha_pairs;
 mod kills;
 mod receive;
 mod refusals;
+mod renames;
 mod stories;
 mod wishes;
