@@ -120,7 +120,7 @@ impl LedgerSnapshot {
                 (QUEUED, _) => account.queued += value,
                 (_, "accepted") => account.accepted += value,
                 (_, "refused") => account.refused += value,
-                (_, "delivered") => account.delivered += value,
+                (_, "delivered" | "aggregated") => account.delivered += value,
                 // A deduplicated retry was counted when it was first accepted.
                 (_, "repeated") => {}
                 // Dead letters did not reach the destination, so they count as dropped.

@@ -50,6 +50,10 @@ use crate::{
 /// The prefix of the drop reason under which a queue counts dead-lettered items.
 pub const DEAD_LETTERED: &str = "dead_lettered:";
 
+/// The drop reason under which a queue counts items that became part of an aggregate. It is exposed
+/// as an outcome of its own.
+pub const AGGREGATED: &str = "aggregated";
+
 /// The outcome of items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ItemOutcome {
@@ -282,6 +286,7 @@ fn outcomes(stats: &wal::QueueStats) -> impl Iterator<Item = (&'static str, &str
             .iter()
             .map(|(reason, items)| match reason.strip_prefix(DEAD_LETTERED) {
                 Some(reason) => ("dead_lettered", reason, *items),
+                None if reason == AGGREGATED => (AGGREGATED, "", *items),
                 None => ("dropped", reason.as_str(), *items),
             });
     totals.into_iter().chain(dropped)

@@ -4,7 +4,7 @@
 use std::{
     collections::{HashMap, HashSet},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    record,
+    DeadLetter, DeadLetters, record,
     sender::{CROWDED_QUEUES, QUEUES_MAX, RESCAN_INTERVAL},
 };
 use crate::{
@@ -27,6 +27,7 @@ use crate::{
     },
     boxed,
     graph::{ComponentContext, ComponentError},
+    ledger::DEAD_LETTERED,
     services::QueueCharge,
 };
 
@@ -307,6 +308,51 @@ impl InputBacklog {
         let queue =
             queue.map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
         Ok(StagedWrites::append(queue, record).with_role(&QueueRole::Backlog))
+    }
+
+    /// Moves records that a worker has read, and cannot process, to the dead letters.
+    ///
+    /// # Errors
+    /// If they cannot be stored. They then stay in the queue.
+    pub async fn dead_letter(
+        &self,
+        key: &QueueKey,
+        entries: &[wal::Entry],
+        reason: &str,
+        message: &str,
+    ) -> Result<(), ComponentError> {
+        let mut letters = Vec::new();
+        for entry in entries {
+            let stored = record::decode(&entry.record)?;
+            letters.push(DeadLetter {
+                key: key.clone(),
+                origin: entry.position.sequence(),
+                first: 0,
+                items: entry.record.items,
+                reason: reason.to_owned(),
+                words: message.to_owned(),
+                refused_at: SystemTime::now(),
+                accepted_at: entry.record.accepted_at,
+                frame: stored.frame,
+                metadata: stored.metadata,
+                merging: stored.merging,
+            });
+        }
+
+        let services = self.ctx.services();
+        let store = DeadLetters::new(services.wal().clone()).weighted(services.tenants().weights());
+        let reason = match store.write_dead_letters(self.ctx.id(), &letters).await {
+            Ok(()) => format!("{DEAD_LETTERED}{reason}"),
+            // Letters that can never fit must not block the queue.
+            Err(wal::CommitError::TooLarge { .. }) => "log_full".to_owned(),
+            Err(error) => return Err(error.into()),
+        };
+
+        let queue = self.queue(key).await?;
+        for entry in entries {
+            queue.ack(entry.position, wal::Outcome::Dropped { reason: &reason });
+        }
+        Ok(())
     }
 
     /// Whether this signal and tenant have pending records, including those from before a restart.

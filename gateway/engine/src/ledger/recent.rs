@@ -21,9 +21,12 @@ const INTENDED_BY_DESTINATIONS: [&str; 3] = ["deduplicated", "no_value", "write_
 
 /// The drop reasons of other components that are a loss. The rest come from rules, whose reasons
 /// users can name.
-const LOST_IN_PIPELINE: [&str; 8] = [
+const LOST_IN_PIPELINE: [&str; 11] = [
+    "aggregation_limit",
     "damaged",
     "disk_full",
+    "invalid_sample",
+    "late_sample",
     "log_full",
     "log_unavailable",
     "malformed",
