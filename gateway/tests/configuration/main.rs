@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod aggregation;
 mod collector;
 mod collector_flags;
 mod collector_settings;

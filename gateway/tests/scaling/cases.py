@@ -337,6 +337,8 @@ def labelled() -> Iterator[Case]:
     yield after("loki.source.api", "loki.echo", LOKI)
     yield after("loki.source.api", "otelcol.receiver.loki", LOKI, TO_LOGS)
     yield after("prometheus.receive_http", "prometheus.tenant", WRITE, 'from_label = "job"', TO_PROMETHEUS)
+    aggregation = block("rule", 'match = `{__name__=~".+"}`', 'type = "counter"', "by = []")
+    yield after("prometheus.receive_http", "prometheus.aggregate", WRITE, aggregation, TO_PROMETHEUS)
     yield after("prometheus.receive_http", "prometheus.echo", WRITE)
     yield after("prometheus.receive_http", "otelcol.receiver.prometheus", WRITE, TO_METRICS)
 

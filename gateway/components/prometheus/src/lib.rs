@@ -1,5 +1,6 @@
 //! The `prometheus.*` components.
 
+pub mod aggregate;
 pub mod echo;
 pub mod enrich;
 pub mod exporter;

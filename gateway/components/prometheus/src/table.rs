@@ -3,13 +3,14 @@
 use engine::graph::{Definition, Stability, component};
 
 use crate::{
-    echo, enrich,
+    aggregate, echo, enrich,
     exporter::{self, ExporterComponent, MetricsSource},
     operator, receive_http, relabel, remote_write, scrape, tenant,
 };
 
 /// The definition of each component.
 pub static TABLE: &[Definition] = &[
+    component::<aggregate::Component>("prometheus.aggregate").runs_in_tests(),
     component::<echo::Component>("prometheus.echo"),
     Definition::component::<enrich::Component>("prometheus.enrich", Stability::PublicPreview)
         .runs_in_tests(),

@@ -1,0 +1,176 @@
+//! Removes labels from counters, gauges and histograms by combining their series, per tenant and
+//! across the cluster. Specific to Corten.
+//!
+//! Metric names stay, so queries such as `sum by (job) (rate(...))` keep working. Series that match
+//! no rule are forwarded at once.
+//!
+//! ```alloy
+//! prometheus.aggregate "apps" {
+//!     rule {
+//!         match   = `{__name__=~"http_request_duration_seconds.*"}`
+//!         type    = "histogram"
+//!         without = ["instance", "pod"]
+//!     }
+//!
+//!     forward_to = [prometheus.remote_write.default.receiver]
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
+
+mod arguments;
+mod continuity;
+mod input;
+mod journal;
+mod metrics;
+mod outbox;
+mod placement;
+mod selector;
+mod store;
+mod transfer;
+mod worker;
+
+use std::{sync::Arc, time::Duration};
+
+use aggregate::{RuleSet, Timing};
+use engine::{
+    batch::{Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, StagedWrites},
+    cluster::StateTransfer,
+    graph::{self, ComponentContext, ComponentError, Fanout},
+};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+pub use self::arguments::Arguments;
+use self::{
+    continuity::Continuity, input::EntryQueues, metrics::AggregateMetrics, store::TenantStores,
+    worker::TenantWorker,
+};
+use crate::{MetricsReceiver, ReceiverExports, fanout};
+
+/// How often windows are checked and the heartbeat is written.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The `prometheus.aggregate` component.
+pub struct Component {
+    ctx: ComponentContext,
+    rules: RuleSet,
+    timing: Timing,
+    queues: Arc<EntryQueues>,
+    outputs: Fanout,
+    /// `None` if this node aggregates on its own.
+    transfer: Option<StateTransfer>,
+    metrics: AggregateMetrics,
+}
+
+/// What the workers and the state transfer of a running component share.
+struct Aggregator {
+    component: Arc<Component>,
+    continuity: Continuity,
+    stores: Arc<TenantStores>,
+    stop: CancellationToken,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = ReceiverExports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let services = ctx.services();
+        let is_clustered = arguments.is_clustered() && services.cluster().is_clustered();
+        Ok(Self {
+            rules: arguments.compile_rules()?,
+            timing: arguments.timing(),
+            queues: Arc::new(EntryQueues::new(&ctx)),
+            outputs: fanout(&arguments.forward_to).of(&ctx),
+            transfer: is_clustered
+                .then(|| StateTransfer::new(services.cluster(), services.metrics(), ctx.id())),
+            metrics: AggregateMetrics::new(&ctx),
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> ReceiverExports {
+        ReceiverExports {
+            receiver: MetricsReceiver(self.ctx.input()),
+        }
+    }
+
+    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
+        Some(self.clone())
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let aggregator = Arc::new(Aggregator {
+            component: self.clone(),
+            continuity: Continuity::open(&self.ctx, self.rules.ids(), self.timing.delay)?,
+            stores: self.ctx.reload_state(),
+            stop: stop.clone(),
+        });
+        // Open windows need a worker even if their tenant sends nothing more.
+        for tenant in journal::list_tenants(&self.ctx) {
+            if let Err(refusal) = self.queues.open(&tenant).await {
+                tracing::warn!(component = %self.ctx.id(), %tenant, "failed to resume aggregation: {refusal}");
+            }
+        }
+
+        let workers = self.queues.backlog.run(stop, |key, queue, idle| {
+            Box::pin(TenantWorker::run(aggregator.clone(), key, queue, idle))
+        });
+        let Some(transfer) = &self.transfer else {
+            aggregator.continuity.record_heartbeat(false);
+            return workers.await;
+        };
+
+        let cluster = self.ctx.services().cluster();
+        let _handler = cluster.register_handler(self.ctx.id(), self.queues.clone());
+        let heartbeat = async {
+            loop {
+                aggregator.record_presence();
+                sleep(TICK).await;
+            }
+        };
+        tokio::select! {
+            result = workers => result,
+            _ = async { tokio::join!(Box::pin(transfer.run(aggregator.clone())), heartbeat) } => Ok(()),
+        }
+    }
+}
+
+impl Consumer for Component {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(self.split_batch(batch))
+    }
+}
+
+impl Component {
+    /// Queues the matched series and forwards the others, in the source's commit.
+    async fn split_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
+        let body = batch.payload.prometheus()?.body();
+        let Some(split) = self.rules.split(batch.context.tenant.as_str(), body) else {
+            return self.outputs.consume(batch).await;
+        };
+
+        let entries = split.entries;
+        let memory = self.ctx.working_memory(&batch);
+        memory.attach(&mut batch.context, entries.body.len() + split.passed.len())?;
+        let mut staged = self
+            .queues
+            .stage(&batch.context, entries.body.into(), entries.items)
+            .await?;
+        staged
+            .reservations
+            .extend(batch.context.reservation.clone());
+
+        if !split.passed.is_empty() {
+            batch.payload =
+                Payload::Prometheus(PrometheusPayload::new(split.passed.into(), split.written));
+            staged.add_part(self.outputs.consume(batch).await?);
+        }
+        Ok(staged)
+    }
+}

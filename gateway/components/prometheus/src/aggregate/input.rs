@@ -1,0 +1,96 @@
+//! The WAL queues of matched series, from this node's sources and from peers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use common::clock;
+use engine::{
+    batch::{
+        Batch, BatchContext, ConsumeFuture, Consumer, MemoryReservation, Payload,
+        PrometheusPayload, Refusal, Signal, StagedWrites, Tenant,
+    },
+    cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    delivery::{InputBacklog, Intake},
+    graph::ComponentContext,
+};
+use protos::prometheus::{Written, series};
+
+pub(super) struct EntryQueues {
+    pub(super) backlog: InputBacklog,
+    intake: Intake,
+}
+
+impl EntryQueues {
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
+        Self {
+            backlog: InputBacklog::new(ctx.clone()),
+            intake: Intake::behind_backlog(ctx),
+        }
+    }
+
+    pub(super) async fn stage(
+        &self,
+        context: &BatchContext,
+        entries: Bytes,
+        items: u64,
+    ) -> Result<StagedWrites, Refusal> {
+        let mut staged = self
+            .backlog
+            .stage_as(Signal::Metrics, context, entries, items)
+            .await?;
+        for (_, record) in &mut staged.appends {
+            // Windows close by this time, so it must follow the simulated clock of `corten test`.
+            record.accepted_at = clock::now();
+        }
+        Ok(staged)
+    }
+
+    /// Opens a tenant's queue, which starts its worker.
+    pub(super) async fn open(&self, tenant: &Tenant) -> Result<(), Refusal> {
+        self.stage(&context_of(tenant), Bytes::new(), 0)
+            .await
+            .map(drop)
+    }
+}
+
+impl Consumer for EntryQueues {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let entries = batch.payload.prometheus()?;
+            self.stage(&batch.context, entries.body().clone(), entries.items())
+                .await
+        })
+    }
+}
+
+impl PeerHandler for EntryQueues {
+    fn handle(
+        &self,
+        request: PeerRequest,
+        reservation: Option<Arc<MemoryReservation>>,
+    ) -> PeerFuture<'_> {
+        Box::pin(async move {
+            let mut written = Written::default();
+            for entry in series(&request.body) {
+                written += entry.survey().0;
+            }
+            let batch = Batch {
+                context: BatchContext {
+                    reservation,
+                    ..context_of(&request.tenant)
+                },
+                payload: Payload::Prometheus(PrometheusPayload::new(request.body, written)),
+            };
+
+            self.intake.submit(self, batch).await?;
+            Ok(PeerAck::default())
+        })
+    }
+}
+
+pub(super) fn context_of(tenant: &Tenant) -> BatchContext {
+    BatchContext {
+        tenant: tenant.clone(),
+        ..BatchContext::default()
+    }
+}

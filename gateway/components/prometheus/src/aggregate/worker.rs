@@ -1,0 +1,342 @@
+//! Reads one tenant's queue, aggregates the entries that this node owns and forwards the others.
+//!
+//! A record is acknowledged when all of its entries are in saved groups or in their owners' WALs.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use aggregate::{Arrival, SampleCounts, partition};
+use common::clock;
+use engine::{
+    batch::{QueueKey, Refusal},
+    delivery::body_of,
+    graph::ComponentError,
+    ledger::AGGREGATED,
+};
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Aggregator, TICK,
+    metrics::GaugeShare,
+    outbox::{Outbox, Shard},
+    placement::{Placement, ring_key},
+    store::GroupStore,
+};
+
+/// The tick during a shutdown, and while waiting for the cluster.
+const FAST_TICK: Duration = Duration::from_millis(100);
+
+/// The most bytes to ingest without yielding.
+const STEP_BYTES: usize = 1 << 20;
+
+/// Above this many bytes of ingested records, groups are saved early.
+const UNACKED_BYTES_MAX: u64 = 1 << 30;
+
+/// In a small WAL, the limit is instead its capacity divided by this number.
+const UNACKED_WAL_DIVISOR: u64 = 8;
+
+/// A record that has been read and not acknowledged.
+#[derive(Default)]
+struct UnackedRecord {
+    accepted_at: i64,
+    bytes: u64,
+    counts: SampleCounts,
+    forwarded: u64,
+    shards_in_outbox: usize,
+}
+
+pub(super) struct TenantWorker {
+    aggregator: Arc<Aggregator>,
+    key: QueueKey,
+    reader: wal::Reader,
+    /// A record that has been read and not ingested.
+    next_entry: Option<wal::Entry>,
+    unacked: BTreeMap<u64, UnackedRecord>,
+    outbox: Outbox,
+    /// When the last ingested record was accepted.
+    replay_time: i64,
+    /// The fingerprint of the last step's ring.
+    ring: Option<u64>,
+    next_tick: Instant,
+    /// Whether the last commit was refused. Input then stays in the WAL.
+    is_blocked: bool,
+    input_series: GaugeShare,
+    output_series: GaugeShare,
+}
+
+impl TenantWorker {
+    /// Runs until the component stops, or until the queue is `idle` and all groups have expired.
+    pub(super) async fn run(
+        aggregator: Arc<Aggregator>,
+        key: QueueKey,
+        queue: wal::Queue,
+        idle: CancellationToken,
+    ) -> Result<(), ComponentError> {
+        let component = &aggregator.component;
+        let mut worker = Self {
+            aggregator: aggregator.clone(),
+            reader: queue.reader()?,
+            next_entry: None,
+            unacked: BTreeMap::new(),
+            outbox: Outbox::new(&component.ctx, &key.tenant),
+            replay_time: 0,
+            ring: None,
+            next_tick: Instant::now(),
+            is_blocked: false,
+            input_series: GaugeShare::new(&component.metrics.input_series),
+            output_series: GaugeShare::new(&component.metrics.output_series),
+            key,
+        };
+
+        while !aggregator.stop.is_cancelled() {
+            worker.step().await?;
+            if idle.is_cancelled()
+                && worker.unacked.is_empty()
+                && aggregator.stores.close_if_empty(&worker.key.tenant)
+            {
+                return Ok(());
+            }
+            worker.wait().await?;
+        }
+
+        let mut store = aggregator.lock_store(&worker.key.tenant).await?;
+        worker.record_commit(store.checkpoint(component).await);
+        worker.acknowledge(&mut store).await
+    }
+
+    async fn wait(&mut self) -> Result<(), ComponentError> {
+        yield_now().await;
+        tokio::select! {
+            biased;
+            () = self.aggregator.stop.cancelled() => {}
+            shards = self.outbox.next_delivered() => {
+                for shard in shards? {
+                    let record = self.unacked.entry(shard.sequence).or_default();
+                    record.shards_in_outbox -= 1;
+                    record.forwarded += shard.entries.items;
+                }
+            }
+            entry = self.reader.next(), if self.next_entry.is_none() => self.next_entry = Some(entry?),
+            () = sleep_until(self.next_tick) => {}
+        }
+        Ok(())
+    }
+
+    async fn step(&mut self) -> Result<(), ComponentError> {
+        let mut store = self.aggregator.lock_store(&self.key.tenant).await?;
+        let Some(placement) = self.aggregator.placement() else {
+            store.receiving_since = clock::milliseconds();
+            self.next_tick = Instant::now() + FAST_TICK;
+            return Ok(());
+        };
+
+        let ring = placement.fingerprint();
+        if self
+            .ring
+            .replace(ring)
+            .is_some_and(|previous| previous != ring)
+        {
+            store.receiving_since = clock::milliseconds();
+        }
+        for shard in self.outbox.take_outdated(ring) {
+            self.unacked
+                .entry(shard.sequence)
+                .or_default()
+                .shards_in_outbox -= 1;
+            self.route(shard.sequence, &shard.entries.body, &mut store, &placement);
+        }
+
+        self.read_ready(&mut store, &placement).await?;
+        self.outbox.send();
+        if Instant::now() >= self.next_tick {
+            self.tick(&mut store, &placement).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_ready(
+        &mut self,
+        store: &mut GroupStore,
+        placement: &Placement,
+    ) -> Result<(), ComponentError> {
+        let mut superseded = Vec::new();
+        let mut bytes = 0;
+        while !self.is_blocked
+            && self.outbox.has_capacity()
+            && let Some(entry) = self.next_entry.take()
+        {
+            bytes += entry.record.payload.len();
+            if bytes < STEP_BYTES {
+                self.next_entry = self.reader.try_next()?;
+            }
+
+            let accepted_at = entry
+                .record
+                .accepted_at
+                .duration_since(UNIX_EPOCH)?
+                .as_millis() as i64;
+            if accepted_at < store.superseded_at {
+                superseded.push(entry);
+                continue;
+            }
+
+            let (_, entries) = body_of(&self.key, &entry.record)?;
+            let sequence = entry.position.sequence();
+            self.replay_time = accepted_at;
+            self.unacked.insert(
+                sequence,
+                UnackedRecord {
+                    accepted_at,
+                    bytes: entries.len() as u64,
+                    ..UnackedRecord::default()
+                },
+            );
+            self.route(sequence, &entries, store, placement);
+        }
+
+        if !superseded.is_empty() {
+            let backlog = &self.aggregator.component.queues.backlog;
+            let message =
+                "another node took over the aggregation of these samples while this node was down";
+            backlog
+                .dead_letter(&self.key, &superseded, "superseded", message)
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn route(
+        &mut self,
+        sequence: u64,
+        entries: &[u8],
+        store: &mut GroupStore,
+        placement: &Placement,
+    ) {
+        let Some((me, ring)) = placement.shared_ring() else {
+            return self.ingest(sequence, entries, store);
+        };
+
+        let owner_of = |group| ring.owner_index(ring_key(group)).unwrap_or_default();
+        for (owner, entries) in partition(entries, &owner_of) {
+            let member = &ring.members()[owner];
+            if member == me {
+                self.ingest(sequence, &entries.body, store);
+            } else {
+                self.unacked.entry(sequence).or_default().shards_in_outbox += 1;
+                self.outbox.push(
+                    member,
+                    Shard {
+                        sequence,
+                        ring: placement.fingerprint(),
+                        entries,
+                    },
+                );
+            }
+        }
+    }
+
+    fn ingest(&mut self, sequence: u64, entries: &[u8], store: &mut GroupStore) {
+        let Aggregator {
+            component,
+            continuity,
+            ..
+        } = &*self.aggregator;
+        let record = self.unacked.entry(sequence).or_default();
+        let time = record.accepted_at;
+        let owner_since = self.aggregator.sole_owner_since();
+        let tracked_since = |rule| continuity.rule_since(rule).unwrap_or(time).max(owner_since);
+
+        let arrival = Arrival {
+            time,
+            sequence,
+            tracked_since: &tracked_since,
+        };
+        let counts = store.table.ingest(entries, &arrival, &component.timing);
+        component
+            .metrics
+            .late_samples
+            .inc_by(counts.late_counters + counts.late_gauges);
+        record.counts += counts;
+    }
+
+    async fn tick(
+        &mut self,
+        store: &mut GroupStore,
+        placement: &Placement,
+    ) -> Result<(), ComponentError> {
+        let component = self.aggregator.component.clone();
+        let is_draining = component.ctx.services().shutdown().is_draining();
+        let has_unread = self.reader.queue().pending_records() > self.unacked.len() as u64;
+        let now = if has_unread {
+            self.replay_time
+        } else {
+            clock::milliseconds()
+        };
+
+        let mut result = Ok(());
+        for (owned_since, keys) in
+            placement.batch_owned(component.ctx.services().cluster(), store.table.keys())
+        {
+            if result.is_ok() {
+                result = store.emit(&component, keys, owned_since, now).await;
+            }
+        }
+        if result.is_ok() && (is_draining || self.holds_too_much_input()) {
+            result = store.checkpoint(&component).await;
+        }
+        self.record_commit(result);
+
+        self.input_series.set(store.table.input_count());
+        self.output_series.set(store.table.output_count());
+        self.next_tick = Instant::now() + if is_draining { FAST_TICK } else { TICK };
+        self.acknowledge(store).await
+    }
+
+    fn holds_too_much_input(&self) -> bool {
+        let (pending, free) = self.aggregator.component.ctx.services().wal().room();
+        let share = free.map_or(u64::MAX, |free| (pending + free) / UNACKED_WAL_DIVISOR);
+        self.unacked
+            .values()
+            .map(|record| record.bytes)
+            .sum::<u64>()
+            > share.min(UNACKED_BYTES_MAX)
+    }
+
+    fn record_commit(&mut self, result: Result<(), Refusal>) {
+        let was_blocked = std::mem::replace(&mut self.is_blocked, result.is_err());
+        if let (Err(refusal), false) = (result, was_blocked) {
+            let component = self.aggregator.component.ctx.id();
+            tracing::warn!(%component, tenant = %self.key.tenant, "failed to store aggregated samples; will retry: {refusal}");
+        }
+    }
+
+    async fn acknowledge(&mut self, store: &mut GroupStore) -> Result<(), ComponentError> {
+        let saved_below = store.release_saved().await?;
+        for (sequence, record) in self
+            .unacked
+            .extract_if(..saved_below, |_, record| record.shards_in_outbox == 0)
+        {
+            let mut outcomes = vec![
+                (AGGREGATED, record.counts.aggregated),
+                ("handed_off", record.forwarded),
+                ("invalid_sample", record.counts.invalid),
+                ("late_sample", record.counts.late_gauges),
+                ("aggregation_limit", record.counts.over_limit),
+            ];
+            outcomes.retain(|(_, items)| *items > 0);
+
+            let position = wal::Position::from_sequence(sequence);
+            self.reader
+                .queue()
+                .ack(position, wal::Outcome::Mixed { dropped: &outcomes });
+        }
+        Ok(())
+    }
+}

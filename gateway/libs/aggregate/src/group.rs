@@ -1,0 +1,174 @@
+//! One output series or histogram, and the state of its inputs.
+//!
+//! Samples wait for `delay` and are then applied in timestamp order. The result is therefore
+//! independent of how they were split into requests and routed, and only one window is ever open.
+
+mod admit;
+mod apply;
+mod inputs;
+mod output;
+mod pending;
+mod window;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::admit::SampleCounts;
+use self::{inputs::Inputs, output::Output, pending::PendingSamples};
+use crate::{Aggregation, Flush, RuleId, entry::EntryHeader};
+
+/// How long an input counts after its last sample, as in PromQL.
+const LOOKBACK: i64 = 5 * 60 * 1000;
+
+/// Estimated memory of a group without inputs and outputs.
+pub(crate) const GROUP_BYTES: usize = 640;
+
+/// Estimated memory of an input, with its usual number of pending samples.
+const INPUT_BYTES: usize = 100;
+
+/// The durations that apply to all groups, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// The length of a window. At least one second.
+    pub interval: i64,
+    /// How long a window stays open after its end.
+    pub delay: i64,
+    /// How long the last value of an idle counter is kept.
+    pub baseline_expiry: i64,
+}
+
+/// The time up to which input has been ingested.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock {
+    /// The current time or, during a replay, when the last entry was accepted.
+    pub now: i64,
+    /// When this node last started to receive input. Silence before that closes no window.
+    pub receiving_since: i64,
+}
+
+/// The order of the fields, here and in the types that they contain, is the stored format.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Group {
+    aggregation: Aggregation,
+    /// The rule that created the group.
+    rule: RuleId,
+    /// An unknown input that started later cannot have been counted before.
+    tracked_since: i64,
+    /// When this node created or imported the group.
+    pub(crate) owned_since: i64,
+    last_arrival: i64,
+    newest_sample: i64,
+    /// The value of `newest_sample` at the previous advance. A backlog covers `delay` within
+    /// milliseconds, so its parallel requests need some real time to catch up.
+    progress: i64,
+    /// The end of the last emitted window.
+    emitted: i64,
+    /// The end of the window that has samples and is not emitted yet.
+    open_window: Option<i64>,
+    outputs: Vec<Output>,
+    inputs: Inputs,
+    pending: PendingSamples,
+    /// The time of each classic histogram's last reset, by source.
+    resets: BTreeMap<u64, i64>,
+    /// The last value of each native histogram, encoded, by source.
+    native_baselines: BTreeMap<u64, Box<[u8]>>,
+}
+
+impl Group {
+    pub(crate) fn new(header: &EntryHeader, now: i64, tracked_since: i64) -> Self {
+        Self {
+            aggregation: header.aggregation,
+            rule: header.rule,
+            tracked_since,
+            owned_since: now,
+            last_arrival: now,
+            newest_sample: 0,
+            progress: 0,
+            emitted: 0,
+            open_window: None,
+            outputs: Vec::new(),
+            inputs: Inputs::default(),
+            pending: PendingSamples::default(),
+            resets: BTreeMap::new(),
+            native_baselines: BTreeMap::new(),
+        }
+    }
+
+    /// Applies the samples that have waited long enough, and emits the windows that have closed.
+    pub(crate) fn advance(&mut self, clock: Clock, timing: &Timing, flush: &mut Flush) {
+        let progress = std::mem::replace(&mut self.progress, self.newest_sample);
+        let reached = if self.is_idle(clock, timing) {
+            clock.now
+        } else {
+            progress.min(clock.now)
+        };
+        let watermark = reached - timing.delay;
+
+        let mut simultaneous = Vec::new();
+        self.pending.sort();
+        while let Some(time) = self.pending.next_time().filter(|time| *time <= watermark) {
+            if let Some(end) = self.open_window.filter(|end| *end < time) {
+                self.close_window(end, timing, flush);
+            }
+            self.pending.pop_simultaneous(&mut simultaneous);
+            self.apply(&simultaneous, timing, flush);
+        }
+        if let Some(end) = self.open_window.filter(|end| *end <= watermark) {
+            self.close_window(end, timing, flush);
+        }
+    }
+
+    fn is_idle(&self, clock: Clock, timing: &Timing) -> bool {
+        clock.now - self.last_arrival.max(clock.receiving_since) >= timing.delay
+    }
+
+    /// A group in which every input is silent may be behind a link that is down, so it stays for
+    /// twice as long as a single input.
+    pub(crate) fn has_expired(&self, clock: Clock, timing: &Timing) -> bool {
+        clock.now - self.last_arrival > 2 * timing.baseline_expiry
+            && self.is_idle(clock, timing)
+            && self.open_window.is_none()
+            && self.pending.next_time().is_none()
+    }
+
+    /// Orders two versions of a group. The backend's series continues the one that emitted last.
+    pub(crate) fn version(&self) -> (i64, i64) {
+        (self.emitted, self.newest_sample)
+    }
+
+    pub(crate) fn input_count(&self) -> usize {
+        self.inputs.len()
+    }
+
+    pub(crate) fn output_count(&self) -> usize {
+        self.outputs.len()
+    }
+
+    pub(crate) fn estimate_bytes(&self) -> usize {
+        let outputs: usize = self.outputs.iter().map(Output::estimate_bytes).sum();
+        let baselines: usize = self
+            .native_baselines
+            .values()
+            .map(|encoded| encoded.len())
+            .sum();
+        let allocated = self.inputs.allocated_bytes() + self.pending.allocated_bytes();
+        GROUP_BYTES + outputs + baselines + allocated.max(self.inputs.len() * INPUT_BYTES)
+    }
+
+    /// Whether all indices of a decoded group are in range.
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.inputs
+            .iter()
+            .all(|input| usize::from(input.output) < self.outputs.len())
+            && self
+                .pending
+                .iter()
+                .all(|sample| sample.input() < self.inputs.len())
+    }
+}
+
+/// The capacity to add to a full list. Doubling would waste a third of the state's memory.
+fn growth_step(length: usize) -> usize {
+    length / 8 + 2
+}

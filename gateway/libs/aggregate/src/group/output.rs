@@ -1,0 +1,165 @@
+//! One output series of a group.
+
+use std::mem;
+
+use protos::prometheus::{ExemplarView, STALE_NAN, SeriesWriter};
+use serde::{Deserialize, Serialize};
+
+use super::LOOKBACK;
+use crate::{Flush, entry::Member, labels::write_label, native::NativeHistogram};
+
+/// Estimated memory of one bucket of a native histogram.
+const BUCKET_BYTES: usize = 32;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Output {
+    pub(super) member: Member,
+    /// The labels as the first input spelled them, so that queries for `le="1"` keep working.
+    pub(super) labels: Box<[u8]>,
+    /// The sum of all increases.
+    pub(super) total: f64,
+    native: Option<Box<NativeTotal>>,
+    /// The timestamp of the first sample in the open window.
+    pub(super) first_sample: Option<i64>,
+    /// Whether the open window has a staleness marker.
+    pub(super) has_lost_input: bool,
+    status: OutputStatus,
+    /// The encoded labels and value of an exemplar that has not been emitted.
+    exemplar: Option<(Box<[u8]>, f64)>,
+    exemplar_time: i64,
+}
+
+/// What the backend has last received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum OutputStatus {
+    New,
+    Live,
+    Stale,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct NativeTotal {
+    histogram: NativeHistogram,
+    updated: i64,
+}
+
+impl Output {
+    pub(super) fn new(member: Member, labels: &[u8]) -> Self {
+        Self {
+            member,
+            labels: labels.into(),
+            total: 0.0,
+            native: None,
+            first_sample: None,
+            has_lost_input: false,
+            status: OutputStatus::New,
+            exemplar: None,
+            exemplar_time: 0,
+        }
+    }
+
+    pub(super) fn estimate_bytes(&self) -> usize {
+        let buckets = self
+            .native
+            .as_ref()
+            .map_or(0, |total| total.histogram.bucket_count());
+        size_of::<Self>() + self.labels.len() + buckets * BUCKET_BYTES
+    }
+
+    pub(super) fn offer_exemplar(&mut self, exemplar: ExemplarView<'_>) {
+        if exemplar.timestamp() > self.exemplar_time {
+            let mut labels = Vec::new();
+            for (name, value) in exemplar.labels() {
+                write_label(&mut labels, name.as_bytes(), value.as_bytes());
+            }
+            self.exemplar = Some((labels.into(), exemplar.value()));
+            self.exemplar_time = exemplar.timestamp();
+        }
+    }
+
+    /// Exponential and custom buckets cannot be added. The total keeps its kind until that kind has
+    /// no live input, and then restarts.
+    pub(super) fn add_native(&mut self, increase: NativeHistogram, time: i64, flush: &mut Flush) {
+        let total = self.native.get_or_insert_with(|| {
+            Box::new(NativeTotal {
+                histogram: increase.emptied(),
+                updated: time,
+            })
+        });
+        if !total.histogram.has_same_bounds(&increase) {
+            flush.report_mixed_layouts(&self.labels);
+        }
+        if !total.histogram.is_compatible(&increase) {
+            if time - total.updated < LOOKBACK {
+                return;
+            }
+            total.histogram = increase.emptied();
+            self.status = OutputStatus::New;
+        }
+
+        total.histogram.add(increase);
+        total.updated = total.updated.max(time);
+    }
+
+    /// Emits a gauge's window. `value` is `None` if no input is live.
+    pub(super) fn emit_gauge(&mut self, value: Option<f64>, end: i64, writer: &mut SeriesWriter) {
+        match value {
+            Some(value) => self.write_value(value, end, writer),
+            None => self.mark_stale(end, writer),
+        }
+    }
+
+    /// Emits the total of a counter or histogram for the window from `start` to `end`.
+    pub(super) fn emit_total(
+        &mut self,
+        has_live_input: bool,
+        start: i64,
+        end: i64,
+        writer: &mut SeriesWriter,
+    ) {
+        let first_sample = self.first_sample.take();
+        let has_lost_input = mem::take(&mut self.has_lost_input);
+
+        if let (OutputStatus::New, Some(time)) = (self.status, first_sample) {
+            // The zero makes the first increase visible, and separates this total from one that a
+            // crash has lost. The first millisecond may hold that total's staleness marker.
+            self.write_zero(time.clamp(start + 2, end - 1), writer);
+        }
+        if has_live_input || first_sample.is_some() {
+            self.write_value(self.total, end, writer);
+        }
+        if !has_live_input && (has_lost_input || first_sample.is_none()) {
+            self.mark_stale(end + 1, writer);
+        }
+    }
+
+    fn write_zero(&self, time: i64, writer: &mut SeriesWriter) {
+        match &self.native {
+            Some(total) => writer
+                .begin(&self.labels)
+                .histogram(&total.histogram.emptied().encode(), time, None)
+                .finish(),
+            None => writer.sample(&self.labels, 0.0, time, None),
+        }
+    }
+
+    fn write_value(&mut self, value: f64, time: i64, writer: &mut SeriesWriter) {
+        let mut series = writer.begin(&self.labels);
+        series = match &self.native {
+            Some(total) => series.histogram(&total.histogram.encode(), time, None),
+            None => series.sample(value, time, None),
+        };
+        if let Some((labels, value)) = self.exemplar.take() {
+            series = series.exemplar(&labels, value, self.exemplar_time);
+        }
+        series.finish();
+        self.status = OutputStatus::Live;
+    }
+
+    fn mark_stale(&mut self, time: i64, writer: &mut SeriesWriter) {
+        if self.status == OutputStatus::Live {
+            writer.sample(&self.labels, f64::from_bits(STALE_NAN), time, None);
+            self.status = OutputStatus::Stale;
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Opens and closes the windows of a group.
+
+use super::{
+    Group, LOOKBACK, Timing,
+    inputs::{Input, Inputs},
+};
+use crate::{Aggregation, Flush, entry::Member};
+
+/// The live inputs of one output at the end of a window.
+#[derive(Clone, Copy, Default)]
+struct LiveInputs {
+    count: usize,
+    combined: f64,
+}
+
+impl LiveInputs {
+    fn add(&mut self, value: f64, aggregation: Aggregation) {
+        self.combined = match aggregation {
+            _ if self.count == 0 => value,
+            Aggregation::Min => self.combined.min(value),
+            Aggregation::Max => self.combined.max(value),
+            _ => self.combined + value,
+        };
+        self.count += 1;
+    }
+
+    fn result(self, aggregation: Aggregation) -> Option<f64> {
+        (self.count > 0).then_some(match aggregation {
+            Aggregation::Avg => self.combined / self.count as f64,
+            Aggregation::Count => self.count as f64,
+            _ => self.combined,
+        })
+    }
+}
+
+impl Group {
+    /// Opens the window that contains `time`, or the next one if that has been emitted.
+    pub(super) fn ensure_open_window(&mut self, time: i64, timing: &Timing) {
+        if self.open_window.is_none() {
+            let before = (time - 1).max(self.emitted);
+            self.open_window = Some((before / timing.interval + 1) * timing.interval);
+        }
+    }
+
+    pub(super) fn close_window(&mut self, end: i64, timing: &Timing, flush: &mut Flush) {
+        let lookback = LOOKBACK.max(timing.interval);
+        let mut live = vec![LiveInputs::default(); self.outputs.len()];
+        for input in self.inputs.iter() {
+            if input.is_live() && input.time > end - lookback {
+                live[usize::from(input.output)].add(input.value, self.aggregation);
+            }
+        }
+
+        let mut inputs_per_bucket = None;
+        for (output, live) in self.outputs.iter_mut().zip(live) {
+            if self.aggregation.is_gauge() {
+                output.emit_gauge(live.result(self.aggregation), end, &mut flush.output);
+                continue;
+            }
+            output.emit_total(
+                live.count > 0,
+                end - timing.interval,
+                end,
+                &mut flush.output,
+            );
+
+            let is_live_bucket = output.member.bound().is_some() && live.count > 0;
+            if is_live_bucket && *inputs_per_bucket.get_or_insert(live.count) != live.count {
+                flush.report_mixed_layouts(&output.labels);
+            }
+        }
+        self.emitted = end;
+        self.open_window = None;
+
+        let retention = if self.aggregation.is_gauge() {
+            lookback
+        } else {
+            timing.baseline_expiry.max(lookback)
+        };
+        self.expire_inputs(end - retention);
+        self.pending.shrink();
+    }
+
+    /// Removes the inputs without a sample since `horizon`, and the outputs without inputs.
+    fn expire_inputs(&mut self, horizon: i64) {
+        self.resets.retain(|_, time| *time >= horizon);
+        if self.inputs.iter().all(|input| input.time >= horizon) {
+            return;
+        }
+
+        let mut keeps_input: Vec<bool> = self
+            .inputs
+            .iter()
+            .map(|input| input.time >= horizon)
+            .collect();
+        for sample in self.pending.iter() {
+            keeps_input[sample.input()] = true;
+        }
+
+        let mut keeps_output = vec![false; self.outputs.len()];
+        for (input, is_kept) in self.inputs.iter().zip(&keeps_input) {
+            let output = usize::from(input.output);
+            if *is_kept {
+                keeps_output[output] = true;
+                continue;
+            }
+            self.tracked_since = self.tracked_since.max(input.time);
+            if self.outputs[output].member == Member::NATIVE {
+                self.native_baselines.remove(&input.source);
+            }
+        }
+
+        let output_positions = new_positions(&keeps_output);
+        let kept = self
+            .inputs
+            .iter()
+            .zip(&keeps_input)
+            .filter(|(_, is_kept)| **is_kept);
+        let renumbered = kept.map(|(input, _)| Input {
+            output: output_positions[usize::from(input.output)] as u16,
+            ..*input
+        });
+        self.inputs = Inputs::new(renumbered.collect());
+        self.pending.renumber_inputs(&new_positions(&keeps_input));
+
+        let mut keeps_output = keeps_output.into_iter();
+        self.outputs.retain(|_| keeps_output.next() == Some(true));
+    }
+}
+
+/// The position of each item once those that are not kept have been removed.
+fn new_positions(keeps: &[bool]) -> Vec<u32> {
+    let positions = keeps.iter().scan(0, |next, is_kept| {
+        let position = *next;
+        *next += u32::from(*is_kept);
+        Some(position)
+    });
+    positions.collect()
+}

@@ -1,0 +1,242 @@
+//! Splits a request into the series that pass and the entries to aggregate.
+
+use protos::{
+    Fields, Value,
+    prometheus::{HistogramView, SeriesView, Written, is_stale, parse_float, series},
+};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::{
+    Aggregation, Entries, Rule, RuleId,
+    entry::{EntryHeader, Member},
+    labels::{NAME, RawLabel, RawLabels, value_of, write_label},
+    rule_index::RuleIndex,
+};
+
+/// The rules of a component, in order.
+#[derive(Debug)]
+pub struct RuleSet {
+    rules: Vec<Rule>,
+    ids: Vec<RuleId>,
+    index: RuleIndex,
+    replica_label: String,
+}
+
+/// A request in which at least one series matched.
+#[derive(Debug, Default)]
+pub struct SplitRequest {
+    /// The metadata, and the series that no rule consumed.
+    pub passed: Vec<u8>,
+    /// The counts of `passed`.
+    pub written: Written,
+    /// The matched series.
+    pub entries: Entries,
+}
+
+/// The part that a series has in its group.
+struct SeriesRole {
+    aggregation: Aggregation,
+    member: Member,
+    /// The end of the metric name that follows the family's name.
+    ending: &'static [u8],
+}
+
+/// Buffers that are reused for each entry.
+#[derive(Default)]
+struct EntryBuffers {
+    output_labels: Vec<u8>,
+    group: Vec<u8>,
+    source: Vec<u8>,
+}
+
+impl RuleSet {
+    /// Indexes rules. `replica_label` is empty if there are no HA pairs.
+    ///
+    /// # Errors
+    /// If the regular expressions are too large.
+    pub fn new(rules: Vec<Rule>, replica_label: String) -> Result<Self, regex::Error> {
+        Ok(Self {
+            index: RuleIndex::new(&rules)?,
+            ids: rules.iter().map(Rule::id).collect(),
+            rules,
+            replica_label,
+        })
+    }
+
+    /// The IDs of the rules.
+    pub fn ids(&self) -> &[RuleId] {
+        &self.ids
+    }
+
+    /// Applies the rules to a validated request. Returns `None` if no series matches.
+    pub fn split(&self, tenant: &str, body: &[u8]) -> Option<SplitRequest> {
+        let tenant_hash = xxh3_64(tenant.as_bytes());
+        let mut split = SplitRequest::default();
+        let mut buffers = EntryBuffers::default();
+        let mut candidates = Vec::new();
+        let mut labels = Vec::new();
+        let mut copied_until = 0;
+
+        let mut fields = Fields::new(body);
+        while let Some(field) = fields.next() {
+            let (1, Value::Bytes(message)) = (field.number, field.value) else {
+                split.written.metadata += u64::from(field.number == 3);
+                continue;
+            };
+            self.index.find_candidates(message, &mut candidates);
+            if candidates.is_empty() {
+                continue;
+            }
+
+            let (encoded_labels, samples) = series(field.raw).next()?.split_labels();
+            labels.clear();
+            labels.extend(RawLabels(encoded_labels.encoded()));
+            for &position in &candidates {
+                let rule = &self.rules[position];
+                if !rule.selects(tenant, &labels) {
+                    continue;
+                }
+                let Some(role) = SeriesRole::of(rule.aggregation, &labels, samples) else {
+                    continue;
+                };
+
+                if split.entries.body.is_empty() {
+                    split.entries.body.reserve(body.len() - fields.offset());
+                }
+                let header = self.describe(position, &role, tenant_hash, &labels, &mut buffers);
+                split.entries.push(
+                    &header,
+                    &buffers.output_labels,
+                    samples.bytes(),
+                    samples.items(),
+                );
+                if !rule.keep_input {
+                    let start = fields.offset() - field.raw.len();
+                    split.passed.extend_from_slice(&body[copied_until..start]);
+                    copied_until = fields.offset();
+                    break;
+                }
+            }
+        }
+        if split.entries.body.is_empty() {
+            return None;
+        }
+
+        split.passed.extend_from_slice(&body[copied_until..]);
+        for passed in series(&split.passed) {
+            split.written += passed.survey().0;
+        }
+        Some(split)
+    }
+
+    /// Returns the header of an entry, and leaves its labels in `buffers`.
+    fn describe(
+        &self,
+        position: usize,
+        role: &SeriesRole,
+        tenant_hash: u64,
+        labels: &[RawLabel<'_>],
+        buffers: &mut EntryBuffers,
+    ) -> EntryHeader {
+        let rule = &self.rules[position];
+        let EntryBuffers {
+            output_labels,
+            group,
+            source,
+        } = buffers;
+        output_labels.clear();
+        source.clear();
+        group.clear();
+        // All gauge functions share a key, so that a change of function keeps the inputs.
+        group.push((role.aggregation as u8).min(Aggregation::Sum as u8));
+
+        let mut replica = 0;
+        for label in labels {
+            if label.name == NAME {
+                let start = group.len();
+                group.extend_from_slice(&label.value[..label.value.len() - role.ending.len()]);
+                group.extend_from_slice(rule.suffix.as_bytes());
+                group.extend_from_slice(role.ending);
+                write_label(output_labels, NAME, &group[start..]);
+                if role.aggregation == Aggregation::Histogram {
+                    group.truncate(group.len() - role.ending.len());
+                }
+            } else if label.name == self.replica_label.as_bytes() {
+                replica = xxh3_64(label.value) as u16;
+            } else if label.name == b"le" && role.member.bound().is_some() {
+                output_labels.extend_from_slice(label.encoded);
+            } else if label.name == b"le" || rule.grouping.keeps(label.name) {
+                output_labels.extend_from_slice(label.encoded);
+                group.extend_from_slice(label.encoded);
+            } else {
+                source.extend_from_slice(label.encoded);
+            }
+        }
+
+        EntryHeader {
+            group: xxh3_64_with_seed(group, tenant_hash),
+            source: xxh3_64(source),
+            member: role.member,
+            rule: self.ids[position],
+            replica,
+            aggregation: role.aggregation,
+        }
+    }
+}
+
+impl SeriesRole {
+    /// Returns `None` if a rule of this type cannot aggregate the series.
+    fn of(
+        aggregation: Aggregation,
+        labels: &[RawLabel<'_>],
+        samples: SeriesView<'_>,
+    ) -> Option<Self> {
+        let role = |member, ending| {
+            Some(Self {
+                aggregation,
+                member,
+                ending,
+            })
+        };
+        if !value_of(labels, b"quantile").is_empty() {
+            return None;
+        }
+        if let Some(histogram) = samples.histograms().next() {
+            let is_supported =
+                aggregation == Aggregation::Histogram && !is_gauge_histogram(histogram);
+            return role(Member::NATIVE, b"").filter(|_| is_supported);
+        }
+        if aggregation != Aggregation::Histogram {
+            return role(Member::VALUE, b"");
+        }
+
+        let name = value_of(labels, NAME);
+        if name.ends_with(b"_bucket") {
+            role(
+                Member::bucket(parse_float(value_of(labels, b"le"))?)?,
+                b"_bucket",
+            )
+        } else if name.ends_with(b"_sum") {
+            role(Member::SUM, b"_sum")
+        } else if name.ends_with(b"_count") {
+            role(Member::COUNT, b"_count")
+        } else if name.ends_with(b"_created") {
+            Some(Self {
+                aggregation: Aggregation::Min,
+                member: Member::VALUE,
+                ending: b"_created",
+            })
+        } else if samples.samples().all(|sample| is_stale(sample.value)) {
+            // The exemplars and staleness markers of a native histogram can arrive without it.
+            role(Member::NATIVE, b"")
+        } else {
+            None
+        }
+    }
+}
+
+fn is_gauge_histogram(histogram: HistogramView<'_>) -> bool {
+    const RESET_HINT: u32 = 14;
+    const GAUGE: Value<'_> = Value::Varint(3);
+    Fields::new(histogram.encoded()).any(|field| field.number == RESET_HINT && field.value == GAUGE)
+}

@@ -1,0 +1,312 @@
+//! The groups of one tenant, and which of them need saving.
+
+use hashbrown::{HashMap, hash_map::Entry};
+use protos::{
+    StateCharge,
+    prometheus::{Labels, SeriesWriter, series},
+};
+
+use crate::{
+    Clock, GroupKey, RuleId, SampleCounts, StateError, Timing,
+    entry::EntryHeader,
+    group::{GROUP_BYTES, Group},
+    state,
+};
+
+/// The size at which a flush is complete.
+const FLUSH_BYTES: usize = 1 << 20;
+
+/// The most inputs that one flush visits, so that the caller can yield.
+const FLUSH_INPUTS: usize = 100_000;
+
+/// A group that emits nothing is saved again after this many intervals. That bounds both the
+/// unacknowledged input and the old flushes that must be kept.
+const SAVE_INTERVALS: i64 = 2;
+
+/// The circumstances in which entries were accepted.
+pub struct Arrival<'a> {
+    /// When they were accepted.
+    pub time: i64,
+    /// Their position in the caller's queue.
+    pub sequence: u64,
+    /// Since when every series that a rule matches has been counted in a group that still exists.
+    pub tracked_since: &'a dyn Fn(RuleId) -> i64,
+}
+
+/// Outputs and the state that includes them. They must be stored atomically, and in order.
+#[derive(Debug, Default)]
+pub struct Flush {
+    /// Increases with each flush.
+    pub number: u64,
+    /// The emitted samples.
+    pub output: SeriesWriter,
+    /// The input of [`GroupTable::restore`]. Empty if there is nothing to store.
+    pub state: Vec<u8>,
+    /// An output histogram whose inputs have different buckets.
+    pub mixed_layouts: Option<String>,
+}
+
+impl Flush {
+    pub(crate) fn report_mixed_layouts(&mut self, labels: &[u8]) {
+        self.mixed_layouts
+            .get_or_insert_with(|| Labels::new(labels).to_string());
+    }
+
+    fn is_full(&self) -> bool {
+        self.state.len() + self.output.len() >= FLUSH_BYTES
+    }
+}
+
+#[derive(Debug)]
+struct TrackedGroup {
+    group: Group,
+    /// The sequence of the oldest entry that its saved state lacks.
+    unsaved_from: Option<u64>,
+    /// The number of the flush that has its state.
+    saved_in: Option<u64>,
+    saved_at: i64,
+}
+
+impl TrackedGroup {
+    fn new(group: Group, now: i64) -> Box<Self> {
+        Box::new(Self {
+            group,
+            unsaved_from: None,
+            saved_in: None,
+            saved_at: now,
+        })
+    }
+
+    fn save(&mut self, key: GroupKey, now: i64, flush: &mut Flush) {
+        state::encode(key, Some(&self.group), &mut flush.state);
+        self.unsaved_from = None;
+        self.saved_in = Some(flush.number);
+        self.saved_at = now;
+    }
+}
+
+/// The groups of one tenant.
+#[derive(Debug, Default)]
+pub struct GroupTable {
+    groups: HashMap<GroupKey, Box<TrackedGroup>>,
+    charge: StateCharge,
+    last_flush: u64,
+}
+
+impl GroupTable {
+    /// Creates a table that refuses new series when `charge` cannot grow.
+    pub fn new(charge: StateCharge) -> Self {
+        Self {
+            charge,
+            ..Self::default()
+        }
+    }
+
+    /// Adds encoded [`Entries`](crate::Entries) to their groups.
+    pub fn ingest(
+        &mut self,
+        entries: &[u8],
+        arrival: &Arrival<'_>,
+        timing: &Timing,
+    ) -> SampleCounts {
+        let mut counts = SampleCounts::default();
+        for entry in series(entries) {
+            let Some(header) = EntryHeader::read(entry) else {
+                counts.invalid += entry.items();
+                continue;
+            };
+            let tracked = match self.groups.entry(header.group) {
+                Entry::Occupied(slot) => slot.into_mut(),
+                Entry::Vacant(slot) if self.charge.grow(GROUP_BYTES) => {
+                    // An older series may have been counted in a group that has expired.
+                    let horizon = arrival.time - timing.baseline_expiry;
+                    let tracked_since = (arrival.tracked_since)(header.rule).max(horizon);
+                    slot.insert(TrackedGroup::new(
+                        Group::new(&header, arrival.time, tracked_since),
+                        arrival.time,
+                    ))
+                }
+                Entry::Vacant(_) => {
+                    counts.over_limit += entry.items();
+                    continue;
+                }
+            };
+
+            counts += tracked
+                .group
+                .admit(&header, entry, arrival, timing, &mut self.charge);
+            let oldest = tracked.unsaved_from.get_or_insert(arrival.sequence);
+            *oldest = arrival.sequence.min(*oldest);
+        }
+        counts
+    }
+
+    /// The keys of all groups.
+    pub fn keys(&self) -> Vec<GroupKey> {
+        self.groups.keys().copied().collect()
+    }
+
+    /// The keys of the groups that this node created or imported before `time`.
+    pub fn keys_owned_before(&self, time: i64) -> Vec<GroupKey> {
+        self.groups
+            .iter()
+            .filter(|(_, tracked)| tracked.group.owned_since < time)
+            .map(|(key, _)| *key)
+            .collect()
+    }
+
+    /// Advances some groups, which it removes from `keys`. Call it about once per second for each
+    /// group.
+    pub fn flush(&mut self, keys: &mut Vec<GroupKey>, clock: Clock, timing: &Timing) -> Flush {
+        let mut flush = self.begin_flush();
+        let mut visited_inputs = 0;
+        while !flush.is_full()
+            && visited_inputs < FLUSH_INPUTS
+            && let Some(key) = keys.pop()
+        {
+            let Some(tracked) = self.groups.get_mut(&key) else {
+                continue;
+            };
+            let output_before = flush.output.len();
+            tracked.group.advance(clock, timing, &mut flush);
+            visited_inputs += tracked.group.input_count();
+
+            let is_due = (clock.now - tracked.saved_at).abs() >= SAVE_INTERVALS * timing.interval;
+            if tracked.group.has_expired(clock, timing) {
+                self.groups.remove(&key);
+                state::encode(key, None, &mut flush.state);
+            } else if is_due || flush.output.len() > output_before {
+                tracked.save(key, clock.now, &mut flush);
+            }
+        }
+
+        if keys.is_empty() {
+            self.update_charge();
+        }
+        flush
+    }
+
+    /// Saves some groups that have unsaved input, and removes them from `keys`.
+    pub fn checkpoint(&mut self, keys: &mut Vec<GroupKey>, now: i64) -> Flush {
+        let mut flush = self.begin_flush();
+        while !flush.is_full()
+            && let Some(key) = keys.pop()
+        {
+            if let Some(tracked) = self.groups.get_mut(&key)
+                && tracked.unsaved_from.is_some()
+            {
+                tracked.save(key, now, &mut flush);
+            }
+        }
+        flush
+    }
+
+    /// Removes groups without emitting their open windows.
+    pub fn remove(&mut self, keys: &[GroupKey]) -> Flush {
+        let mut flush = self.begin_flush();
+        for key in keys {
+            if self.groups.remove(key).is_some() {
+                state::encode(*key, None, &mut flush.state);
+            }
+        }
+        flush
+    }
+
+    /// Loads the state of a flush. Flushes must be restored in order.
+    ///
+    /// # Errors
+    /// If the state cannot be read. The table is then unchanged.
+    pub fn restore(&mut self, number: u64, state: &[u8]) -> Result<(), StateError> {
+        for (key, group) in state::decode(state)? {
+            self.groups.remove(&key);
+            if let Some(group) = group {
+                // It is due at once, so that frequent restarts cannot keep old flushes alive.
+                let mut tracked = TrackedGroup::new(group, 0);
+                tracked.saved_in = Some(number);
+                self.groups.insert(key, tracked);
+            }
+        }
+        self.last_flush = self.last_flush.max(number);
+        Ok(())
+    }
+
+    /// Appends a group for [`GroupTable::import`] on another node.
+    pub fn export(&self, key: GroupKey, out: &mut Vec<u8>) {
+        if let Some(tracked) = self.groups.get(&key) {
+            state::encode(key, Some(&tracked.group), out);
+        }
+    }
+
+    /// Takes over exported groups, unless this table has a newer version.
+    ///
+    /// # Errors
+    /// If the state cannot be read. The table is then unchanged.
+    pub fn import(&mut self, state: &[u8], now: i64) -> Result<Flush, StateError> {
+        let mut flush = self.begin_flush();
+        for (key, group) in state::decode(state)? {
+            let own_version = self.groups.get(&key).map(|tracked| tracked.group.version());
+            if let Some(mut group) = group.filter(|group| Some(group.version()) > own_version) {
+                group.owned_since = now;
+                let mut tracked = TrackedGroup::new(group, now);
+                tracked.save(key, now, &mut flush);
+                self.groups.insert(key, tracked);
+            }
+        }
+        Ok(flush)
+    }
+
+    /// The sequence of the oldest entries that no flush includes.
+    pub fn oldest_unsaved(&self) -> Option<u64> {
+        self.groups
+            .values()
+            .filter_map(|tracked| tracked.unsaved_from)
+            .min()
+    }
+
+    /// The number of the oldest flush that is needed to restore the table.
+    pub fn oldest_needed_flush(&self) -> Option<u64> {
+        self.groups
+            .values()
+            .filter_map(|tracked| tracked.saved_in)
+            .min()
+    }
+
+    /// Whether there are no groups.
+    pub fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
+    /// The number of input series.
+    pub fn input_count(&self) -> usize {
+        self.groups
+            .values()
+            .map(|tracked| tracked.group.input_count())
+            .sum()
+    }
+
+    /// The number of output series.
+    pub fn output_count(&self) -> usize {
+        self.groups
+            .values()
+            .map(|tracked| tracked.group.output_count())
+            .sum()
+    }
+
+    /// Charges the current size of all groups, including restored and imported ones.
+    pub fn update_charge(&mut self) {
+        self.charge.set(
+            self.groups
+                .values()
+                .map(|tracked| tracked.group.estimate_bytes())
+                .sum(),
+        );
+    }
+
+    fn begin_flush(&mut self) -> Flush {
+        self.last_flush += 1;
+        Flush {
+            number: self.last_flush,
+            ..Flush::default()
+        }
+    }
+}

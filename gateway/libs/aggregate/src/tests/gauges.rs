@@ -1,0 +1,58 @@
+use super::*;
+
+#[test]
+fn functions_use_the_last_value_at_the_end_of_the_window() {
+    for (function, expected) in [
+        (Aggregation::Sum, "6@60 104@120"),
+        (Aggregation::Min, "2@60 4@120"),
+        (Aggregation::Max, "4@60 100@120"),
+        (Aggregation::Avg, "3@60 52@120"),
+        (Aggregation::Count, "2@60 2@120"),
+    ] {
+        let mut node = TestNode::new(function);
+        node.send(&[
+            ("m pod=a", 10, 9.0),
+            ("m pod=b", 20, 4.0),
+            ("m pod=a", 60, 2.0),
+            ("m pod=a", 61, 100.0),
+        ]);
+        assert_eq!(node.output("m"), expected, "{function:?}");
+    }
+}
+
+#[test]
+fn input_ends_with_a_staleness_marker_or_after_five_minutes() {
+    let mut node = TestNode::new(Aggregation::Sum);
+    node.send(&[
+        ("m pod=a", 10, 1.0),
+        ("m pod=b", 290, 2.0),
+        ("m pod=b", 350, 2.0),
+        ("m pod=b", 370, STALE),
+    ]);
+    assert_eq!(node.output("m"), "1@60 3@300 2@360 stale@420");
+}
+
+#[test]
+fn late_sample_is_dropped_and_counted() {
+    let mut node = TestNode::new(Aggregation::Sum);
+    node.send(&[
+        ("m pod=a", 10, 1.0),
+        ("m pod=a", 100, 1.0),
+        ("m pod=b", 50, 7.0),
+    ]);
+
+    assert_eq!(node.output("m"), "1@60 1@120");
+    assert_eq!(node.counts.late_gauges, 1);
+}
+
+#[test]
+fn standby_replaces_a_replica_that_cannot_scrape() {
+    let mut node = TestNode::new(Aggregation::Sum);
+    node.send(&[
+        ("m replica=a", 40, 1.0),
+        ("m replica=b", 41, 1.0),
+        ("m replica=a", 55, STALE),
+        ("m replica=b", 56, 2.0),
+    ]);
+    assert_eq!(node.output("m"), "2@60");
+}

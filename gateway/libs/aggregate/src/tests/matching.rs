@@ -1,0 +1,88 @@
+use super::*;
+
+/// Returns the labels of the passed series and of the entries.
+fn split(rules: Vec<Rule>, tenant: &str, series: &[&str]) -> [Vec<String>; 2] {
+    let body: Vec<u8> = series
+        .iter()
+        .flat_map(|series| request(series, 1, 1.0, None))
+        .collect();
+    let rules = RuleSet::new(rules, "replica".into()).unwrap();
+    let bodies = match rules.split(tenant, &body) {
+        Some(split) => [split.passed, split.entries.body],
+        None => [body, Vec::new()],
+    };
+    bodies.map(|body| {
+        WriteRequest::decode(&*body)
+            .unwrap()
+            .timeseries
+            .iter()
+            .map(format_labels)
+            .collect()
+    })
+}
+
+#[test]
+fn first_rule_without_keep_input_consumes_a_series() {
+    let with_suffix = |suffix: &str, keep_input, matcher| Rule {
+        suffix: suffix.into(),
+        keep_input,
+        matchers: vec![matcher],
+        ..rule(Aggregation::Sum)
+    };
+    let rules = vec![
+        with_suffix(":a", true, LabelMatcher::equal("pod", "").negated()),
+        with_suffix(":b", false, LabelMatcher::regex("pod", "x|y").unwrap()),
+        with_suffix(":c", false, LabelMatcher::equal("__name__", "m")),
+    ];
+    let [passed, entries] = split(
+        rules,
+        "",
+        &["up", "m pod=x", "up pod=xy", "m Zone=1", "up replica=a"],
+    );
+
+    assert_eq!(passed, ["up", "up pod=xy", "up replica=a"]);
+    assert_eq!(entries, ["m:a", "m:b", "up:a", "Zone=1 m:c"]);
+}
+
+#[test]
+fn histogram_rule_keeps_bounds_and_passes_quantiles() {
+    let rule = Rule {
+        grouping: Grouping::By(vec!["job".into()]),
+        suffix: ":job".into(),
+        ..rule(Aggregation::Histogram)
+    };
+    let long = format!("m_sum a={} job=j", "x".repeat(300));
+    let [passed, entries] = split(
+        vec![rule],
+        "",
+        &[
+            "m_bucket job=j le=+Inf pod=a",
+            &long,
+            "m_created pod=a",
+            "m quantile=0.5",
+            "m_max",
+        ],
+    );
+
+    assert_eq!(passed, ["m quantile=0.5", "m_max"]);
+    assert_eq!(
+        entries,
+        [
+            "m:job_bucket job=j le=+Inf",
+            "m:job_sum job=j",
+            "m:job_created"
+        ]
+    );
+}
+
+#[test]
+fn rule_applies_only_to_its_tenants() {
+    let rule = Rule {
+        tenants: vec!["shop-*".into(), "bank".into()],
+        ..rule(Aggregation::Sum)
+    };
+    for (tenant, expected) in [("shop-eu", 1), ("bank", 1), ("bank-2", 0), ("", 0)] {
+        let [_, entries] = split(vec![rule.clone()], tenant, &["m"]);
+        assert_eq!(entries.len(), expected, "{tenant}");
+    }
+}

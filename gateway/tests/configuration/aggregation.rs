@@ -1,0 +1,45 @@
+//! Rules of `prometheus.aggregate`, in `corten validate` and `corten test`.
+
+use test_support::{capture, corten};
+
+fn run(command: &str, file_name: &str, text: &str) -> (bool, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join(file_name);
+    std::fs::write(&path, text).unwrap();
+
+    let (status, output) = capture(corten().arg(command).arg(path));
+    (status.success(), output)
+}
+
+#[test]
+fn invalid_aggregation_rule_is_reported_with_its_line() {
+    let grouping = "by = []";
+    let selector = "match = `m`";
+    let both = "by = []\nmatch = `m`";
+    for (invalid, rest, expected) in [
+        ("match = `sum(m)`", grouping, "unexpected \"(m)\""),
+        ("match = `m{a=1}`", grouping, "expected a quoted value"),
+        ("match = `m{a=~'('}`", grouping, "missing closing )"),
+        ("match = `{a=~'.*'}`", grouping, "needs a metric name"),
+        ("without = [`le`]", selector, "cannot remove \"le\""),
+        (grouping, "match = `m`\nwithout = []", "mutually exclusive"),
+        ("keep_input = true", both, "requires suffix"),
+        ("function = `max`", both, "unless type is"),
+        ("tenants = [`*-eu`]", both, "only at the end"),
+    ] {
+        let config = format!(
+            "prometheus.aggregate \"a\" {{\nrule {{\n{invalid}\n{rest}\ntype = `counter`\n}}\nforward_to = []\n}}"
+        );
+        let (is_valid, output) = run("validate", "config.alloy", &config);
+        assert!(
+            !is_valid && output.contains(expected) && output.contains("config.alloy:3:"),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn aggregation_separates_tenants_and_uses_otlp_start_times() {
+    let (has_passed, output) = run("test", "a.test", include_str!("aggregation.test"));
+    assert!(has_passed, "{output}");
+}
