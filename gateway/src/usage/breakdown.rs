@@ -14,6 +14,9 @@ const SERVICE_ATTRIBUTE: &str = "service.name";
 /// The most groups of one batch. Clients choose the names, and each group takes hundreds of bytes.
 const GROUPS_MAX: usize = 10_000;
 
+/// Beyond this many groups in one batch, savings are not estimated. They take kilobytes per group.
+const SAVINGS_GROUPS_MAX: usize = 1000;
+
 /// The name of the group for all further names.
 const OTHER: &str = "(other)";
 
@@ -99,10 +102,13 @@ pub(super) fn measure(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
                 let id = labels
                     .iter()
                     .fold(0, |id, (name, value)| series_id(id, name, value));
-                measure
-                    .sum(UsageDimension::Metric, labels.get(protos::prometheus::NAME))
-                    .values
-                    .insert(id);
+                let has_few_groups = measure.sums.len() < SAVINGS_GROUPS_MAX;
+                let metric =
+                    measure.sum(UsageDimension::Metric, labels.get(protos::prometheus::NAME));
+                metric.values.insert(id);
+                if has_few_groups {
+                    metric.savings.observe(series, id);
+                }
                 measure.add(
                     UsageDimension::Service("job"),
                     labels.get("job"),
@@ -139,7 +145,7 @@ pub(super) fn measure(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
 }
 
 /// Adds a label to a series' hash. The result does not depend on the order of the labels.
-fn series_id(id: u64, name: &str, value: &str) -> u64 {
+pub(super) fn series_id(id: u64, name: &str, value: &str) -> u64 {
     id.wrapping_add(xxh3_64_with_seed(
         value.as_bytes(),
         xxh3_64(name.as_bytes()),

@@ -3,6 +3,7 @@
 //! Each round samples a few batches per destination and scales them to the destination's total, so
 //! the overhead is small and independent of throughput.
 
+mod aggregation;
 mod breakdown;
 mod distinct;
 mod rule;
@@ -16,6 +17,7 @@ use std::{
 
 use tokio::{sync::broadcast::error::RecvError, time::timeout};
 
+pub use aggregation::{AggregationProposal, FamilySavings, LabelSavings};
 pub use breakdown::{DataModel, UsageDimension, UsageKey};
 pub use distinct::DistinctCount;
 pub use rule::{SuggestedRule, rule};
@@ -35,6 +37,9 @@ pub const ROUND: Duration = Duration::from_secs(15);
 const BATCHES_MIN: usize = 4;
 const BATCHES_MAX: usize = 200;
 const BYTES: f64 = 1_048_576.0;
+
+/// The number of metrics in a sample whose possible savings are kept. Each takes several kilobytes.
+const SAVINGS_MAX: usize = 60;
 
 /// Items by signal, in the order of [`Signal::ALL`].
 type Items = [u64; Signal::ALL.len()];
@@ -60,7 +65,20 @@ impl UsageSample {
         let (mut sample, mut tap) = (Self::default(), port.tap());
         // A timeout only means that the destination received few batches.
         let _ = timeout(ROUND, sample.fill(&mut tap)).await;
+        sample.retain_largest_savings();
         sample
+    }
+
+    fn retain_largest_savings(&mut self) {
+        let mut ranked: Vec<_> = self
+            .sums
+            .values_mut()
+            .map(|sum| (sum.savings.retain_worthwhile(), sum))
+            .collect();
+        ranked.sort_by_key(|(saving, _)| std::cmp::Reverse(*saving));
+        for (_, sum) in ranked.into_iter().skip(SAVINGS_MAX) {
+            sum.savings = LabelSavings::default();
+        }
     }
 
     async fn fill(&mut self, tap: &mut Tap) {

@@ -87,13 +87,8 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
         (DataModel::Prometheus, UsageDimension::Metric) => {
             Some(relabel("prometheus.relabel", "__name__"))
         }
-        (DataModel::Prometheus, UsageDimension::Label) => Some(SuggestedRule {
-            component: "prometheus.relabel",
-            text: format!(
-                "rule {{\n\t{UNIQUENESS_WARNING}\n\taction = \"labeldrop\"\n\tregex  = {}\n}}",
-                text(&quote(name))
-            ),
-        }),
+        // Dropping the label would produce duplicate samples, so aggregation is proposed instead.
+        (DataModel::Prometheus, UsageDimension::Label) => None,
         (DataModel::Pyroscope, UsageDimension::Service(label)) => {
             Some(relabel("pyroscope.relabel", label))
         }
@@ -119,7 +114,7 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
 }
 
 /// Quotes a string in a way that is valid in both Alloy syntax and OTTL.
-fn text(text: &str) -> String {
+pub(super) fn text(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::DistinctCount;
-use super::UsageKey;
+use super::{DistinctCount, LabelSavings, UsageKey};
 
 /// Length of a bucket.
 const BUCKET: Duration = Duration::from_secs(300);
@@ -26,6 +25,9 @@ pub struct GroupTotals {
     pub bytes: f64,
     /// The distinct values of a label, or the distinct series of a metric.
     pub values: DistinctCount,
+    /// The series that aggregation would save, for a Prometheus metric. Older peers omit it.
+    #[serde(default)]
+    pub savings: LabelSavings,
 }
 
 /// The totals for the last hour.
@@ -49,7 +51,7 @@ impl GroupTotals {
         Self {
             items: items as f64,
             bytes: bytes as f64,
-            values: DistinctCount::default(),
+            ..Self::default()
         }
     }
 
@@ -58,6 +60,7 @@ impl GroupTotals {
         self.items += other.items * weight;
         self.bytes += other.bytes * weight;
         self.values.merge(&other.values);
+        self.savings.merge(&other.savings);
     }
 }
 

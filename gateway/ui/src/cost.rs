@@ -54,6 +54,19 @@ pub struct CostEntry {
     pub component: Option<String>,
     /// A rule that drops this data.
     pub rule: Option<String>,
+    /// Rules that keep the totals of this data in fewer series.
+    pub aggregation: Option<AggregationRules>,
+}
+
+/// Rules for `prometheus.aggregate`.
+#[derive(Clone, Debug, Default)]
+pub struct AggregationRules {
+    /// The source text.
+    pub text: String,
+    /// The estimated number of series that they consume.
+    pub inputs: usize,
+    /// The estimated number of series that they produce.
+    pub outputs: usize,
 }
 
 impl CostPage {
@@ -121,6 +134,16 @@ impl CostEntry {
                 td.number data-label="Items" { (units::short(self.items as f64)) }
                 @if !count_heading.is_empty() { td.number data-label=(count_heading) { (self.values.map(|values| units::short(values as f64)).unwrap_or_default()) } }
                 td {
+                    @if let Some(rules) = &self.aggregation {
+                        details {
+                            summary { "Aggregate: saves " (units::whole(rules.inputs.saturating_sub(rules.outputs) as u64)) " series" }
+                            p.note {
+                                "Combines about " (units::whole(rules.inputs as u64)) " series into " (units::whole(rules.outputs as u64))
+                                ". Add to " code { "prometheus.aggregate" } " before the destination:"
+                            }
+                            pre.code { (rules.text) }
+                        }
+                    }
                     @if let (Some(component), Some(rule)) = (&self.component, &self.rule) {
                         details {
                             summary { "Rule" }
@@ -146,6 +169,11 @@ mod tests {
             share: 0.25,
             component: Some("loki.process".into()),
             rule: Some("stage.match { }".into()),
+            aggregation: Some(AggregationRules {
+                text: "<i>".into(),
+                inputs: 200,
+                outputs: 2,
+            }),
             ..CostEntry::default()
         };
         let part = CostTable {
@@ -163,6 +191,8 @@ mod tests {
         for expected in [
             "&lt;b&gt;shop",
             "25 %",
+            "saves 198 series",
+            "&lt;i&gt;",
             "stage.match { }",
             "last 30 min",
             "(unnamed)",

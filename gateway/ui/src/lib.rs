@@ -42,7 +42,7 @@ pub use chart::TimeSeries;
 pub use cluster::{ClusterPage, MemberRow};
 pub use completion::{Completion, Completions};
 pub use component::{ComponentDetails, HealthChange, RelatedComponent, SourceExcerpt};
-pub use cost::{CostEntry, CostPage, CostTable};
+pub use cost::{AggregationRules, CostEntry, CostPage, CostTable};
 pub use frame::{PageContext, StaticAsset, assets};
 pub use live::LivePage;
 pub use manage_queue::{ManageQueuePage, PlannedChange};

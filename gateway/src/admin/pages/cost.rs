@@ -4,7 +4,7 @@ use std::{cmp::Ordering, collections::BTreeMap, time::Duration};
 
 use axum::{extract::Query, response::Response};
 use serde::{Deserialize, Serialize};
-use ui::{CostEntry, CostOrder, CostPage, CostTable, PageSelection};
+use ui::{AggregationRules, CostEntry, CostOrder, CostPage, CostTable, PageSelection};
 
 use super::PageRequest;
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
         redact,
     },
     app::App,
-    usage::{GroupTotals, UsageDimension, UsageKey, rule},
+    usage::{FamilySavings, GroupTotals, UsageDimension, UsageKey, rule},
 };
 
 /// Maximum number of rows per table.
@@ -154,6 +154,8 @@ fn merge(mut nodes: Vec<NodeCost>, selection: PageSelection) -> CostPage {
         add(&mut tables, kind, key, &sum);
     }
     let bytes: f64 = nodes.iter().map(|node| node.bytes).sum();
+    let metrics = tables.get(&TableKind::Metrics).into_iter().flatten();
+    let savings = FamilySavings::new(metrics.map(|(key, sum)| (key.name.as_str(), &sum.savings)));
     let parts = tables.into_iter().map(|(kind, rows)| {
         let (title, count_heading) = match kind {
             TableKind::ServiceTotals => ("Services", ""),
@@ -171,7 +173,10 @@ fn merge(mut nodes: Vec<NodeCost>, selection: PageSelection) -> CostPage {
             more: lengths.fold(rows.len(), usize::max).saturating_sub(SHOWN),
             spenders: sorted(rows, selection.sort)
                 .take(SHOWN)
-                .map(|(key, sum)| entry(key, &sum, bytes))
+                .map(|(key, sum)| CostEntry {
+                    aggregation: propose_aggregation(&savings, kind, &key),
+                    ..entry(key, &sum, bytes)
+                })
                 .collect(),
         }
     });
@@ -186,6 +191,23 @@ fn merge(mut nodes: Vec<NodeCost>, selection: PageSelection) -> CostPage {
     }
 }
 
+fn propose_aggregation(
+    savings: &FamilySavings,
+    kind: TableKind,
+    key: &RowKey,
+) -> Option<AggregationRules> {
+    let proposal = match kind {
+        TableKind::Metrics => savings.propose_for_metric(&key.name)?,
+        TableKind::Labels if key.signal == "metrics" => savings.propose_for_label(&key.name)?,
+        _ => return None,
+    };
+    Some(AggregationRules {
+        text: redact::text(&proposal.rules).into_owned(),
+        inputs: proposal.inputs,
+        outputs: proposal.outputs,
+    })
+}
+
 fn entry(key: RowKey, sum: &GroupTotals, whole: f64) -> CostEntry {
     let (component, rule) = key.rule.unzip();
     CostEntry {
@@ -197,6 +219,7 @@ fn entry(key: RowKey, sum: &GroupTotals, whole: f64) -> CostEntry {
         values: Some(sum.values.estimate()),
         component,
         rule,
+        aggregation: None,
     }
 }
 

@@ -33,11 +33,6 @@ fn suggested_rules_are_valid_configuration() {
             UsageDimension::Metric,
         ),
         (
-            DataModel::Prometheus,
-            Signal::Metrics,
-            UsageDimension::Label,
-        ),
-        (
             DataModel::Loki,
             Signal::Logs,
             UsageDimension::Service("app"),
@@ -86,7 +81,7 @@ fn essential_labels_are_never_dropped() {
     let rule_for = |name: &str| {
         rule(&UsageKey {
             signal: Signal::Metrics,
-            form: DataModel::Prometheus,
+            form: DataModel::Otlp,
             kind: UsageDimension::Label,
             name: name.into(),
         })

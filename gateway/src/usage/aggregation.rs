@@ -1,0 +1,262 @@
+//! Estimates how many series `prometheus.aggregate` would save, and proposes its rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protos::prometheus::{NAME, SeriesView};
+use serde::{Deserialize, Serialize};
+use syntax::pattern::quote;
+
+use super::{DistinctCount, breakdown::series_id, rule::text};
+
+/// Labels that identify a process. They are removed together, because any one of them would keep
+/// the series apart.
+const INSTANCE_LABELS: [&str; 14] = [
+    "instance",
+    "container_id",
+    "host",
+    "host_name",
+    "hostname",
+    "k8s_node_name",
+    "k8s_pod_name",
+    "k8s_pod_uid",
+    "kubernetes_pod_name",
+    "node",
+    "pod",
+    "pod_ip",
+    "pod_name",
+    "service_instance_id",
+];
+
+/// Labels that no proposal removes.
+const KEPT_LABELS: [&str; 4] = [NAME, "__replica__", "job", "le"];
+
+const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
+
+/// The most labels that are considered for one metric.
+const CANDIDATES_MAX: usize = 16;
+
+/// The most rules in the proposal for a label.
+const RULES_MAX: usize = 5;
+
+/// A smaller saving than this fraction (1/n) is within the error of the estimates.
+const SAVING_DIVISOR: usize = 4;
+
+/// The effect of removing each label from one metric.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LabelSavings {
+    is_native_histogram: bool,
+    candidates: BTreeMap<String, LabelRemoval>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct LabelRemoval {
+    labels: BTreeSet<String>,
+    inputs: DistinctCount,
+    outputs: DistinctCount,
+}
+
+/// Rules for `prometheus.aggregate`, and their estimated effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AggregationProposal {
+    /// The source text of the `rule` blocks.
+    pub rules: String,
+    /// The number of series that have the removed labels.
+    pub inputs: usize,
+    /// The number of series that would replace them.
+    pub outputs: usize,
+}
+
+fn candidate_of(label: &str) -> &str {
+    if INSTANCE_LABELS.contains(&label) {
+        INSTANCE_LABELS[0]
+    } else {
+        label
+    }
+}
+
+impl LabelSavings {
+    /// Counts a series. `id` is the sum of the hashes of its labels.
+    pub(super) fn observe(&mut self, series: SeriesView<'_>, id: u64) {
+        let labels = series.labels();
+        if !labels.get("quantile").is_empty() {
+            return;
+        }
+        self.is_native_histogram |= series.histograms().next().is_some();
+
+        let instance_labels = labels
+            .iter()
+            .filter(|(name, _)| INSTANCE_LABELS.contains(name));
+        let instance_id = instance_labels.fold(0, |id, (name, value)| series_id(id, name, value));
+        for (name, value) in labels
+            .iter()
+            .filter(|(name, _)| !KEPT_LABELS.contains(name))
+        {
+            let Some(removal) = self.removal(candidate_of(name)) else {
+                continue;
+            };
+            let removed_id = if INSTANCE_LABELS.contains(&name) {
+                instance_id
+            } else {
+                series_id(0, name, value)
+            };
+            if !removal.labels.contains(name) {
+                removal.labels.insert(name.to_owned());
+            }
+            removal.inputs.insert(id);
+            removal.outputs.insert(id.wrapping_sub(removed_id));
+        }
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.is_native_histogram |= other.is_native_histogram;
+        for (candidate, added) in &other.candidates {
+            if let Some(removal) = self.removal(candidate) {
+                removal.labels.extend(added.labels.iter().cloned());
+                removal.inputs.merge(&added.inputs);
+                removal.outputs.merge(&added.outputs);
+            }
+        }
+    }
+
+    /// Frees the estimates of labels whose removal saves too little, and returns the largest saving.
+    pub(super) fn retain_worthwhile(&mut self) -> usize {
+        self.candidates.retain(|_, removal| removal.saving() > 0);
+        self.candidates
+            .values()
+            .map(LabelRemoval::saving)
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn removal(&mut self, candidate: &str) -> Option<&mut LabelRemoval> {
+        if self.candidates.len() < CANDIDATES_MAX && !self.candidates.contains_key(candidate) {
+            self.candidates
+                .insert(candidate.to_owned(), LabelRemoval::default());
+        }
+        self.candidates.get_mut(candidate)
+    }
+}
+
+impl LabelRemoval {
+    fn saving(&self) -> usize {
+        let inputs = self.inputs.estimate();
+        let saving = inputs.saturating_sub(self.outputs.estimate());
+        if saving * SAVING_DIVISOR < inputs {
+            0
+        } else {
+            saving
+        }
+    }
+}
+
+/// The savings of metric families. The series of a classic histogram are one family.
+#[derive(Debug, Default)]
+pub struct FamilySavings {
+    families: BTreeMap<String, LabelSavings>,
+    classic_histograms: BTreeSet<String>,
+}
+
+impl FamilySavings {
+    /// Groups metrics, each with its name.
+    pub fn new<'a>(metrics: impl Iterator<Item = (&'a str, &'a LabelSavings)> + Clone) -> Self {
+        // Many gauges end in `_count`, so that suffix alone proves nothing.
+        let stems = metrics
+            .clone()
+            .filter_map(|(name, _)| name.strip_suffix("_bucket").or(name.strip_suffix("_sum")));
+        let mut savings = Self {
+            classic_histograms: stems.map(str::to_owned).collect(),
+            ..Self::default()
+        };
+
+        for (name, metric) in metrics {
+            savings
+                .families
+                .entry(savings.family_of(name).to_owned())
+                .or_default()
+                .merge(metric);
+        }
+        savings
+    }
+
+    /// The rule that saves the most series of a metric.
+    pub fn propose_for_metric(&self, name: &str) -> Option<AggregationProposal> {
+        let family = self.family_of(name);
+        let best = self
+            .families
+            .get(family)?
+            .candidates
+            .values()
+            .max_by_key(|removal| removal.saving())?;
+        self.propose(vec![(family, best)])
+    }
+
+    /// Rules for the metrics in which a label costs the most series.
+    pub fn propose_for_label(&self, label: &str) -> Option<AggregationProposal> {
+        let removals = self.families.iter().filter_map(|(family, savings)| {
+            let removal = savings.candidates.get(candidate_of(label))?;
+            removal
+                .labels
+                .contains(label)
+                .then_some((family.as_str(), removal))
+        });
+        self.propose(removals.collect())
+    }
+
+    fn propose(&self, mut removals: Vec<(&str, &LabelRemoval)>) -> Option<AggregationProposal> {
+        removals.retain(|(_, removal)| removal.saving() > 0);
+        removals.sort_by_key(|(_, removal)| std::cmp::Reverse(removal.saving()));
+        removals.truncate(RULES_MAX);
+
+        let rules: Vec<_> = removals
+            .iter()
+            .map(|(family, removal)| self.format_rule(family, &removal.labels))
+            .collect();
+        (!rules.is_empty()).then(|| AggregationProposal {
+            rules: rules.join("\n\n"),
+            inputs: removals
+                .iter()
+                .map(|(_, removal)| removal.inputs.estimate())
+                .sum(),
+            outputs: removals
+                .iter()
+                .map(|(_, removal)| removal.outputs.estimate())
+                .sum(),
+        })
+    }
+
+    fn family_of<'a>(&self, name: &'a str) -> &'a str {
+        let stem = HISTOGRAM_SUFFIXES
+            .iter()
+            .find_map(|suffix| name.strip_suffix(suffix));
+        stem.filter(|stem| self.classic_histograms.contains(*stem))
+            .unwrap_or(name)
+    }
+
+    fn format_rule(&self, family: &str, labels: &BTreeSet<String>) -> String {
+        let is_histogram =
+            self.classic_histograms.contains(family) || self.families[family].is_native_histogram;
+        let selector = if is_histogram {
+            let pattern = format!("{}({})?", quote(family), HISTOGRAM_SUFFIXES.join("|"));
+            format!("{{__name__=~{}}}", text(&pattern))
+        } else {
+            format!("{{__name__={}}}", text(family))
+        };
+        let metric_type = if is_histogram {
+            "\"histogram\""
+        } else if family.ends_with("_total") {
+            "\"counter\""
+        } else {
+            "\"gauge\" // Use \"counter\" if you query it with rate()."
+        };
+
+        let selector = selector.replace('`', "\\x60");
+        let labels: Vec<_> = labels.iter().map(|label| text(label)).collect();
+        format!(
+            "rule {{\n\tmatch   = `{selector}`\n\ttype    = {metric_type}\n\twithout = [{}]\n}}",
+            labels.join(", ")
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,72 @@
+use protos::prometheus::{LabelSet, SeriesWriter};
+use syntax::SourceFile;
+
+use super::*;
+use crate::{
+    app::check,
+    batch::{Batch, BatchContext, Payload, PrometheusPayload},
+    graph::Stability,
+    usage::breakdown::measure,
+};
+
+/// Measures metrics that have ten pods with two routes each.
+fn measure_metrics(names: &[&str]) -> FamilySavings {
+    let mut writer = SeriesWriter::new();
+    for name in names {
+        for series in 0..20 {
+            let pod = (series / 2).to_string();
+            let route = ["/a", "/b"][series % 2];
+            let pairs = [
+                (NAME, *name),
+                ("env", "prod"),
+                ("instance", &pod),
+                ("pod", &pod),
+                ("route", route),
+            ];
+            let mut labels = Vec::new();
+            LabelSet::from_iter(pairs).encode(&mut labels).unwrap();
+            writer.sample(&labels, 1.0, 1, None);
+        }
+    }
+
+    let (body, written) = writer.take();
+    let totals = measure(&Batch {
+        context: BatchContext::default(),
+        payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
+    });
+    FamilySavings::new(totals.iter().map(|(key, sum)| (&*key.name, &sum.savings)))
+}
+
+#[test]
+fn proposal_covers_a_whole_histogram_and_all_instance_labels() {
+    let savings = measure_metrics(&["latency_bucket", "latency_count", "latency_sum"]);
+    let proposal = savings.propose_for_metric("latency_count").unwrap();
+
+    assert_eq!((proposal.inputs, proposal.outputs), (60, 6));
+    for expected in [
+        "latency(_bucket|_count|_sum)?",
+        "\"histogram\"",
+        r#"["instance", "pod"]"#,
+    ] {
+        assert!(proposal.rules.contains(expected), "{}", proposal.rules);
+    }
+    assert_eq!(savings.propose_for_label("env"), None);
+}
+
+#[test]
+fn proposals_for_unusual_names_are_valid_configuration() {
+    let savings = measure_metrics(&["requests_total", "thread_count", "a `b` \"c\" \\ (é_sum"]);
+    let proposal = savings.propose_for_label("route").unwrap();
+    assert_eq!((proposal.inputs, proposal.outputs), (60, 30));
+    assert!(proposal.rules.contains("\"gauge\""));
+
+    let config = format!(
+        "prometheus.aggregate \"a\" {{\nforward_to = []\n{}\n}}\n",
+        proposal.rules
+    );
+    let diagnostics = check(
+        Stability::Experimental,
+        &[SourceFile::new("test.alloy", config.as_str())],
+    );
+    assert!(!diagnostics.has_errors(), "{}", diagnostics.render());
+}
