@@ -28,7 +28,8 @@ DURATION ?= 60s
 ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
-SUITES := azure-gcp bench-pipelines chart chart-install clients compare counters discovery edge elastic exporters \
+SUITES := aggregation azure-gcp bench-aggregation \
+  bench-pipelines chart chart-install clients compare counters discovery edge elastic exporters \
   handoff-faults kafka kafka-queues kafka-scenarios kafka-upgrade \
   kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
   sampling sdk sick-node stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
@@ -213,6 +214,18 @@ rebalance: build
 	python3 -m venv target/rebalance
 	target/rebalance/bin/pip install --quiet -r gateway/tests/sdk/python/requirements.txt
 	PYTHONPATH=gateway/tests target/rebalance/bin/python -B gateway/tests/edge/rebalance.py $(CORTEN)
+
+.PHONY: aggregation aggregation-tools bench-aggregation
+AGGREGATION_VENV := $(CARGO_TARGET_DIR)/tools/aggregation
+aggregation-tools:
+	python3 -m venv $(AGGREGATION_VENV)
+	$(AGGREGATION_VENV)/bin/pip install --quiet -r gateway/tests/aggregation/requirements.txt
+
+aggregation: tested aggregation-tools
+	PYTHONPATH=gateway/tests $(AGGREGATION_VENV)/bin/python -B gateway/tests/aggregation/check.py $(TESTED) $(ARGS)
+
+bench-aggregation: build aggregation-tools
+	PYTHONPATH=gateway/tests $(AGGREGATION_VENV)/bin/python -B gateway/tests/aggregation/benchmark.py $(CORTEN) $(ARGS)
 
 .PHONY: sampling
 SAMPLING_VENV := $(CARGO_TARGET_DIR)/tools/sampling

@@ -1,0 +1,232 @@
+"""Compares prometheus.aggregate's output in one Prometheus server with the raw samples in another.
+
+Usage: check.py PATH_OF_CORTEN [SCENARIO...]
+"""
+
+import math
+import random
+import sys
+import time
+
+import cramjam
+import wire
+from oracle import GAUGE_FUNCTIONS, check_totals, check_windows
+from servers import LoadBalancer, Node, Prometheus, Testbed, call, form_cluster, free_port, remote_write, wait_until
+from workload import PODS, Deployment, run_otlp_job
+
+# In seconds.
+SCRAPE_INTERVAL = 3
+INTERVAL = 5
+DELAY = 15
+
+
+def rule(selector: str, metric_type: str, *arguments: str) -> str:
+    lines = [f"match = `{selector}`", f'type = "{metric_type}"', 'without = ["instance", "pod", "cpu"]', *arguments]
+    return "\n".join(["rule {", *lines, "}", ""])
+
+
+RULES = "".join([
+    rule('{__name__=~".+_total"}', "counter"),
+    rule('{__name__=~"app_latency.*|batch_duration"}', "histogram"),
+    *(
+        rule("app_depth", "gauge", f'function = "{name}"', f'suffix = ":{name}"', "keep_input = true")
+        for name in GAUGE_FUNCTIONS
+    ),
+    rule("app_depth", "gauge"),
+])
+AGGREGATION = f'interval = "{INTERVAL}s"\ndelay = "{DELAY}s"\nreplica_label = "replica"\n{RULES}'
+
+
+def window_ends(start: float, end: float, interval: int = INTERVAL) -> range:
+    return range(math.ceil(start / interval) * interval, int(end), interval)
+
+
+class Pipeline:
+    """Pods -> the raw Prometheus -> a load balancer -> Corten -> the aggregated Prometheus."""
+
+    def __init__(self, testbed: Testbed, node_count: int = 1, exporter_port: int | None = None) -> None:
+        self.testbed = testbed
+        self.aggregated = Prometheus(testbed, "aggregated")
+        url = self.aggregated.write_url
+        self.nodes = [Node(testbed, f"node-{number}", AGGREGATION, url) for number in range(node_count)]
+        if node_count > 1:
+            form_cluster(testbed, self.nodes)
+        for node in self.nodes[:3]:
+            node.start()
+        self.balancer = LoadBalancer(testbed, self.nodes)
+
+        self.deployment = Deployment()
+        address = f"127.0.0.1:{testbed.serve(self.deployment.scrape)}"
+        self.targets = [
+            {"targets": [address], "labels": {"pod": str(pod), "__metrics_path__": f"/{pod}"}} for pod in range(PODS)
+        ]
+        if exporter_port:
+            self.targets.append({"targets": [f"127.0.0.1:{exporter_port}"]})
+
+        self.raw = self.start_scraper("raw")
+        wait_until("all pods are aggregated", lambda: self.aggregated.value("app_depth:count") == PODS)
+        self.started = time.time()
+        self.deployment.is_working = True
+
+    def start_scraper(self, replica: str) -> Prometheus:
+        keep = {"source_labels": ["__name__"], "regex": "app_.*|node_cpu_seconds_total", "action": "keep"}
+        return Prometheus(self.testbed, replica, {
+            "global": {"scrape_interval": f"{SCRAPE_INTERVAL}s", "external_labels": {"replica": replica}},
+            "scrape_configs": [{"job_name": "app", "static_configs": self.targets}],
+            "remote_write": [{
+                "url": f"http://127.0.0.1:{self.balancer.port}/{replica}",
+                "write_relabel_configs": [keep],
+                # Shards split each histogram over several requests.
+                "queue_config": {"min_shards": 3, "max_shards": 3, "batch_send_deadline": "1s", "max_backoff": "200ms"},
+            }],
+        })
+
+    def finish(self) -> range:
+        """Stops the work, waits for its last window, and returns the ends of all windows."""
+        self.deployment.is_working = False
+        end = time.time() + SCRAPE_INTERVAL + INTERVAL
+        wait_for_outputs(self.aggregated, end)
+        return window_ends(self.started, end)
+
+
+def wait_for_outputs(aggregated: Prometheus, end: float) -> None:
+    def has_arrived() -> bool:
+        outputs = aggregated.samples('{job="app"}')
+        return bool(outputs) and all(samples[-1][0] >= end for _, samples in outputs)
+
+    wait_until("the last window is stored", has_arrived)
+
+
+def pods(testbed: Testbed) -> None:
+    """Restarting pods, retries, the node exporter, short OTLP jobs, and an HA pair with a failover."""
+    port = free_port()
+    testbed.spawn("exporter", [
+        "prometheus-node-exporter", f"--web.listen-address=127.0.0.1:{port}",
+        "--collector.disable-defaults", "--collector.cpu",
+    ])
+    pipeline = Pipeline(testbed, exporter_port=port)
+    raw, aggregated = pipeline.raw, pipeline.aggregated
+    pipeline.start_scraper("standby")
+    jobs = range(1, 21)
+    for number in jobs:
+        run_otlp_job(pipeline.nodes[0].otlp_port, number)
+    time.sleep(30)
+
+    # The replicas see different last values of a pod that restarts, so neither could be the oracle.
+    pipeline.deployment.restart_probability = 0
+    failover = time.time()
+    time.sleep(3 * SCRAPE_INTERVAL)
+    pipeline.balancer.discarded_path = "/raw"
+    time.sleep(DELAY + 2 * SCRAPE_INTERVAL)
+    pipeline.finish()
+
+    check_windows(raw, aggregated, window_ends(pipeline.started, failover))
+    assert check_totals(raw, aggregated) == 0
+    count = 'count({__name__=~"app_[a-z_]+"})'
+    assert raw.value(count) == PODS * aggregated.value(count)
+    median = "histogram_quantile(0.5, sum by (le) (rate(app_latency_bucket[1m])))"
+    assert math.isclose(raw.value(median), aggregated.value(median), rel_tol=0.05)
+
+    assert aggregated.value("batch_items_total") == sum(jobs)
+    assert aggregated.value("histogram_count(batch_duration)") == sum(jobs)
+    assert aggregated.value("histogram_sum(batch_duration)") == sum(sum(range(number + 1)) for number in jobs)
+    assert aggregated.rejected_requests() == 0
+    assert pipeline.nodes[0].ledger("aggregated") > 0 == pipeline.nodes[0].ledger("dropped")
+
+
+def kills(testbed: Testbed) -> None:
+    """50 kills and 50 reloads of one node."""
+    pipeline = Pipeline(testbed)
+    (node,) = pipeline.nodes
+    generator = random.Random(1)
+    for number in range(50):
+        time.sleep(generator.uniform(0.3, 1.5))
+        node.configure(rule(f"unused_{number}", "counter") + AGGREGATION)
+        call(node.admin_port, "/-/reload", b"")
+        time.sleep(generator.uniform(0, 1))
+        node.kill()
+        node.start()
+
+    check_windows(pipeline.raw, pipeline.aggregated, pipeline.finish())
+    assert node.metric('corten_ledger_items_total.*outcome="dropped"') == 0
+    assert node.metric('corten_ledger_items_total.*outcome="dead_lettered"') == 0
+    # After a kill, the exporter repeats the requests that were in flight.
+    assert pipeline.aggregated.rejected_requests() <= node.metric("corten_redelivered_items_total.*remote_write")
+
+
+def scaling(testbed: Testbed) -> None:
+    """A rolling restart of three nodes, then scaling to five and to two."""
+    pipeline = Pipeline(testbed, node_count=5)
+    old, new = pipeline.nodes[:3], pipeline.nodes[3:]
+    restarts = [step for node in old for step in (node.stop, node.start)]
+    for step in [*restarts, *(node.start for node in new), *(node.stop for node in old)]:
+        step()
+        time.sleep(4)
+
+    check_windows(pipeline.raw, pipeline.aggregated, pipeline.finish())
+    assert pipeline.aggregated.rejected_requests() == 0
+
+
+def crash(testbed: Testbed) -> None:
+    """An owner crashes and stays away. Its later return changes no total."""
+    pipeline = Pipeline(testbed, node_count=3)
+    raw, aggregated = pipeline.raw, pipeline.aggregated
+    time.sleep(DELAY + 3 * INTERVAL)
+    owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
+    owner.kill()
+    gap = (time.time() - INTERVAL - DELAY - SCRAPE_INTERVAL, time.time() + SCRAPE_INTERVAL)
+    time.sleep(DELAY)
+    pipeline.finish()
+    restarted = check_totals(raw, aggregated, gap)
+    assert restarted > 0
+
+    pipeline.deployment.is_working = True
+    owner.start()
+    time.sleep(2 * INTERVAL)
+    pipeline.finish()
+    assert check_totals(raw, aggregated, gap) == restarted
+    assert owner.ledger("dead_lettered") > 0
+    assert owner.metric("corten_aggregate_output_series") > 0
+    print(f"  {restarted} series restarted from zero, and the others are exact")
+
+
+def backlog(testbed: Testbed) -> None:
+    """An edge node delivers the last hour at once, with the default interval and delay."""
+    raw = Prometheus(testbed, "raw")
+    aggregated = Prometheus(testbed, "aggregated")
+    central = Node(testbed, "central", RULES, aggregated.write_url)
+    edge = Node(testbed, "edge", "", f"http://127.0.0.1:{central.write_port}/api/v1/metrics/write")
+    edge.start()
+
+    deployment = Deployment()
+    deployment.is_working = True
+    end = int(time.time()) // 60 * 60
+    start = end - 3600 + 5
+    for second in range(start, end, 15):
+        request = bytearray()
+        for pod in range(PODS):
+            for sample in (sample for family in deployment.advance(pod).registry.collect() for sample in family.samples):
+                labels = {"__name__": sample.name, "job": "app", "pod": str(pod), **sample.labels}
+                encoded = b"".join(wire.label(*label) for label in sorted(labels.items()))
+                request += wire.field(1, encoded + wire.sample(sample.value, second * 1000 + pod))
+        compressed = bytes(cramjam.snappy.compress_raw(request))
+        remote_write(raw.port, compressed, "/api/v1/write")
+        remote_write(edge.write_port, compressed)
+
+    central.start()
+    wait_for_outputs(aggregated, end)
+    check_windows(raw, aggregated, window_ends(start, end + 1, 60))
+    assert aggregated.rejected_requests() == 0
+
+
+def main() -> None:
+    scenarios = {scenario.__name__: scenario for scenario in (pods, kills, scaling, crash, backlog)}
+    for name in sys.argv[2:] or scenarios:
+        print(f"{name}: {scenarios[name].__doc__}", flush=True)
+        with Testbed(sys.argv[1]) as testbed:
+            scenarios[name](testbed)
+    print("passed")
+
+
+if __name__ == "__main__":
+    main()
