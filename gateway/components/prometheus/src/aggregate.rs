@@ -34,7 +34,10 @@ mod store;
 mod transfer;
 mod worker;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use aggregate::{RuleSet, Timing};
 use engine::{
@@ -72,6 +75,8 @@ struct Aggregator {
     component: Arc<Component>,
     continuity: Continuity,
     stores: Arc<TenantStores>,
+    /// Whether this node has been in the ring since the component started.
+    was_member: AtomicBool,
     stop: CancellationToken,
 }
 
@@ -109,6 +114,7 @@ impl graph::Component for Component {
             component: self.clone(),
             continuity: Continuity::open(&self.ctx, self.rules.ids(), self.timing.delay)?,
             stores: self.ctx.reload_state(),
+            was_member: AtomicBool::new(false),
             stop: stop.clone(),
         });
         // Open windows need a worker even if their tenant sends nothing more.

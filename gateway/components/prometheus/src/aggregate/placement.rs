@@ -1,6 +1,9 @@
 //! Decides which node aggregates a group, and when this node must wait.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
 
 use aggregate::GroupKey;
 use engine::{
@@ -109,6 +112,14 @@ impl Aggregator {
         if is_member && status.missing.len() <= status.peers.len() {
             self.continuity
                 .record_heartbeat(owners.shared().is_some() || !status.missing.is_empty());
+        }
+
+        // After a complete handoff, the remaining input is valid however late it is forwarded.
+        let has_handed_off =
+            !is_member && self.was_member.load(Ordering::Relaxed) && self.stores.are_empty();
+        self.was_member.fetch_or(is_member, Ordering::Relaxed);
+        if has_handed_off {
+            self.continuity.record_heartbeat(false);
         }
     }
 

@@ -42,6 +42,14 @@ impl TenantStores {
         self.slots().keys().cloned().collect()
     }
 
+    /// Whether no tenant has groups. A store that is in use may have some.
+    pub(super) fn are_empty(&self) -> bool {
+        self.slots().values().all(|slot| {
+            slot.try_lock()
+                .is_ok_and(|store| store.as_ref().is_some_and(GroupStore::is_empty))
+        })
+    }
+
     /// Frees a tenant's store if it is unused and empty. Returns whether it is gone.
     pub(super) fn close_if_empty(&self, tenant: &Tenant) -> bool {
         let mut slots = self.slots();
@@ -49,7 +57,7 @@ impl TenantStores {
             .get_mut(tenant)
             .and_then(Arc::get_mut)
             .and_then(|slot| slot.get_mut().as_ref());
-        if store.is_some_and(|store| store.table.is_empty() && store.uncommitted.is_empty()) {
+        if store.is_some_and(GroupStore::is_empty) {
             slots.remove(tenant);
         }
         !slots.contains_key(tenant)
@@ -116,6 +124,10 @@ impl GroupStore {
             uncommitted: VecDeque::new(),
             last_layout_warning: None,
         })
+    }
+
+    fn is_empty(&self) -> bool {
+        self.table.is_empty() && self.uncommitted.is_empty()
     }
 
     fn discard_superseded(&mut self, component: &Component, superseded_at: i64) {
