@@ -19,6 +19,7 @@ mod entry;
 mod error;
 mod expression;
 mod field;
+pub mod journal_cursor;
 mod operators;
 mod pipeline;
 mod settings;

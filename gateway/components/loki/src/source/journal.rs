@@ -17,7 +17,6 @@
 //! }
 //! ```
 
-mod cursor;
 mod export;
 
 use std::{
@@ -35,7 +34,6 @@ use common::{
     go_json,
     socket_listener::available::{self, read_more},
 };
-use cursor::JournalCursor;
 use engine::{
     batch::{self, Labels, LokiPayload},
     graph::{self, ComponentContext, ComponentError},
@@ -47,6 +45,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family},
 };
 use protos::prometheus::LabelSet;
+use stanza::journal_cursor::{self, JournalCursor};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, ChildStderr, ChildStdout, Command},
@@ -162,7 +161,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let log = self.ctx.services().wal().clone();
-        let positions = PositionStore::open(&log, self.ctx.id(), cursor::NAMES).await?;
+        let positions = PositionStore::open(&log, self.ctx.id(), journal_cursor::NAMES).await?;
         let position = positions.of(KEY)?;
         let known = position.get().map(JournalCursor);
         let start = match (known, &self.arguments.legacy_position) {

@@ -3,7 +3,7 @@
 
 use protos::prometheus::LabelSet;
 
-use super::cursor::JournalCursor;
+use stanza::journal_cursor::JournalCursor;
 
 /// Longer field values are truncated. Programs sometimes log whole files.
 const VALUE_BYTES_MAX: usize = 2 << 20;

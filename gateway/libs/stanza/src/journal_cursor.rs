@@ -4,7 +4,7 @@
 use std::fmt;
 
 /// Names of the counters in which a cursor is stored.
-pub(super) const NAMES: [&str; 8] = [
+pub const NAMES: [&str; 8] = [
     "sequence_high",
     "sequence_low",
     "number",
@@ -17,11 +17,11 @@ pub(super) const NAMES: [&str; 8] = [
 
 /// The position of a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct JournalCursor(pub(super) [u64; 8]);
+pub struct JournalCursor(pub [u64; 8]);
 
 impl JournalCursor {
     /// Parses a cursor. Returns `None` if it is invalid.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(';');
         let mut next = |name: char| {
             let value = parts.next()?.strip_prefix(name)?.strip_prefix('=')?;
@@ -44,7 +44,7 @@ impl JournalCursor {
     }
 
     /// The entry's Unix time in microseconds.
-    pub(super) fn microseconds(self) -> u64 {
+    pub fn microseconds(self) -> u64 {
         self.0[6]
     }
 }
