@@ -38,6 +38,8 @@ pub(crate) struct LineSplitter {
     last: ContentPosition,
     /// The length above which a line is split.
     bytes_max: usize,
+    /// The offsets at which long lines were split, until they are taken.
+    split_offsets: Vec<u64>,
 }
 
 /// The fields of a [`crate::ReadPosition`] that depend only on the contents: `offset`, `text` and `line`.
@@ -60,6 +62,7 @@ impl LineSplitter {
             offset: 0,
             last: (0, 0, 0),
             bytes_max: LINE_BYTES_MAX,
+            split_offsets: Vec::new(),
         }
     }
 
@@ -227,8 +230,14 @@ impl LineSplitter {
         self.looked = self.buffer.len();
         (self.waiting() > self.bytes_max).then(|| {
             let end = self.boundary(self.start + self.bytes_max);
-            self.cut(end, end)
+            let (text, position) = self.cut(end, end);
+            self.split_offsets.push(position.0);
+            (text, position)
         })
+    }
+
+    pub(crate) fn take_split_offsets(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.split_offsets)
     }
 
     /// Returns the incomplete last line, once no more data will arrive.

@@ -70,6 +70,8 @@ pub struct TailedLine {
     pub is_first: bool,
     /// Whether a trailing carriage return was removed from `text`.
     pub has_carriage_return: bool,
+    /// Whether the line was split at the maximum size, and continues in the next one.
+    pub is_partial: bool,
 }
 
 /// A problem to report to the operator.

@@ -203,6 +203,7 @@ impl<D: FileSystem> LogFile<D> {
     /// Converts split lines to [`TailedLine`]s and remembers some of their ends.
     fn finish_lines(&mut self, found: Vec<SplitLine>) -> Vec<TailedLine> {
         let mut is_first = !found.is_empty() && !std::mem::replace(&mut self.has_begun, true);
+        let split_offsets = self.lines.take_split_offsets();
         let lines = found.into_iter().map(|(mut text, end)| {
             let has_carriage_return = text.ends_with('\r');
             text.truncate(text.len() - usize::from(has_carriage_return));
@@ -211,6 +212,7 @@ impl<D: FileSystem> LogFile<D> {
                 end: self.place_at(end),
                 is_first: std::mem::take(&mut is_first),
                 has_carriage_return,
+                is_partial: split_offsets.contains(&end.0),
             }
         });
         let lines: Vec<TailedLine> = lines.collect();
