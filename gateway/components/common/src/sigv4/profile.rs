@@ -128,26 +128,39 @@ fn normalize(text: &str) -> String {
                 Some(("profile", name)) => format!("[profile {}]", escape_name(name.trim())),
                 _ => format!("[profile {}]", escape_name(&title)),
             };
-        } else if let Some((key, value)) = trimmed.split_once('=')
-            && key.trim().eq_ignore_ascii_case("source_profile")
+        } else if let Some((key, value)) = split_property(trimmed)
+            && !normalized.trim_start().is_empty()
         {
-            parent_indent = None;
-            let comments = [" #", " ;", "\t#", "\t;"];
-            let end = comments.iter().filter_map(|start| value.find(*start)).min();
-            let name = value[..end.unwrap_or(value.len())].trim();
-            normalized += &format!("{key}= {}", escape_name(name));
-        } else if trimmed.contains('=') && !trimmed.starts_with(['#', ';']) {
             let indent = line.len() - line.trim_start().len();
-            if parent_indent.is_some_and(|parent| indent > parent) {
-                normalized += line;
+            if key.eq_ignore_ascii_case("source_profile") {
+                parent_indent = None;
+                normalized += &format!("{key} = {}", escape_name(value));
+            } else if parent_indent.is_some_and(|parent| indent > parent) {
+                normalized += &format!("  {key} = {value}");
             } else {
-                parent_indent = trimmed
-                    .split_once('=')
-                    .and_then(|(_, value)| value.is_empty().then_some(indent));
-                normalized += trimmed;
+                parent_indent = value.is_empty().then_some(indent);
+                normalized += &format!("{key} = {value}");
             }
         }
         normalized.push('\n');
     }
     normalized
+}
+
+/// Like Go's SDK, accepts a colon as the separator, and removes a comment and enclosing quotes.
+fn split_property(line: &str) -> Option<(&str, &str)> {
+    let comments = [" #", " ;", "\t#", "\t;"];
+    let end = comments.iter().filter_map(|start| line.find(*start)).min();
+    let (key, value) = line[..end.unwrap_or(line.len())].split_once(['=', ':'])?;
+    if key.is_empty() || key.starts_with(['#', ';']) {
+        return None;
+    }
+
+    let (key, value) = (key.trim(), value.trim());
+    // A command needs its quotes.
+    let unquoted = ['"', '\'']
+        .into_iter()
+        .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote))
+        .filter(|_| key != "credential_process");
+    Some((key, unquoted.unwrap_or(value)))
 }

@@ -153,6 +153,7 @@ async fn check_sources(server: String) {
                   [profile machine]\nrole_arn = ROLE\ncredential_source = Ec2InstanceMetadata\n\
                   [profile program]\ncredential_process = echo '{\"Version\": 1, \"AccessKeyId\": \"PROGRAM\", \"SecretAccessKey\": \"s\"}'\n\
                   [profile unversioned]\ncredential_process = echo '{\"AccessKeyId\": \"OLD\", \"SecretAccessKey\": \"s\"}'\n\
+                  [profile quoted]\nAWS_Access_Key_ID: 'QUOTED' ; old\naws_secret_access_key = \"s\"\n\
                   [profile indented]\n  aws_access_key_id = INDENTED\n  s3 =\n    aws_access_key_id = NESTED\n  aws_secret_access_key = s\n\
                   [profile circle]\nrole_arn = a\nsource_profile = other\n[profile other]\nrole_arn = a\nsource_profile = circle\n";
     std::fs::write(files.join("config"), config).unwrap();
@@ -205,6 +206,7 @@ async fn check_sources(server: String) {
     let cases: [(Variables, Sigv4, &str); 20] = [
         (&[], profile("unversioned"), "OLD"),
         (&[], profile("indented"), "INDENTED"),
+        (&[], profile("quoted"), "QUOTED"),
         (&pod_with_file, block(|_| {}), "FILE"),
         (&[], profile("my own"), "SELF-BY-OWN"),
         (&[], profile("implicit"), "IMPLICIT-BY-MACHINE"),

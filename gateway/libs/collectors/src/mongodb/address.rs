@@ -177,7 +177,12 @@ impl ConnectionString {
                 }
                 "directconnection" => self.is_direct = is_set,
                 "tls" | "ssl" => {
-                    self.tls = is_set.then(|| self.tls.take().unwrap_or_default());
+                    // A misspelled value must not send the password in clear text.
+                    let is_off = matches!(
+                        &*value.to_ascii_lowercase(),
+                        "" | "0" | "false" | "no" | "off"
+                    );
+                    self.tls = (!is_off).then(|| self.tls.take().unwrap_or_default());
                 }
                 "connect" => self.is_direct = value == "direct",
                 "tlscafile" | "sslcertificateauthorityfile" => {
@@ -251,6 +256,14 @@ fn place(host: &str, is_service: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tls_is_disabled_only_explicitly() {
+        for (value, is_enabled) in [("True", true), ("1", true), ("False", false)] {
+            let address = ConnectionString::parse(&format!("mongodb://a/?tls={value}")).unwrap();
+            assert_eq!(address.tls.is_some(), is_enabled, "{value}");
+        }
+    }
 
     #[test]
     fn parses_connection_strings() {

@@ -13,7 +13,10 @@ use protos::prometheus::{
 };
 
 use super::{CollectError, UnixCollector};
-use crate::{glob, page::ExpositionWriter};
+use crate::{
+    glob,
+    page::{ExpositionWriter, number_label},
+};
 
 pub(super) fn textfile(
     unix: &UnixCollector,
@@ -40,7 +43,7 @@ pub(super) fn textfile(
                         "node_textfile_mtime_seconds",
                         help,
                         &labels,
-                        changed.as_secs_f64(),
+                        changed.as_secs() as f64,
                     );
                 }
                 Err(why) => errors.push(format!("{name}: {why}")),
@@ -94,6 +97,10 @@ fn normalize_lines(text: &[u8]) -> Vec<u8> {
     for line in text.split_inclusive(|byte| *byte == b'\n') {
         let content = line.trim_ascii();
         let comment = content.strip_prefix(b"#").map(<[u8]>::trim_ascii_start);
+        if comment.is_some_and(is_incomplete_type) {
+            normalized.push(b'\n');
+            continue;
+        }
         if comment.is_some() {
             normalized.extend(b"# ");
         }
@@ -111,6 +118,61 @@ fn normalize_lines(text: &[u8]) -> Vec<u8> {
     normalized
 }
 
+fn is_incomplete_type(comment: &[u8]) -> bool {
+    let words = comment
+        .split(u8::is_ascii_whitespace)
+        .filter(|word| !word.is_empty());
+    comment.starts_with(b"TYPE") && words.count() < 3
+}
+
+/// The type and help text of each family.
+type FamilyMetadata = HashMap<String, (MetricKind, String)>;
+
+/// Returns the name and type of the histogram or summary that a sample belongs to.
+fn find_distribution<'a>(
+    name: &'a str,
+    families: &FamilyMetadata,
+) -> Option<(&'a str, MetricKind)> {
+    ["_bucket", "_sum", "_count", ""].iter().find_map(|suffix| {
+        let family = name.strip_suffix(suffix)?;
+        let (kind, _) = families.get(family)?;
+        matches!(kind, MetricKind::Histogram | MetricKind::Summary).then_some((family, *kind))
+    })
+}
+
+/// Formats the bounds of histograms and summaries as `node_exporter` does, and appends a sum, a
+/// count and a `+Inf` bucket. The file's own samples take precedence, because they come first.
+fn complete_distributions(samples: &mut Vec<(LabelSet, f64)>, families: &FamilyMetadata) {
+    let mut implied = Vec::new();
+    for (labels, value) in samples.iter_mut() {
+        let name = labels.get(NAME).to_owned();
+        let Some((family, kind)) = find_distribution(&name, families) else {
+            continue;
+        };
+        let bound = if kind == MetricKind::Histogram {
+            "le"
+        } else {
+            "quantile"
+        };
+        if let Ok(number) = labels.get(bound).parse() {
+            labels.set(bound, &number_label(number));
+        }
+
+        let mut sibling = labels.clone();
+        sibling.remove(bound);
+        for suffix in ["_sum", "_count"] {
+            sibling.set(NAME, &format!("{family}{suffix}"));
+            implied.push((sibling.clone(), 0.0));
+        }
+        if kind == MetricKind::Histogram && &name[family.len()..] == "_count" {
+            sibling.set(NAME, &format!("{family}_bucket"));
+            sibling.set(bound, "+Inf");
+            implied.push((sibling, *value));
+        }
+    }
+    samples.append(&mut implied);
+}
+
 /// Exposes all of a file's samples, or none on error. Returns its modification time.
 fn write_file(
     page: &mut ExpositionWriter,
@@ -123,7 +185,7 @@ fn write_file(
     let mut parser = Parser::new(Format::Text, Options::default());
     parser.feed(&normalize_lines(&text));
     parser.finish();
-    let mut families: HashMap<String, (MetricKind, String)> = HashMap::new();
+    let mut families = FamilyMetadata::new();
     let mut samples = Vec::new();
     let mut labels = LabelSet::new();
     while let Some(entry) = parser.next().map_err(|error| error.to_string())? {
@@ -148,6 +210,8 @@ fn write_file(
             Entry::Unit { .. } | Entry::Histogram(_) => {}
         }
     }
+    complete_distributions(&mut samples, &families);
+
     // The first occurrence of a series wins, as in node_exporter.
     samples.retain_mut(|(labels, _)| {
         let mut key = Vec::new();
@@ -155,14 +219,7 @@ fn write_file(
     });
     for (labels, value) in samples {
         let name = labels.get(NAME);
-        let base = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| {
-            let base = name.strip_suffix(suffix)?;
-            let is_of = |(kind, _): &(MetricKind, String)| {
-                matches!(kind, MetricKind::Histogram | MetricKind::Summary)
-            };
-            families.get(base).is_some_and(is_of).then_some(base)
-        });
-        let family = base.unwrap_or(name);
+        let family = find_distribution(name, &families).map_or(name, |(family, _)| family);
         let (kind, help) = families.get(family).cloned().unwrap_or_default();
         let help = if help.is_empty() {
             format!("Metric read from {}", file.display())
@@ -204,6 +261,36 @@ mod tests {
             ],
         );
         assert_eq!(text.matches("\nboth{").count(), 1, "{text}");
+    }
+
+    #[test]
+    fn completes_histograms_and_summaries() {
+        let root = tree(&[
+            (
+                "a.prom",
+                "# TYPE h histogram\nh_bucket{le=\"1.0\"} 1\nh_count 4\n",
+            ),
+            (
+                "b.prom",
+                "# TYPE s summary\ns{quantile=\"0.5\"} 1\n# TYPE bare\nbare 2\n",
+            ),
+        ]);
+        let options = UnixOptions {
+            textfile_directories: vec![root.path().display().to_string()],
+            ..UnixOptions::default()
+        };
+        let text = collect_with(textfile, options);
+        assert_lines(
+            &text,
+            &[
+                r#"h_bucket{le="1"} 1"#,
+                r#"h_bucket{le="+Inf"} 4"#,
+                "h_sum 0",
+                "s_count 0",
+                "bare 2",
+            ],
+        );
+        assert_eq!(text.matches("h_count").count(), 1, "{text}");
     }
 
     #[test]

@@ -40,11 +40,18 @@ impl SeverityParser {
         }
         if let Some(mapping) = settings.inside("mapping")? {
             for (name, values) in mapping.entries() {
-                let severity = Severity::named(&name.to_ascii_lowercase()).ok_or_else(|| {
-                    SettingError::invalid(format!("'mapping' has the unknown severity {name:?}"))
-                })?;
+                // As in the Collector, an unknown name stands for the default severity.
+                let numbered = name
+                    .parse()
+                    .ok()
+                    .filter(|number| (1..=24).contains(number))
+                    .map(Severity);
+                let severity = numbered
+                    .or_else(|| Severity::named(&name.to_ascii_lowercase()))
+                    .unwrap_or_default();
                 let values = match values {
                     Value::Array(values) => values.as_slice(),
+                    Value::Null => &[],
                     value => std::slice::from_ref(value),
                 };
                 for value in values {
@@ -81,7 +88,9 @@ impl SeverityParser {
         let severity = self.names.get(&text.to_lowercase()).copied();
         entry.severity = severity.unwrap_or_default();
         entry.severity_text = match severity {
-            Some(severity) if self.overwrites_text => severity.name().to_uppercase(),
+            Some(severity) if self.overwrites_text && severity.0 > 0 => {
+                severity.name().to_uppercase()
+            }
             _ => text,
         };
         Ok(())
