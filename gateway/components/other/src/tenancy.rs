@@ -34,6 +34,7 @@ mod jwt;
 mod last_valid;
 mod limits;
 mod mapping;
+pub mod oidc;
 mod overrides;
 mod tokens;
 

@@ -180,16 +180,12 @@ impl JwtVerifier {
         header: &Header,
         hash: [u8; 32],
     ) -> Result<Arc<Principal>, Refusal> {
-        let mut keys = self.cache.keys();
-        let mut claims = self.claims(&keys, token, header)?;
-        if claims.is_none() {
-            // The issuer may have rotated its keys.
-            self.cache.refresh(Duration::ZERO).await?;
-            keys = self.cache.keys();
-            claims = self.claims(&keys, token, header)?;
-        }
-        let claims = claims
-            .ok_or_else(|| unauthenticated("the JWT's signature matches no key of its issuer"))?;
+        let rules = ClaimRules {
+            issuer: &self.block.issuer,
+            audience: (!self.block.ignore_audience).then_some(&self.block.audience),
+            clock_skew: self.block.clock_skew,
+        };
+        let (claims, keys) = rules.verify(&self.cache, token, header).await?;
         let principal = Arc::new(self.mapping.authorize(&self.read_names(&claims)?)?);
         keys.cache(
             hash,
@@ -197,43 +193,6 @@ impl JwtVerifier {
             claims["exp"].as_f64().unwrap_or_default() as u64,
         );
         Ok(principal)
-    }
-
-    /// Returns the validated claims, or `None` if no key matches the signature.
-    fn claims(
-        &self,
-        keys: &SigningKeys,
-        token: &str,
-        header: &Header,
-    ) -> Result<Option<Value>, Refusal> {
-        let mut validation = Validation::new(header.alg);
-        validation.set_required_spec_claims(&["aud", "exp", "iss"]);
-        validation.set_audience(&[&self.block.audience]);
-        if self.block.ignore_audience {
-            validation.required_spec_claims.remove("aud");
-            validation.validate_aud = false;
-        }
-        validation.set_issuer(&[&self.block.issuer]);
-        validation.validate_nbf = true;
-        validation.leeway = self.block.clock_skew.as_secs();
-        for key in keys.candidates(header) {
-            let error = match jsonwebtoken::decode(token, key, &validation) {
-                Ok(token) => return Ok(Some(token.claims)),
-                Err(error) => error,
-            };
-            let problem = match error.kind() {
-                ErrorKind::InvalidSignature => continue,
-                ErrorKind::ExpiredSignature => "has expired".to_owned(),
-                ErrorKind::ImmatureSignature => "is not valid yet".to_owned(),
-                ErrorKind::InvalidAudience => {
-                    format!("is not for the audience {:?}", self.block.audience)
-                }
-                ErrorKind::MissingRequiredClaim(claim) => format!("has no claim {claim:?}"),
-                _ => format!("is invalid: {error}"),
-            };
-            return Err(unauthenticated(format!("the JWT {problem}")));
-        }
-        Ok(None)
     }
 
     fn read_names(&self, claims: &Value) -> Result<Vec<String>, Refusal> {
@@ -259,5 +218,74 @@ impl JwtVerifier {
             )));
         }
         Ok(names)
+    }
+}
+
+/// The requirements for a token's standard claims.
+pub(super) struct ClaimRules<'a> {
+    pub(super) issuer: &'a str,
+    pub(super) audience: Option<&'a str>,
+    pub(super) clock_skew: Duration,
+}
+
+impl ClaimRules<'_> {
+    /// Returns a valid token's claims, and the keys that verified it.
+    pub(super) async fn verify(
+        &self,
+        cache: &KeyCache,
+        token: &str,
+        header: &Header,
+    ) -> Result<(Value, Arc<SigningKeys>), Refusal> {
+        let mut keys = cache.keys();
+        let mut claims = self.claims(&keys, token, header)?;
+        if claims.is_none() {
+            // The issuer may have rotated its keys.
+            cache.refresh(Duration::ZERO).await?;
+            keys = cache.keys();
+            claims = self.claims(&keys, token, header)?;
+        }
+        let claims = claims
+            .ok_or_else(|| unauthenticated("the JWT's signature matches no key of its issuer"))?;
+        Ok((claims, keys))
+    }
+
+    /// Returns the validated claims, or `None` if no key matches the signature.
+    fn claims(
+        &self,
+        keys: &SigningKeys,
+        token: &str,
+        header: &Header,
+    ) -> Result<Option<Value>, Refusal> {
+        let mut validation = Validation::new(header.alg);
+        validation.set_required_spec_claims(&["aud", "exp", "iss"]);
+        validation.set_audience(self.audience.as_slice());
+        if self.audience.is_none() {
+            validation.required_spec_claims.remove("aud");
+            validation.validate_aud = false;
+        }
+        validation.set_issuer(&[&self.issuer]);
+        validation.validate_nbf = true;
+        validation.leeway = self.clock_skew.as_secs();
+        for key in keys.candidates(header) {
+            let error = match jsonwebtoken::decode(token, key, &validation) {
+                Ok(token) => return Ok(Some(token.claims)),
+                Err(error) => error,
+            };
+            let problem = match error.kind() {
+                ErrorKind::InvalidSignature => continue,
+                ErrorKind::ExpiredSignature => "has expired".to_owned(),
+                ErrorKind::ImmatureSignature => "is not valid yet".to_owned(),
+                ErrorKind::InvalidAudience => {
+                    format!(
+                        "is not for the audience {:?}",
+                        self.audience.unwrap_or_default()
+                    )
+                }
+                ErrorKind::MissingRequiredClaim(claim) => format!("has no claim {claim:?}"),
+                _ => format!("is invalid: {error}"),
+            };
+            return Err(unauthenticated(format!("the JWT {problem}")));
+        }
+        Ok(None)
     }
 }
