@@ -9,8 +9,8 @@ use engine::graph::{
 use crate::{
     connector::failover,
     exporter::{
-        awss3, clickhouse, elasticsearch, file, fluentforward, influxdb, jaeger, logfile, logstash,
-        opensearch, s3logs, splunkhec, syslog, zipkin,
+        awss3, clickhouse, elasticsearch, file, fluentforward, httplog, influxdb, jaeger, logfile,
+        logstash, opensearch, s3logs, splunkhec, syslog, zipkin,
     },
     queued::QueuedExporter,
     receiver,
@@ -27,6 +27,7 @@ pub static TABLE: &[Definition] = &[
     component::<QueuedExporter<elasticsearch::Arguments>>("otelcol.exporter.elasticsearch"),
     component::<QueuedExporter<file::Arguments>>("otelcol.exporter.file"),
     component::<QueuedExporter<fluentforward::Arguments>>("otelcol.exporter.fluentforward"),
+    component::<QueuedExporter<httplog::Arguments>>("otelcol.exporter.httplog"),
     component::<QueuedExporter<influxdb::Arguments>>("otelcol.exporter.influxdb"),
     component::<QueuedExporter<jaeger::Arguments>>("otelcol.exporter.jaeger"),
     component::<QueuedExporter<logfile::Arguments>>("otelcol.exporter.logfile"),

@@ -5,6 +5,7 @@ pub(crate) mod clickhouse;
 pub(crate) mod elasticsearch;
 pub(crate) mod file;
 pub(crate) mod fluentforward;
+pub(crate) mod httplog;
 pub(crate) mod influxdb;
 pub(crate) mod jaeger;
 pub(crate) mod logfile;
