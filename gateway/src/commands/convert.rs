@@ -58,7 +58,14 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
     }
     let text = bypassed_comment(&conversion.diagnostics) + text;
     match &options.output {
-        Some(path) => write(path, &text)?,
+        Some(path) => {
+            let text = super::label_history::keep_output_labels(
+                options.source_format.into(),
+                path,
+                &text,
+            )?;
+            write(path, &text)?;
+        }
         None => write_out(&text)?,
     }
     Ok(())

@@ -28,30 +28,15 @@ pub(super) fn keep_labels(
     storage: &Path,
     files: Vec<SourceFile>,
 ) -> Result<Vec<SourceFile>, CommandError> {
-    let numbers_blocks = matches!(
-        format,
-        Some(
-            Format::Filebeat
-                | Format::Fluentbit
-                | Format::Fluentd
-                | Format::Promtail
-                | Format::Static
-        )
-    );
-    let Some(file) = files.first().filter(|_| numbers_blocks) else {
+    let (Some(format), Some(file)) = (format.filter(has_unstable_labels), files.first()) else {
         return Ok(files);
     };
 
     let path = storage.join(FILE_NAME);
-    let previous = read_history(&path).map_err(|error| {
-        format!(
-            "cannot read {}: {error}; restore it, or delete it to use the generated labels",
-            path.display()
-        )
-    })?;
-    let (text, history) = relabel(file, &previous);
+    let previous = load_history(&path)?;
+    let (text, history) = relabel(format, file, &previous);
     if history != previous
-        && let Err(error) = write_history(storage, &history)
+        && let Err(error) = write_history(&path, &history)
     {
         let message = format!("cannot write {}: {error}", path.display());
         if !previous.is_empty() {
@@ -63,6 +48,46 @@ pub(super) fn keep_labels(
     Ok(vec![SourceFile::new(file.name(), text)])
 }
 
+/// Gives the result of `corten convert` the labels of the file `output` that it replaces. From the
+/// second conversion on, the history is a file beside that one.
+pub(super) fn keep_output_labels(
+    format: Format,
+    output: &Path,
+    text: &str,
+) -> Result<String, CommandError> {
+    let path = output.with_added_extension("labels.json");
+    let mut previous = load_history(&path)?;
+    if previous.is_empty() && output.is_file() {
+        let replaced = fs::read(output)
+            .map_err(|error| format!("cannot read {}: {error}", output.display()))?;
+        (_, previous) = relabel(format, &SourceFile::from_bytes("", &replaced), &[]);
+    }
+    if previous.is_empty() || !has_unstable_labels(&format) {
+        return Ok(text.to_owned());
+    }
+
+    let (text, history) = relabel(format, &SourceFile::new("", text), &previous);
+    if history != previous {
+        write_history(&path, &history)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    }
+    Ok(text)
+}
+
+/// Vector names all components, and Prometheus' endpoints find their queues by URL.
+fn has_unstable_labels(format: &Format) -> bool {
+    !matches!(format, Format::Prometheus | Format::Vector)
+}
+
+fn load_history(path: &Path) -> Result<Vec<ComponentIdentity>, String> {
+    read_history(path).map_err(|error| {
+        format!(
+            "cannot read {}: {error}; restore it, or delete it to use the generated labels",
+            path.display()
+        )
+    })
+}
+
 fn read_history(path: &Path) -> io::Result<Vec<ComponentIdentity>> {
     match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -70,20 +95,29 @@ fn read_history(path: &Path) -> io::Result<Vec<ComponentIdentity>> {
     }
 }
 
-fn write_history(storage: &Path, history: &[ComponentIdentity]) -> io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(storage)?;
+fn write_history(path: &Path, history: &[ComponentIdentity]) -> io::Result<()> {
+    let directory = std::path::absolute(path)?.with_file_name("");
+    let mut file = tempfile::NamedTempFile::new_in(&directory)?;
     file.write_all(&serde_json::to_vec(history)?)?;
     file.as_file().sync_all()?;
-    file.persist(storage.join(FILE_NAME))?;
-    fs::File::open(storage)?.sync_all()
+    file.persist(path)?;
+    fs::File::open(directory)?.sync_all()
 }
 
 /// Returns the relabelled text and the new history.
-fn relabel(file: &SourceFile, previous: &[ComponentIdentity]) -> (String, Vec<ComponentIdentity>) {
+fn relabel(
+    format: Format,
+    file: &SourceFile,
+    previous: &[ComponentIdentity],
+) -> (String, Vec<ComponentIdentity>) {
     let (tree, _) = syntax::parse(file);
     let (blocks, mut history): (Vec<_>, Vec<_>) = tree
         .body
         .blocks()
+        // The Collector's exporters have names, but a receiver is labelled after its first pipeline.
+        .filter(|block| {
+            format != Format::Otelcol || block.name.dotted().starts_with("otelcol.receiver.")
+        })
         .filter_map(|block| {
             Some((
                 block,
@@ -111,7 +145,12 @@ fn relabel(file: &SourceFile, previous: &[ComponentIdentity]) -> (String, Vec<Co
             "{name}.{generated_label} runs as {name}.{label}, so that each component keeps its own queue and offsets"
         );
 
-        for (before, after) in [(" \"", "\" {"), (".", ".input"), (".", ".receiver")] {
+        for (before, after) in [
+            (" \"", "\" {"),
+            (".", ".input"),
+            (".", ".receiver"),
+            (".", "\""),
+        ] {
             let old = format!("{name}{before}{generated_label}{after}");
             edits.extend(file.text().match_indices(&old).map(|(start, _)| {
                 (

@@ -92,7 +92,13 @@ const ROOT: &[FieldMapping] = &[
     moved("keystore", "set its keys as environment variables"),
     moved("http", MONITORING),
     moved("monitoring", MONITORING),
-    group("xpack", &[moved("monitoring", MONITORING)]),
+    group(
+        "xpack",
+        &[
+            moved("monitoring", MONITORING),
+            ignored("security", "it has no effect in Filebeat either"),
+        ],
+    ),
     ignored("queue", WAL),
     ignored("max_procs", "it configures the Go runtime"),
     ignored(

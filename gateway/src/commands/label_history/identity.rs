@@ -41,6 +41,12 @@ impl ComponentIdentity {
             "loki.write" | "loki.source.docker" | "loki.source.file" | "loki.source.journal" => {
                 &name
             }
+            "otelcol.receiver.awscloudwatch"
+            | "otelcol.receiver.awss3"
+            | "otelcol.receiver.journald"
+            | "otelcol.receiver.k8s_events"
+            | "otelcol.receiver.k8sobjects"
+            | "otelcol.receiver.receiver_creator" => &name,
             _ if name.starts_with("otelcol.exporter.") => &name,
             _ => return None,
         };
