@@ -11,12 +11,14 @@ mod filters;
 mod formatters;
 mod forward;
 mod http;
+pub(crate) mod http_output;
 pub(crate) mod includes;
 mod inputs;
 mod kafka;
 pub(crate) mod kubernetes;
 pub(crate) mod loki;
-pub(crate) mod parsers;
+pub(crate) mod parse_call;
+mod parsers;
 pub(crate) mod patterns;
 mod placeholders;
 mod reader;
@@ -135,7 +137,7 @@ impl ComponentList {
             || matches!(directive.name.as_str(), "match" | "store")
                 && !matches!(directive.plugin(), "null" | "stdout" | "rewrite_tag_filter");
         if has_state && unique != name {
-            directive.report(DiagnosticLevel::Warning, "`corten convert` numbers this component by its order; if you will convert the file again, set `@id`, so that it keeps its queue or offsets");
+            directive.report(DiagnosticLevel::Warning, "`corten convert` numbers this component by its order; to keep its queue or offsets when you convert again, use the same `--output` or set `@id`");
         }
         unique
     }
@@ -402,6 +404,7 @@ impl<'a> EventRouter<'a> {
             }
             "file" => archives::file(directive, &mut self.components),
             "forward" => forward::convert(directive, &mut self.components),
+            "http" => http_output::convert(directive, &mut self.components),
             "kafka2" => kafka::convert(directive, &mut self.components),
             "loki" => loki::convert(directive, &mut self.components),
             "s3" => archives::s3(directive, &mut self.components),

@@ -105,6 +105,11 @@ pub enum CsvError {
 pub struct EvalError(Cow<'static, str>);
 
 impl EvalError {
+    /// The result of `report_unparsed`, which is reported in every error mode.
+    pub const UNPARSED: Self = Self(Cow::Borrowed(
+        "a record does not match the parser or its time format, and is forwarded anyway",
+    ));
+
     pub(crate) fn new(message: impl Into<Cow<'static, str>>) -> Self {
         Self(message.into())
     }

@@ -6,6 +6,7 @@ mod digest;
 mod editors;
 mod flatten;
 mod fluent;
+mod fluent_parser;
 mod format;
 mod grok;
 mod inputs;
@@ -273,6 +274,7 @@ const COMMON: &[&[OttlFunction]] = &[
     grok::TABLE,
     xml::TABLE,
     fluent::TABLE,
+    fluent_parser::TABLE,
     ruby::TABLE,
 ];
 

@@ -284,6 +284,7 @@ impl StatementVisitor<'_, '_> {
                 context.item_memory.check()?;
                 let text = &statement.text;
                 match mode {
+                    _ if failure == EvalError::UNPARSED => (self.report)(text, &failure),
                     ErrorMode::Propagate => {
                         return Err(failure.within(format!("failed to execute statement: {text}")));
                     }

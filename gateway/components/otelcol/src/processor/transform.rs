@@ -24,7 +24,10 @@
 //! }
 //! ```
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal, Signal as BatchSignal, copy_cost, offload},
@@ -233,6 +236,12 @@ impl Processor for TransformProcessor {
             Refusal::unavailable("not_transformed", message)
         })?;
         memory.check()?;
+        if let records @ 1.. = self.program.unparsed.swap(0, Ordering::Relaxed) {
+            let help = "Records that failed to parse and were forwarded anyway";
+            common::component_metrics::counter(ctx, "corten_unparsed_records", help)
+                .inc_by(records);
+        }
+
         let changed =
             worked.map_err(|failure| Refusal::invalid("statement_failed", failure.to_string()))?;
         if let Some(body) = changed {
@@ -260,6 +269,8 @@ struct TransformProgram {
     component: String,
     groups: Vec<(BatchSignal, StatementSequence)>,
     failures: RateLimitedLog,
+    /// Calls of `report_unparsed` that have not been added to the metric yet.
+    unparsed: AtomicU64,
 }
 
 impl TransformProgram {
@@ -287,6 +298,7 @@ impl TransformProgram {
             component: component.to_owned(),
             groups,
             failures: RateLimitedLog::default(),
+            unparsed: AtomicU64::new(0),
         })
     }
 
@@ -312,6 +324,9 @@ impl TransformProgram {
         for statements in self.of(signal.into()) {
             let body = changed.as_deref().unwrap_or(body);
             let mut note = |text: &str, failure: &EvalError| {
+                if *failure == EvalError::UNPARSED {
+                    self.unparsed.fetch_add(1, Ordering::Relaxed);
+                }
                 report_failures(&self.failures, &self.component, text, failure);
             };
             if let Some(body) = statements.apply_metered(body, client, &mut note, meter)? {

@@ -3,6 +3,8 @@
 
 mod elasticsearch;
 mod filters;
+mod grafana_loki;
+mod http;
 mod inputs;
 mod kubernetes;
 mod loki;
@@ -44,7 +46,9 @@ pub(crate) fn convert(
     let root =
         reader::read(text, &mut files).map_err(|error| files.locate(error.line, error.message))?;
     for plugin in root.sections(&["input", "filter", "output"]) {
-        if LINE_PLUGINS.contains(&plugin_name(plugin).as_str()) {
+        let name = plugin_name(plugin);
+        let exports_otlp = plugin.name == "output" && name == "opentelemetry";
+        if LINE_PLUGINS.contains(&name.as_str()) && !exports_otlp {
             return Ok(None);
         }
         plugin.ignore("alias", "");
@@ -102,7 +106,7 @@ fn label_plugins<'a>(root: &'a Directive, kind: &str) -> Vec<(String, &'a Direct
                 .filter(|(_, other)| plugin_name(other) == name)
                 .count();
             label = format!("{label}_{}", earlier + 1);
-            plugin.report(DiagnosticLevel::Warning, "`corten convert` numbers this component by its order; if you will convert the file again, set `alias`, so that it keeps its queue or offsets");
+            plugin.report(DiagnosticLevel::Warning, "`corten convert` numbers this component by its order; to keep its queue or offsets when you convert again, use the same `--output` or set `alias`");
         }
         labelled.push((label, plugin));
     }

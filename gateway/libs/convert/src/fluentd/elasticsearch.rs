@@ -14,7 +14,7 @@ const TIMESTAMP: &str = r#"body["@timestamp"]"#;
 
 pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> NextInputs {
     output.ignore(
-        "reload_* reconnect_on_error resurrect_after verify_es_version_at_startup verify_os_version_at_startup default_elasticsearch_version log_es_400_reason log_os_400_reason with_transporter_log ssl_version compression_level",
+        "reload_* reconnect_on_error resurrect_after verify_es_version_at_startup verify_os_version_at_startup default_elasticsearch_version log_es_400_reason log_os_400_reason with_transporter_log ssl_version compression_level default_opensearch_version max_retry_get_* fail_on_detecting_* validate_client_version http_backend* bulk_message_request_threshold prefer_oj_serializer sniffer_class_name",
         "it only tunes Fluentd's client",
     );
     output.ignore(

@@ -2,7 +2,8 @@
 
 use super::{
     directive::Directive,
-    parsers::{IS_PARSED, PARSED, ParserSettings},
+    parse_call::{IS_PARSED, PARSED},
+    parsers::ParserSettings,
     patterns::{compile, ruby_regex, tag_condition},
     statements::{RecordField, StatementGroup},
     strings::literal,

@@ -3,7 +3,8 @@
 use super::{
     directive::Directive,
     inputs::{address, server_tls},
-    parsers::{IS_PARSED, PARSED, ParserSettings},
+    parse_call::{IS_PARSED, PARSED},
+    parsers::ParserSettings,
     statements::StatementGroup,
 };
 use crate::{

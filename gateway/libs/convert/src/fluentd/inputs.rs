@@ -3,7 +3,8 @@
 use super::{
     ComponentList, NextInputs,
     directive::Directive,
-    parsers::{IS_PARSED, PARSED, ParserSettings, SYSLOG_MESSAGE},
+    parse_call::{IS_PARSED, PARSED},
+    parsers::{ParserSettings, SYSLOG_MESSAGE},
     patterns::ruby_regex,
     statements::{StatementGroup, TAG, member},
     strings::{expression, host_and_port, is_dynamic, literal},

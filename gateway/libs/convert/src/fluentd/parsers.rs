@@ -2,19 +2,17 @@
 
 use super::{
     directive::Directive,
+    parse_call::{IS_PARSED, PARSE_RESULT, PARSED_TIME, ParseCall},
     patterns::ruby_regex,
-    statements::{StatementGroup, member},
-    strings::literal,
+    statements::StatementGroup,
     time::{self, DefaultTime},
 };
-use crate::{body::quote, events::escape, report::DiagnosticLevel};
-
-/// The parsed record, which is a map if the text matched.
-pub(crate) const PARSED: &str = r#"cache["record"]"#;
-pub(crate) const IS_PARSED: &str = r#"IsMap(cache["record"])"#;
+use crate::report::DiagnosticLevel;
 
 /// A message of the `syslog` input, without its priority.
 pub(super) const SYSLOG_MESSAGE: &str = r#"cache["syslog"]"#;
+
+const LENIENT_JSON: &str = "a JSON array, or JSON with `NaN`, a comment or an unescaped control character, does not parse, and an integer beyond 64 bits becomes a float";
 
 const ACCESS_TIME: DefaultTime = DefaultTime::Format("%d/%b/%Y:%H:%M:%S %z");
 
@@ -43,145 +41,150 @@ impl<'a> ParserSettings<'a> {
         }
     }
 
-    /// Parses `source` into [`PARSED`], and sets the event's time if `sets_time` is true.
+    /// Parses `source` into [`PARSE_RESULT`], and sets the event's time if `sets_time` is true.
     pub(super) fn convert(&self, source: &str, sets_time: bool, group: &mut StatementGroup) {
-        let time = self.parse(source, group);
-        if sets_time {
-            group.set_if("time_unix_nano", "observed_time_unix_nano", IS_PARSED);
-        }
-        if let Some(time) = time {
-            group.fail_if(&format!("{time} == false"));
-            if sets_time {
-                group.set_if("time_unix_nano", &time, &format!("IsInt({time})"));
-            }
-        }
-    }
-
-    /// Returns a variable with the time, which is nil if it is missing and false if it is invalid.
-    fn parse(&self, source: &str, group: &mut StatementGroup) -> Option<String> {
-        let section = self.section;
-        let of_kind = |kind| Self { section, kind };
-        match self.kind {
-            "multi_format" => {
-                let patterns: Vec<_> = section
-                    .sections(&["pattern"])
-                    .into_iter()
-                    .map(|it| Self::of(it, ""))
-                    .collect();
-                return Some(first_match(&patterns, source, group));
-            }
-            "syslog" => {
-                return match section.constant("message_format") {
-                    Some("rfc5424") => of_kind("rfc5424").parse(source, group),
-                    // Fluentd detects the format by the priority, which only the `syslog` input has.
-                    Some("auto") if source == SYSLOG_MESSAGE => Some(first_match(
-                        &["rfc5424", "rfc3164"].map(of_kind),
-                        source,
-                        group,
-                    )),
-                    _ => {
-                        section.require("message_format", "rfc3164");
-                        of_kind("rfc3164").parse(source, group)
-                    }
-                };
-            }
-            _ => {}
-        }
-        let default_key = if self.kind == "tsv" { "" } else { "time" };
-        let time_key = section.constant("time_key").unwrap_or(default_key);
-        let default_time = self.fields(source, time_key, group);
-        let time = default_time.map(|default| self.take_time(time_key, default, group));
-        if time.is_none() {
-            section.ignore(
-                "time_format time_type keep_time_key utc localtime timezone",
-                "the parser produces no time field",
+        let invalid_time = format!("{PARSED_TIME} == false");
+        let calls = self.build_calls(source);
+        group.set(PARSE_RESULT, calls.first().map_or("{}", String::as_str));
+        for call in calls.iter().skip(1) {
+            group.set_if(
+                PARSE_RESULT,
+                call,
+                &format!("not {IS_PARSED} or {invalid_time}"),
             );
         }
-        self.cast_fields(group);
-        time
+
+        if calls.len() > 1 || self.kind == "multi_format" {
+            group.set_if(PARSE_RESULT, "{}", &invalid_time);
+        } else if self.kind != "none" {
+            group.fail_if(&invalid_time);
+        }
+        if sets_time {
+            group.set_if("time_unix_nano", "observed_time_unix_nano", IS_PARSED);
+            group.set_if(
+                "time_unix_nano",
+                PARSED_TIME,
+                &format!("IsInt({PARSED_TIME})"),
+            );
+        }
     }
 
-    /// Sets [`PARSED`], and returns how to read its time if it can have one.
-    fn fields(
+    /// Returns the calls to try in order.
+    fn build_calls(&self, source: &str) -> Vec<String> {
+        let section = self.section;
+        let kinds: &[&str] = match self.kind {
+            "multi_format" => {
+                return section
+                    .sections(&["pattern"])
+                    .into_iter()
+                    .flat_map(|pattern| Self::of(pattern, "").build_calls(source))
+                    .collect();
+            }
+            "syslog" => match section.constant("message_format") {
+                Some("rfc5424") => &["rfc5424"],
+                // Fluentd detects the format by the priority, which only the `syslog` input has.
+                Some("auto") if source == SYSLOG_MESSAGE => &["rfc5424", "rfc3164"],
+                _ => {
+                    section.require("message_format", "rfc3164");
+                    &["rfc3164"]
+                }
+            },
+            _ => &[self.kind],
+        };
+        kinds
+            .iter()
+            .map(|&kind| ParserSettings { section, kind }.build_call(source))
+            .collect()
+    }
+
+    fn build_call(&self, source: &str) -> String {
+        let section = self.section;
+        let format = match self.kind {
+            "apache2" | "cri" | "json" | "ltsv" | "none" | "tsv" => self.kind,
+            "in_http" => "map",
+            _ => "regex",
+        };
+        let mut call = ParseCall::new(source, "fluentd", format);
+
+        let default_key = if self.kind == "tsv" { "" } else { "time" };
+        let time_key = section.constant("time_key").unwrap_or(default_key);
+        match self.describe_fields(source, time_key, &mut call) {
+            Some(default) => {
+                call.set_string("time_key", time_key);
+                time::describe_input(section, default, &mut call);
+                call.set_flag(
+                    "keep_time",
+                    section.flag("keep_time_key", self.kind == "cri"),
+                );
+            }
+            None => section.ignore(
+                "time_format time_type keep_time_key utc localtime timezone",
+                "the parser produces no time field",
+            ),
+        }
+
+        if !matches!(
+            self.kind,
+            "apache2" | "none" | "cri" | "in_http" | "rfc3164" | "rfc5424"
+        ) {
+            let rules = section
+                .hash("types")
+                .into_iter()
+                .map(|(key, kind)| format!("{key}:{kind}"));
+            call.set_types(section, rules.collect());
+        }
+        call.into_expression()
+    }
+
+    /// Adds the format's arguments, and returns how to read the time if a record can have one.
+    fn describe_fields(
         &self,
         source: &str,
         time_key: &str,
-        group: &mut StatementGroup,
+        call: &mut ParseCall,
     ) -> Option<DefaultTime> {
         let section = self.section;
         match self.kind {
-            "in_http" => {
-                group.set(PARSED, source);
-                Some(DefaultTime::Number)
-            }
+            "in_http" => Some(DefaultTime::Number),
             "tsv" => {
-                tsv(section, source, group);
+                let delimiter = section.constant("delimiter").unwrap_or("\t");
+                if delimiter == " " {
+                    section.reject(
+                        "delimiter",
+                        "use the `regexp` parser for columns between spaces",
+                    );
+                }
+                section.required("keys");
+                call.set_list("keys", section.array("keys"));
+                call.set_string("delimiter", delimiter);
                 (!time_key.is_empty()).then_some(DefaultTime::Guessed)
             }
             "ltsv" => {
-                ltsv(section, source, group);
+                for key in ["delimiter", "label_delimiter"] {
+                    if let Some(delimiter) = section.constant(key) {
+                        call.set_string(key, delimiter);
+                    }
+                }
                 Some(DefaultTime::Guessed)
             }
             "none" => {
-                let key = literal(section.text("message_key").unwrap_or("message"));
-                group.set_if(
-                    PARSED,
-                    &format!("{{{key}: {source}}}"),
-                    &format!("{source} != nil"),
+                call.set_list(
+                    "keys",
+                    [section.text("message_key").unwrap_or("message").to_owned()],
                 );
                 None
             }
             "json" => {
                 section.ignore("json_parser stream_buffer_size", "there is one JSON parser");
-                section.report(DiagnosticLevel::Warning, "a JSON array, or JSON with `NaN`, a comment or an unescaped control character, does not parse, and an integer beyond 64 bits becomes a float");
-                group.set(PARSED, &format!("ParseJSON({source}, parse_ints=true)"));
+                section.report(DiagnosticLevel::Warning, LENIENT_JSON);
                 Some(DefaultTime::Number)
             }
-            _ => self.regex(source).and_then(|(regex, default_time)| {
-                let arguments = format!("{source}, {}", quote(&regex));
-                group.set_if(
-                    PARSED,
-                    &format!("ExtractPatterns({arguments}, omit_unmatched=true)"),
-                    &format!("IsMatch({arguments})"),
-                );
+            _ => {
+                let (regex, default_time) = self.regex(source)?;
+                call.set_string("pattern", &regex);
                 regex
                     .contains(&format!("(?<{time_key}>"))
                     .then_some(default_time)
-            }),
-        }
-    }
-
-    fn take_time(&self, key: &str, default: DefaultTime, group: &mut StatementGroup) -> String {
-        let field = member(PARSED, key);
-        let parsed = time::parse(self.section, default, &field, group);
-        let time = group.variable(&[&parsed]);
-        group.set_if(&time, "false", &format!("{field} != nil and {time} == nil"));
-        let (is_cri, deletion) = (
-            self.kind == "cri",
-            format!("delete_key({PARSED}, {})", quote(key)),
-        );
-        if !self.section.flag("keep_time_key", is_cri) {
-            group.push(deletion);
-        } else if is_cri {
-            // This parser adds the time as the last field.
-            let text = group.variable(&[&field]);
-            group.push(deletion);
-            group.set(&field, &text);
-        }
-        time
-    }
-
-    fn cast_fields(&self, group: &mut StatementGroup) {
-        let section = self.section;
-        match self.kind {
-            "apache2" => apache_values(group),
-            "none" | "cri" | "in_http" | "rfc3164" | "rfc5424" => {}
-            _ => {
-                for (key, kind) in section.hash("types") {
-                    if cast(&key, &kind, group).is_none() {
-                        section.reject("types", "expected `string`, `integer`, `float` or `bool`");
-                    }
-                }
             }
         }
     }
@@ -273,68 +276,6 @@ impl<'a> ParserSettings<'a> {
     }
 }
 
-/// Keeps the record of the first parser that succeeds, and returns a variable with its time.
-fn first_match(parsers: &[ParserSettings<'_>], source: &str, group: &mut StatementGroup) -> String {
-    let (record, time) = (group.variable(&[]), group.variable(&[]));
-    for parser in parsers {
-        let mut is_first = format!("{record} == nil and {IS_PARSED}");
-        if let Some(parsed) = parser.parse(source, group) {
-            is_first += &format!(" and {parsed} != false");
-            group.set_if(&time, &parsed, &is_first);
-        }
-        group.set_if(&record, PARSED, &is_first);
-        group.set(PARSED, "false");
-    }
-    group.set(PARSED, &record);
-    time
-}
-
-/// The last key gets the rest of the line, and a missing column is null.
-fn tsv(section: &Directive, source: &str, group: &mut StatementGroup) {
-    let delimiter = section.constant("delimiter").unwrap_or("\t");
-    if delimiter == " " {
-        section.reject(
-            "delimiter",
-            "use the `regexp` parser for columns between spaces",
-        );
-    }
-    section.required("keys");
-    let keys = section.array("keys");
-    let rest: String = (1..keys.len())
-        .map(|index| format!("(?:{}(?P<c{index}>.*?))?", escape(delimiter)))
-        .collect();
-    let (columns, regex) = (
-        group.variable(&["{}"]),
-        quote(&format!("(?s)^(?P<c0>.*?){rest}$")),
-    );
-    group.set_if(
-        &columns,
-        &format!("ExtractPatterns({source}, {regex}, omit_unmatched=true)"),
-        &format!(r#"{source} != """#),
-    );
-    let members: Vec<_> = keys
-        .iter()
-        .enumerate()
-        .map(|(index, key)| format!(r#"{}: {columns}["c{index}"]"#, quote(key)))
-        .collect();
-    group.set_if(
-        PARSED,
-        &format!("{{{}}}", members.join(", ")),
-        &format!("IsString({source})"),
-    );
-}
-
-fn ltsv(section: &Directive, source: &str, group: &mut StatementGroup) {
-    let delimiter = quote(section.constant("delimiter").unwrap_or("\t"));
-    let pair = quote(&format!(
-        "(?s)^(?P<key>.*?){}(?P<value>.*)",
-        escape(section.constant("label_delimiter").unwrap_or(":"))
-    ));
-    let pairs =
-        format!("Filter(Split({source}, {delimiter}), (index, text) => IsMatch(text, {pair}))");
-    group.set(PARSED, &format!(r#"SliceToMap(MapEach({pairs}, (index, text) => ExtractPatterns(text, {pair})), ["key"], ["value"])"#));
-}
-
 fn word(name: &str) -> String {
     format!("(?<{name}>[^ ]*)")
 }
@@ -345,45 +286,4 @@ fn access_log(client: &str, quoted: &str, suffix: &str) -> String {
     let request = format!(r#""(?<method>\S+)(?: +(?<path>{quoted}*?)(?: +\S*)?)?""#);
     let headers = format!(r#"(?: "(?<referer>{quoted}*)" "(?<agent>{quoted}*)"{suffix})?"#);
     format!(r"(?m)^{client} {user} \[(?<time>[^\]]*)\] {request} {code} {size}{headers}$")
-}
-
-/// `apache2` has numbers, and null for a missing value. `set` cannot assign null.
-fn apache_values(group: &mut StatementGroup) {
-    cast("code", "integer", group);
-    for key in ["host", "user", "path", "code", "size", "referer", "agent"] {
-        let field = member(PARSED, key);
-        let missing = match key {
-            "code" => format!("{field} == 0"),
-            "path" => format!("{field} == nil"),
-            _ => format!("{field} == nil or {field} == \"-\""),
-        };
-        group.push(format!(
-            r#"merge_maps({PARSED}, {{"{key}": nil}}, "upsert") where {missing}"#
-        ));
-    }
-    cast("size", "integer", group);
-}
-
-/// Like Ruby, reads a number from the start of a string, and uses zero if there is none.
-pub(crate) fn cast(key: &str, kind: &str, group: &mut StatementGroup) -> Option<()> {
-    let field = member(PARSED, key);
-    let leading = |function: &str, digits: &str| {
-        format!(r#"{function}(ExtractPatterns(String({field}), "^ *(?P<n>[-+]?{digits})")["n"])"#)
-    };
-    let value = match kind {
-        "string" => format!("RubyString({field})"),
-        "bool" => format!(r#"IsMatch({field}, "(?i)^(true|yes|1)$")"#),
-        "integer" => group.variable(&["0", &leading("Int", "[0-9]+")]),
-        "float" => group.variable(&[
-            "0.0",
-            &leading("Double", "[0-9]*[.]?[0-9]+([eE][-+]?[0-9]+)?"),
-        ]),
-        _ => return None,
-    };
-    group.set_if(
-        &field,
-        &value,
-        &format!("{field} != nil and {field} != false"),
-    );
-    Some(())
 }

@@ -1,6 +1,6 @@
 //! Converts the time settings of parsers and outputs.
 
-use super::{directive::Directive, statements::StatementGroup, strings::literal};
+use super::{directive::Directive, parse_call::ParseCall, strings::literal};
 use crate::{body::quote, report::DiagnosticLevel};
 
 /// In OTTL, `%S` also reads a fraction, and `%z` reads `Z` and offsets with a colon.
@@ -17,54 +17,44 @@ pub(super) enum DefaultTime {
     Guessed,
 }
 
-/// Returns a variable with the time in `field` as Unix nanoseconds, which is nil if it is invalid.
-pub(super) fn parse(
-    parser: &Directive,
-    default: DefaultTime,
-    field: &str,
-    group: &mut StatementGroup,
-) -> String {
+/// Adds the format and zone of a parser's time field.
+pub(super) fn describe_input(parser: &Directive, default: DefaultTime, call: &mut ParseCall) {
     match (
         parser.constant("time_type"),
         parser.constant("time_format"),
         default,
     ) {
         (Some("unixtime"), ..) | (None | Some("string"), Some("%s"), _) => {
-            return number(field, false, group);
+            call.set_string("time_format", "unixtime")
         }
         (Some("float"), ..) | (None, None, DefaultTime::Number) => {
-            return number(field, true, group);
+            call.set_string("time_format", "float")
         }
         (Some(other), ..) if other != "string" => {
             parser.reject("time_type", "expected `string`, `unixtime` or `float`")
         }
         (_, Some("%iso8601"), _) | (_, None, DefaultTime::Iso8601) => {
-            return parse_iso_8601(parser, field, group);
+            call.set_string("time_format", "%iso8601");
+            call.set_string("zone", zone(parser));
         }
         (_, Some(format), _) | (_, None, DefaultTime::Format(format)) => {
-            return group.variable(&[&parse_with_format(parser, field, format, zone(parser))]);
+            set_input_format(parser, format, zone(parser), call)
         }
         _ => parser.reject(
             "time_format",
             "set it to `%iso8601` or to the format of the time field",
         ),
     }
-    "observed_time_unix_nano".to_owned()
 }
 
-/// The expression that reads `field` with a `strptime` format, as Unix nanoseconds.
-pub(crate) fn parse_with_format(
-    parser: &Directive,
-    field: &str,
-    format: &str,
-    zone: &str,
-) -> String {
+/// Checks a `strptime` format, and adds it to the call.
+pub(crate) fn set_input_format(parser: &Directive, format: &str, zone: &str, call: &mut ParseCall) {
     if ottl::fluent_time_formats(format).is_none() {
         parser.reject(
             "time_format",
             "a time directive is not supported; use plain ones such as `%Y-%m-%d`",
         );
-        return "observed_time_unix_nano".to_owned();
+        return;
     }
     let has_any = |directives: &str| directives.split(' ').any(|it| format.contains(it));
     if has_any("%Y %y") && !has_any("%d %-d %e %j") {
@@ -73,30 +63,8 @@ pub(crate) fn parse_with_format(
     if format.contains("%Z") {
         parser.report(DiagnosticLevel::Inexact, "`%Z` reads an offset, `Z`, `UTC` or `GMT`; a time with another zone name does not parse, so use `%z`, or the literal name and a configured zone");
     }
-    format!("FluentTime({field}, {}, {})", quote(format), quote(zone))
-}
-
-fn parse_iso_8601(parser: &Directive, field: &str, group: &mut StatementGroup) -> String {
-    let zone = match zone(parser) {
-        "" => "Local",
-        name => name,
-    };
-    let variable = group.variable(&[]);
-    for format in ISO_8601 {
-        let arguments = if format.contains("%z") {
-            format!("{field}, {}", quote(format))
-        } else if zone.starts_with(['+', '-']) {
-            format!(
-                "Concat([{field}, {}], \" \"), {}",
-                quote(zone),
-                quote(&format!("{format} %z"))
-            )
-        } else {
-            format!("{field}, {}, {}", quote(format), quote(zone))
-        };
-        group.set(&variable, &format!("UnixNano(Time({arguments}))"));
-    }
-    variable
+    call.set_string("time_format", format);
+    call.set_string("zone", zone);
 }
 
 /// The time zone of a section, which is empty for that of the host.
@@ -137,23 +105,4 @@ pub(crate) fn output_format(section: &Directive, key: &str, layout: &str) -> Str
         );
     }
     literal(layout)
-}
-
-/// Reads the digits as text, because a double cannot hold nanoseconds.
-fn number(field: &str, has_fraction: bool, group: &mut StatementGroup) -> String {
-    let parts = group.variable(&[&format!(
-        r#"ExtractPatterns(String({field}), "^(?P<whole>[0-9]*)[^.]*[.]?(?P<fraction>[0-9]*)")"#
-    )]);
-    let fraction = if has_fraction {
-        format!(r#"Substring(Concat([{parts}["fraction"], "000000000"], ""), 0, 9)"#)
-    } else {
-        quote("000000000")
-    };
-    let nanoseconds = format!(r#"Int(Concat([{parts}["whole"], {fraction}], ""))"#);
-    // Fluentd keeps an event whose time is out of range, such as one in milliseconds.
-    let variable = group.variable(&[]);
-    for value in ["observed_time_unix_nano", &nanoseconds] {
-        group.set_if(&variable, value, &format!("{parts} != nil"));
-    }
-    variable
 }

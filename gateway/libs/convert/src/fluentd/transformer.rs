@@ -114,11 +114,48 @@ impl PlaceholderSyntax {
                 Some(member(&path, ruby_string(key)?))
             });
         }
+        if self.is_ruby
+            && let Some(time) = convert_time_call(code)
+        {
+            return Some(time);
+        }
         match code {
             "tag" => Some(TAG.to_owned()),
             "time" if !self.is_ruby => Some(r#"RubyTime(time, "%F %T %z")"#.to_owned()),
+            "record" if self.is_ruby => Some("body".to_owned()),
+            "record.to_json" if self.is_ruby => Some("RubyJSON(body)".to_owned()),
             "hostname" => Some(literal(HOSTNAME)),
             _ => None,
         }
     }
+}
+
+/// Converts `strftime`, `iso8601` or `to_i` on the event's time or the current time.
+fn convert_time_call(code: &str) -> Option<String> {
+    let (time, method) = [
+        ("time.", "time"),
+        ("Time.at(time).", "time"),
+        ("Time.now.", "Now()"),
+    ]
+    .into_iter()
+    .find_map(|(receiver, time)| Some((time, code.strip_prefix(receiver)?)))?;
+    let (zone, offset, method) = match method.strip_prefix("utc.") {
+        Some(method) => ("UTC", "Z", method),
+        None => ("", "%:z", method),
+    };
+
+    let layout = match method {
+        "to_i" => return Some(format!("UnixSeconds({time})")),
+        "iso8601" => format!("%FT%T{offset}"),
+        "iso8601(3)" => format!("%FT%T.%L{offset}"),
+        "iso8601(6)" => format!("%FT%T.%6N{offset}"),
+        "iso8601(9)" => format!("%FT%T.%N{offset}"),
+        _ => ruby_string(method.strip_prefix("strftime(")?.strip_suffix(')')?)?.to_owned(),
+    };
+    ottl::ruby_time_format(&layout)?;
+    Some(format!(
+        "RubyTime({time}, {}, {})",
+        quote(&layout),
+        quote(zone)
+    ))
 }

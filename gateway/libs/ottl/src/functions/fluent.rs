@@ -32,21 +32,24 @@ pub(super) const TABLE: &[OttlFunction] = &[
     )
     .checked(|arguments, _| {
         let format = literal_text(arguments, 1).unwrap_or_default();
-        let formats = fluent_time_formats(format)
-            .ok_or_else(|| CheckError::invalid("the format has an unsupported directive"))?;
-        let has_zone = ["%z", "%:z", "%Z"].iter().any(|zone| format.contains(zone));
-        let zone = match literal_text(arguments, 2).unwrap_or_default() {
-            _ if has_zone => TimeZone::UTC,
-            "" => TimeZone::system(),
-            name => DateTimeParser::new()
-                .parse_time_zone(name)
-                .map_err(|_| CheckError::UnknownZone(name.to_owned()))?,
-        };
-        arguments[1] = CompiledArgument::ready((formats, zone));
+        let zone = literal_text(arguments, 2).unwrap_or_default();
+        arguments[1] = CompiledArgument::ready(TimeLayout::new(format, zone)?);
         Ok(())
     }),
     converter("FluentKeyValues", RECORD, |inputs| {
         Ok(format_pairs(&inputs.map(0)?, '=')?.into())
+    }),
+    converter("FluentExpandJSON", RECORD, |inputs| {
+        let mut record = inputs.map(0)?;
+        for (_, value) in &mut record.0 {
+            if let Value::Text(text) = value
+                && text.contains(['{', '['])
+                && let Some(decoded) = super::fluent_parser::decode_json(text, inputs)?
+            {
+                *value = decoded;
+            }
+        }
+        Ok(record.into())
     }),
     converter("FluentReplaceDots", RECORD, |inputs| {
         let mut record = Value::from(inputs.map(0)?);
@@ -91,20 +94,64 @@ pub fn fluent_time_formats(mut rest: &str) -> Option<Vec<String>> {
     Some(formats.into_iter().map(|start| start + rest).collect())
 }
 
-/// Returns Unix nanoseconds. Like both agents, it ignores text after the format.
 fn parse_time(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
-    let (formats, zone) = inputs.ready::<(Vec<String>, TimeZone)>(1)?;
-    let text = inputs.text(0)?;
-    let (fields, _) = formats
-        .iter()
-        .find_map(|format| BrokenDownTime::parse_prefix(format, text.as_bytes()).ok())
-        .ok_or_else(|| EvalError::new("the time does not match the format"))?;
+    let time = inputs.ready::<TimeLayout>(1)?.parse(&inputs.text(0)?);
+    time.map(Value::Int)
+        .ok_or_else(|| EvalError::new("the time does not match the format"))
+}
 
-    let nanoseconds =
-        resolve_time(fields, zone).map_err(|error| EvalError::new(error.to_string()))?;
-    i64::try_from(nanoseconds)
-        .map(Value::Int)
-        .map_err(|_| EvalError::new("the time is out of range"))
+/// A compiled `strptime` format, or `%iso8601`.
+pub(super) struct TimeLayout {
+    spellings: Vec<(String, TimeZone)>,
+    /// Both agents ignore text after a `strptime` format.
+    allows_suffix: bool,
+}
+
+impl TimeLayout {
+    pub(super) fn new(format: &str, zone: &str) -> Result<Self, CheckError> {
+        let zone = match zone {
+            "" => TimeZone::system(),
+            name => DateTimeParser::new()
+                .parse_time_zone(name)
+                .map_err(|_| CheckError::UnknownZone(name.to_owned()))?,
+        };
+        let is_iso = format == "%iso8601";
+        let formats = if is_iso {
+            vec!["%FT%T.%N%z", "%FT%T%z", "%FT%T.%N", "%FT%T"]
+        } else {
+            vec![format]
+        };
+
+        let mut spellings = Vec::new();
+        for format in formats {
+            let has_zone = ["%z", "%:z", "%Z"].iter().any(|zone| format.contains(zone));
+            let zone = if has_zone {
+                TimeZone::UTC
+            } else {
+                zone.clone()
+            };
+            let translated = fluent_time_formats(format)
+                .ok_or_else(|| CheckError::invalid("the format has an unsupported directive"))?;
+            spellings.extend(
+                translated
+                    .into_iter()
+                    .map(|spelling| (spelling, zone.clone())),
+            );
+        }
+        Ok(Self {
+            spellings,
+            allows_suffix: !is_iso,
+        })
+    }
+
+    /// Returns Unix nanoseconds.
+    pub(super) fn parse(&self, text: &str) -> Option<i64> {
+        let (fields, zone) = self.spellings.iter().find_map(|(format, zone)| {
+            let (fields, length) = BrokenDownTime::parse_prefix(format, text).ok()?;
+            (self.allows_suffix || length == text.len()).then_some((fields, zone))
+        })?;
+        resolve_time(fields, zone).ok()?.try_into().ok()
+    }
 }
 
 /// Completes a partial date with today's.

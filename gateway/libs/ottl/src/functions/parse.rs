@@ -102,7 +102,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
 ];
 
 /// As in Go, every JSON number becomes a double, unless `parse_ints` is set.
-fn from_json(json: Json, parse_ints: bool) -> Value<'static> {
+pub(super) fn from_json(json: Json, parse_ints: bool) -> Value<'static> {
     match json {
         Json::Null => Value::Nil,
         Json::Bool(value) => Value::Bool(value),

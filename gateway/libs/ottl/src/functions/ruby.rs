@@ -92,7 +92,7 @@ fn format_time(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ValueSyntax {
+pub(super) enum ValueSyntax {
     /// `inspect`, up to Ruby 3.3.
     Ruby,
     /// The output of Yajl.
@@ -100,7 +100,11 @@ enum ValueSyntax {
 }
 
 impl ValueSyntax {
-    fn format(self, value: &Value<'_>, inputs: FunctionInputs<'_>) -> Result<String, EvalError> {
+    pub(super) fn format(
+        self,
+        value: &Value<'_>,
+        inputs: FunctionInputs<'_>,
+    ) -> Result<String, EvalError> {
         let mut out = String::new();
         self.write(value, inputs, &mut out)?;
         Ok(out)

@@ -30,6 +30,10 @@ pub(super) fn convert(
         "http" => {
             group.push(format!(r#"replace_pattern({TAG}, "[^A-Za-z0-9_.]", "_")"#));
             group.set_if(TAG, &tag, &format!(r#"{TAG} == nil or {TAG} == """#));
+            if let Some(key) = input.constant("tag_key") {
+                let field = super::settings::record_field(input, "tag_key", key).path();
+                group.set_if(TAG, &field, &format!("IsString({field})"));
+            }
         }
         _ => group.set(TAG, &tag),
     }

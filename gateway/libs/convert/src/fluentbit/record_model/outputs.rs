@@ -4,7 +4,7 @@ use super::settings::{
     base_url, client_tls, expand_template, is_on, match_condition, plugin_name, record_field,
     reject_plugin,
 };
-use super::{elasticsearch, loki, modify::prepend_field, settings::split_list};
+use super::{elasticsearch, grafana_loki, http, loki, modify::prepend_field, settings::split_list};
 use crate::{
     body::{BlockBody, list, quote},
     fluentd::{
@@ -38,6 +38,9 @@ pub(super) fn convert(
         "es" | "opensearch" => add("elasticsearch", elasticsearch::convert(output, &mut group)),
         "file" => add("logfile", convert_file(output, &mut group)),
         "forward" => add("fluentforward", convert_forward(output, &mut group)),
+        "grafana-loki" => grafana_loki::convert(output, label, &mut group, components),
+        "http" => http::convert_json(output, label, &mut group, components),
+        "opentelemetry" => http::convert_otlp(output, label, &mut group, components),
         "kafka" => add("kafka", convert_kafka(output, &mut group)),
         "loki" => loki::convert(output, label, &mut group, components),
         "s3" => add("s3logs", convert_s3(output, &mut group)),
@@ -123,7 +126,11 @@ fn convert_file(output: &Directive, group: &mut StatementGroup) -> BlockBody {
             "body",
             &format!(r#"Concat([{TAG}, RubyTime(time, ": [%s.%N, "), RubyJSON(body), "]"], "")"#),
         ),
-        _ => output.reject("format", "expected `out_file` or `plain`"),
+        "template" => fill_template(
+            output.constant("template").unwrap_or("{time} {message}"),
+            group,
+        ),
+        _ => output.reject("format", "expected `out_file`, `plain` or `template`"),
     }
 
     let file = output.text("file").unwrap_or_default();
@@ -144,8 +151,41 @@ fn convert_file(output: &Directive, group: &mut StatementGroup) -> BlockBody {
     body
 }
 
+/// A placeholder for a missing field stays in the line.
+fn fill_template(template: &str, group: &mut StatementGroup) {
+    let mut parts = Vec::new();
+    for piece in template.split_inclusive('}') {
+        let Some((text, key)) = piece
+            .strip_suffix('}')
+            .and_then(|piece| piece.rsplit_once('{'))
+        else {
+            parts.push(quote(piece));
+            continue;
+        };
+
+        let value = group.variable(&[&quote(&piece[text.len()..])]);
+        if key == "time" {
+            group.set(&value, r#"RubyTime(time, "%s.%6N")"#);
+        } else {
+            let field = member("body", key);
+            group.set_if(
+                &value,
+                &format!("RubyString({field})"),
+                &format!("{field} != nil"),
+            );
+            group.set_if(
+                &value,
+                &format!(r#"Format("%f", [{field}])"#),
+                &format!("IsDouble({field})"),
+            );
+        }
+        parts.extend([quote(text), value]);
+    }
+    group.set("body", &concat(parts));
+}
+
 /// The expression for the event's time in the format that the setting `key` names.
-fn format_date(output: &Directive, key: &str, default: &str) -> &'static str {
+pub(super) fn format_date(output: &Directive, key: &str, default: &str) -> &'static str {
     match output
         .constant(key)
         .unwrap_or(default)

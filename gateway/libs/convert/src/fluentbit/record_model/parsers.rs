@@ -1,17 +1,19 @@
 //! Converts `[PARSER]` sections. Fluent Bit keeps a record whose text or time does not parse.
 
-use super::settings::{is_on, split_words};
+use super::settings::{is_on, plugin_name, split_words};
 use crate::{
-    body::quote,
     fluentd::{
         directive::Directive,
-        parsers::{IS_PARSED, PARSED, cast},
+        parse_call::{PARSE_RESULT, PARSED, PARSED_TIME, ParseCall},
         patterns::ruby_regex,
-        statements::{StatementGroup, member},
-        time::parse_with_format,
+        statements::StatementGroup,
+        time::set_input_format,
     },
     report::DiagnosticLevel,
 };
+
+const STOCK_PARSER: &str = "no readable file defines this parser, so the definition that ships with Fluent Bit applies; provide the `parsers_file` to confirm it";
+const UNDEFINED_PARSER: &str = "no readable file defines this parser; copy Fluent Bit's parser file to this host, and name it in `parsers_file`";
 
 /// Parses `source` with the first of the plugin's parsers that matches, and sets the event's time.
 /// Returns a variable with the record, which is nil if none matches.
@@ -21,21 +23,35 @@ pub(super) fn parse(
     source: &str,
     group: &mut StatementGroup,
 ) -> String {
-    let record = group.variable(&[]);
-    for (key, name) in plugin.rules(&["parser", "merge_parser"]) {
-        let condition = format!("{record} == nil and IsString({source})");
-        if let Some(parser) = root.definition("parser", name) {
-            apply(parser, source, &condition, group);
-        } else if let Some(parser) = stock_parser(name) {
-            plugin.report(DiagnosticLevel::Inexact, "no readable file defines this parser, so the definition that ships with Fluent Bit applies; provide the `parsers_file` to confirm it");
-            apply(&parser, source, &condition, group);
-        } else {
-            plugin.reject(key, "no readable file defines this parser; copy Fluent Bit's parser file to this host, and name it in `parsers_file`");
-        }
-        group.set_if(&record, PARSED, IS_PARSED);
-        group.set(PARSED, "false");
+    let rules = plugin.rules(&["parser", "merge_parser"]);
+    if rules.is_empty() {
+        return group.variable(&[]);
     }
-    record
+
+    group.set(PARSE_RESULT, "{}");
+    for (key, name) in rules {
+        let call = if let Some(parser) = root.definition("parser", name) {
+            build_call(parser, source)
+        } else if let Some(parser) = stock_parser(name) {
+            plugin.report(DiagnosticLevel::Inexact, STOCK_PARSER);
+            build_call(&parser, source)
+        } else {
+            plugin.reject(key, UNDEFINED_PARSER);
+            continue;
+        };
+        group.set_if(PARSE_RESULT, &call, &format!("{PARSED} == nil"));
+    }
+
+    group.set_if(
+        "time_unix_nano",
+        PARSED_TIME,
+        &format!("IsInt({PARSED_TIME})"),
+    );
+    // The `syslog` input drops such a record, which the ledger counts.
+    if plugin_name(plugin) != "syslog" {
+        group.push(format!("report_unparsed() where {PARSED_TIME} == false or {PARSED} == nil and IsString({source})"));
+    }
+    PARSED.to_owned()
 }
 
 fn stock_parser(name: &str) -> Option<Directive> {
@@ -59,84 +75,53 @@ fn stock_parser(name: &str) -> Option<Directive> {
     Some(parser)
 }
 
-fn apply(parser: &Directive, source: &str, condition: &str, group: &mut StatementGroup) {
-    let is_regex = parser.required("format").eq_ignore_ascii_case("regex");
-    if is_regex {
-        let Some(regex) = ruby_regex(parser, "regex", parser.required("regex")) else {
-            return;
-        };
-        let arguments = format!("{source}, {}", quote(&regex));
-        group.set_if(
-            PARSED,
-            &format!("ExtractPatterns({arguments})"),
-            &format!("{condition} and IsMatch({arguments})"),
-        );
-        if is_on(parser, "skip_empty_values", true) {
-            group.set_if(
-                PARSED,
-                &format!(r#"Filter({PARSED}, (key, value) => value != "")"#),
-                IS_PARSED,
+fn build_call(parser: &Directive, source: &str) -> String {
+    let format = parser.required("format").to_lowercase();
+    let mut call = ParseCall::new(
+        source,
+        "fluentbit",
+        if format == "regex" { "regex" } else { "json" },
+    );
+    match format.as_str() {
+        "regex" => {
+            if let Some(regex) = ruby_regex(parser, "regex", parser.required("regex")) {
+                call.set_string("pattern", &regex);
+            }
+            call.set_flag("skip_empty", is_on(parser, "skip_empty_values", true));
+            let types = parser.constant("types").unwrap_or_default();
+            call.set_types(
+                parser,
+                types.split_whitespace().map(str::to_owned).collect(),
             );
         }
-    } else {
-        if !parser.required("format").eq_ignore_ascii_case("json") {
-            parser.reject("format", "expected `json` or `regex`");
-        }
-        parser.ignore(
-            "types skip_empty_values",
+        "json" => parser.ignore(
+            "regex types skip_empty_values",
             "Fluent Bit does not apply it to JSON",
-        );
-        group.set_if(
-            PARSED,
-            &format!("ParseJSON({source}, parse_ints=true)"),
-            condition,
-        );
+        ),
+        _ => parser.reject("format", "expected `json` or `regex`"),
     }
 
-    decode_fields(parser, group);
-    take_time(parser, is_regex, group);
-    for rule in parser
-        .constant("types")
-        .filter(|_| is_regex)
-        .unwrap_or_default()
-        .split_whitespace()
-    {
-        match rule.split_once(':') {
-            Some((key, "bool")) => {
-                let field = member(PARSED, key);
-                for value in ["true", "false"] {
-                    group.set_if(
-                        &field,
-                        value,
-                        &format!(r#"IsMatch({field}, "(?i)^{value}")"#),
-                    );
-                }
-            }
-            Some((key, kind)) if cast(key, kind, group).is_some() => {}
-            _ => parser.reject("types", "expected `string`, `integer`, `float` or `bool`"),
-        }
-    }
+    call.set_list("decode", list_decoders(parser));
+    describe_time(parser, &mut call);
+    call.into_expression()
 }
 
-fn decode_fields(parser: &Directive, group: &mut StatementGroup) {
+fn list_decoders(parser: &Directive) -> Vec<String> {
+    let mut rules = Vec::new();
     for (setting, rule) in parser.rules(&["decode_field", "decode_field_as"]) {
-        let [decoder, key, _] = split_words(rule);
-        if decoder != "json" {
-            parser.report(DiagnosticLevel::Inexact, "only the `json` decoder is applied, so escape sequences are not decoded a second time");
-            continue;
-        }
-
-        let field = member(PARSED, key);
-        let decoded = group.variable(&[&format!("ParseJSON({field}, parse_ints=true)")]);
-        if setting == "decode_field" {
-            group.push(format!(r#"merge_maps({PARSED}, {decoded}, "upsert")"#));
-        } else {
-            group.set_if(&field, &decoded, &format!("IsMap({decoded})"));
+        match (setting, split_words(rule)) {
+            ("decode_field", ["json", key, _]) => rules.push(format!("{key}:merge")),
+            (_, ["json", key, _]) => rules.push(format!("{key}:replace")),
+            _ => {
+                let message = "only the `json` decoder is applied, so escape sequences are not decoded a second time";
+                parser.report(DiagnosticLevel::Inexact, message);
+            }
         }
     }
+    rules
 }
 
-fn take_time(parser: &Directive, is_regex: bool, group: &mut StatementGroup) {
+fn describe_time(parser: &Directive, call: &mut ParseCall) {
     let Some(format) = parser.constant("time_format") else {
         return parser.ignore("time_*", "it has no effect without `time_format`");
     };
@@ -156,20 +141,7 @@ fn take_time(parser: &Directive, is_regex: bool, group: &mut StatementGroup) {
     } else {
         parser.constant("time_zone").or(offset).unwrap_or("UTC")
     };
-    let time = group.variable(&[&parse_with_format(
-        parser,
-        &member(PARSED, key),
-        format,
-        zone,
-    )]);
-    group.set_if("time_unix_nano", &time, &format!("{time} != nil"));
-
-    let deletion = format!("delete_key({PARSED}, {})", quote(key));
-    if !is_on(parser, "time_keep", false) {
-        group.push(format!("{deletion} where {time} != nil"));
-    }
-    // Unlike the JSON parser, this one omits a time that it cannot read.
-    if is_regex {
-        group.push(format!("{deletion} where {time} == nil"));
-    }
+    call.set_string("time_key", key);
+    set_input_format(parser, format, zone, call);
+    call.set_flag("keep_time", is_on(parser, "time_keep", false));
 }
