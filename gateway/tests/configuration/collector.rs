@@ -388,3 +388,18 @@ service:
         );
     }
 }
+
+#[tokio::test]
+async fn memory_limiter_has_the_collectors_counter() {
+    let yaml = "
+processors: {memory_limiter/all: {check_interval: 1s, limit_percentage: 90}}
+exporters: {debug: {}}
+service:
+  telemetry: {metrics: {address: '$A'}}
+  pipelines: {metrics: {receivers: [otlp], processors: [memory_limiter/all], exporters: [debug]}}";
+    let collector = TestCollector::with_pipelines(yaml).await;
+    collector.send(&[gauge("a", 1), gauge("b", 2)]).await;
+
+    let expected = r#"otelcol_processor_memory_limiter_accepted_metric_points{processor="memory_limiter/all"} 2"#;
+    assert!(samples(&collector.a).await.contains(&expected.to_owned()));
+}

@@ -8,6 +8,7 @@ mod collector_flags;
 mod collector_settings;
 mod convert;
 mod convert_behaviour;
+mod converted_pipelines;
 mod converted_series;
 mod failover;
 mod filebeat;

@@ -129,6 +129,7 @@ pub static TABLE: &[Definition] = &[
     component::<receiver::googlecloudpubsub::Component>("otelcol.receiver.googlecloudpubsub"),
     component::<receiver::influxdb::Component>("otelcol.receiver.influxdb").patient(),
     component::<receiver::jaeger::Component>("otelcol.receiver.jaeger").patient(),
+    component::<receiver::journald::Component>("otelcol.receiver.journald"),
     #[cfg(feature = "kafka")]
     component::<receiver::kafka::Component>("otelcol.receiver.kafka").patient(),
     component::<receiver::loki::Component>("otelcol.receiver.loki").runs_in_tests(),
@@ -139,6 +140,7 @@ pub static TABLE: &[Definition] = &[
         Stability::PublicPreview,
     )
     .patient(),
+    component::<receiver::statsd::Component>("otelcol.receiver.statsd").patient(),
     Definition::component::<receiver::syslog::Component>(
         "otelcol.receiver.syslog",
         Stability::PublicPreview,

@@ -3,6 +3,7 @@
 mod exponential;
 
 use exponential::ExponentialBuckets;
+pub use exponential::{SCALE_MAX, finest_index};
 use protos::otlp::metrics::v1::{
     AggregationTemporality, ExponentialHistogram, ExponentialHistogramDataPoint,
     HistogramDataPoint, exponential_histogram_data_point, metric::Data,

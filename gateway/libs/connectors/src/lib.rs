@@ -18,8 +18,8 @@ pub mod spanmetrics;
 mod testing;
 
 pub use dimension::{Dimension, matches as matches_glob};
-pub use histogram::BucketLayout;
 pub use labels::INSTANCE;
+pub use histogram::{BucketLayout, SCALE_MAX, finest_index};
 
 use std::{sync::Arc, time::Duration};
 

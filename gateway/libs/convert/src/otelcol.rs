@@ -386,10 +386,6 @@ fn known(
 /// Alternatives for common types that have no equivalent.
 const ALTERNATIVES: &[(&str, &str)] = &[
     (
-        "journald",
-        "use `loki.source.journal` followed by `otelcol.receiver.loki`",
-    ),
-    (
         "mongodb",
         "use `prometheus.exporter.mongodb`, which has different metric names",
     ),
@@ -410,7 +406,6 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "the processor was replaced by a connector; move it to `connectors` and add a metrics \
          pipeline for its output",
     ),
-    ("statsd", "add a `prometheus.exporter.statsd` and scrape it"),
 ];
 
 fn alternative(id: &str) -> &'static str {

@@ -11,9 +11,10 @@ use protos::otlp::{
 
 use crate::{LogEntry, Map, Value};
 
-/// Encodes entries as an `ExportLogsServiceRequest`, grouped by resource and scope.
+/// Encodes entries as an `ExportLogsServiceRequest`, grouped by resource and scope. Entries without a
+/// scope name get `default_scope`.
 #[must_use]
-pub fn encode(entries: Vec<LogEntry>) -> Vec<u8> {
+pub fn encode(entries: Vec<LogEntry>, default_scope: &InstrumentationScope) -> Vec<u8> {
     let mut resources: Vec<ResourceLogs> = Vec::new();
     let mut scopes: HashMap<(String, String), (usize, usize)> = HashMap::new();
     let mut known: HashMap<String, usize> = HashMap::new();
@@ -35,9 +36,12 @@ pub fn encode(entries: Vec<LogEntry>) -> Vec<u8> {
                 });
                 let logs = &mut resources[resource].scope_logs;
                 logs.push(ScopeLogs {
-                    scope: Some(InstrumentationScope {
-                        name: entry.scope_name.clone(),
-                        ..InstrumentationScope::default()
+                    scope: Some(match entry.scope_name.as_str() {
+                        "" => default_scope.clone(),
+                        name => InstrumentationScope {
+                            name: name.to_owned(),
+                            ..InstrumentationScope::default()
+                        },
                     }),
                     ..ScopeLogs::default()
                 });

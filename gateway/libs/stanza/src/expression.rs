@@ -109,9 +109,24 @@ impl Expression {
     /// # Errors
     /// Fails if the expression is invalid.
     pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, ExpressionError> {
-        let root = parser::parse(source, compile).map_err(|reason| ExpressionError::Invalid {
-            expression: source.to_owned(),
-            reason: Box::new(reason),
+        Self::with_body_fields(source, &[], compile)
+    }
+
+    /// Like [`Self::new`], with these fields of the body as variables.
+    pub(crate) fn with_body_fields(
+        source: &str,
+        fields: &[&str],
+        compile: Compile,
+    ) -> Result<Self, ExpressionError> {
+        let bindings: String = fields
+            .iter()
+            .flat_map(|name| ["let ", name, " = body.", name, "; "])
+            .collect();
+        let root = parser::parse(&(bindings + source), compile).map_err(|reason| {
+            ExpressionError::Invalid {
+                expression: source.to_owned(),
+                reason: Box::new(reason),
+            }
         })?;
         Ok(Self {
             source: source.to_owned(),

@@ -26,6 +26,7 @@ mod settings;
 mod splitter;
 pub mod syslog;
 mod template;
+mod variable_expression;
 
 pub use encode::encode;
 pub use entry::{LogEntry, Severity};
@@ -37,6 +38,7 @@ pub use field::EntryField;
 pub use pipeline::{OperatorPipeline, PipelineState};
 pub use splitter::{EntryBoundary, EntrySplitter, Piece, SplitConfig};
 pub use template::AttributeTemplates;
+pub use variable_expression::VariableExpression;
 
 /// Entries and operator settings hold JSON values.
 pub use serde_json::{Map, Value};

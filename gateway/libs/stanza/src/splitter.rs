@@ -15,8 +15,10 @@ pub struct SplitConfig {
     pub keeps_leading: bool,
     /// Whether trailing whitespace is preserved.
     pub keeps_trailing: bool,
-    /// Maximum size of an entry. A longer one is split.
+    /// Maximum size of an entry.
     pub bytes_max: usize,
+    /// Whether the rest of a longer entry is discarded, instead of becoming further entries.
+    pub truncates: bool,
 }
 
 /// The delimiter of entries.
@@ -44,6 +46,8 @@ pub struct EntrySplitter {
     ends: VecDeque<(usize, u64)>,
     /// Length of the pending text when it was last searched in full without finding an entry.
     searched: usize,
+    /// Whether the pending text may continue an entry that was truncated.
+    is_truncated: bool,
 }
 
 /// Number of trailing lines that are searched for a boundary after each new line.
@@ -62,6 +66,15 @@ impl SplitConfig {
         } else {
             text.trim_end_matches(WHITESPACE)
         }
+    }
+
+    fn starts_entry(&self, text: &str) -> bool {
+        let EntryBoundary::Start(pattern) = &self.boundary else {
+            return false;
+        };
+        pattern
+            .find(text)
+            .is_some_and(|start| text[..start.start()].trim().is_empty())
     }
 
     /// Returns the range of the first entry in `text`, and the offset of the next one.
@@ -157,10 +170,18 @@ impl EntrySplitter {
                 _ => {
                     let start = first.map_or(0, |((start, _), _)| start);
                     let end = pending.floor_char_boundary(start + split.bytes_max.max(4));
-                    ((start, end), end)
+                    let entry_end = first.map_or(pending.len(), |(_, next)| next);
+                    ((start, end), if split.truncates { entry_end } else { end })
                 }
             };
-            let text = split.trimmed(&pending[start..end]).to_owned();
+            let is_remainder = self.is_truncated && !split.starts_entry(pending);
+            self.is_truncated = split.truncates && first.is_none();
+
+            let text = if is_remainder {
+                String::new()
+            } else {
+                split.trimmed(&pending[start..end]).to_owned()
+            };
             let lines = self.cut(self.consumed + next);
             // Skip the rest of the line if it is only whitespace.
             if let Some((end, number)) = self.ends.front().copied()
@@ -226,7 +247,26 @@ mod tests {
             keeps_leading: false,
             keeps_trailing: false,
             bytes_max: 20,
+            truncates: false,
         }
+    }
+
+    #[test]
+    fn truncation_discards_the_rest_of_a_multiline_entry() {
+        let config = SplitConfig {
+            truncates: true,
+            bytes_max: 6,
+            ..split(start("^#"))
+        };
+        let mut splitter = EntrySplitter::default();
+        let mut entries = Vec::new();
+        for (number, line) in (1..).zip(["#1", "long line", "more text", "x", "#2 is long", "#3"]) {
+            splitter.push(line, number);
+            entries.extend(
+                std::iter::from_fn(|| splitter.next(&config, number == 6)).map(|(text, _)| text),
+            );
+        }
+        assert_eq!(entries, ["#1\nlon", "#2 is", "#3"]);
     }
 
     fn start(pattern: &str) -> EntryBoundary {

@@ -239,6 +239,16 @@ fn severities_are_mapped() {
         (json!({}), json!("warning"), (13, "warning")),
         (json!({}), json!("err3"), (19, "err3")),
         (json!({}), json!(9), (9, "9")),
+        (
+            json!({"mapping": {"13": "w", "info": null}}),
+            json!("W"),
+            (13, "W"),
+        ),
+        (
+            json!({"mapping": {"default": "info"}, "overwrite_text": true}),
+            json!("info"),
+            (0, "info"),
+        ),
         (json!({}), json!("24"), (24, "24")),
         (json!({}), json!("nonsense"), (0, "nonsense")),
         (json!({"preset": "none"}), json!("info"), (0, "info")),
@@ -729,7 +739,7 @@ fn entries_become_records() {
     one.trace_id = vec![1; 16];
     let mut raw = entry(json!("\u{f7ff}A"), json!({}));
     raw.is_raw = true;
-    let bytes = stanza::encode(vec![one.clone(), raw, one]);
+    let bytes = stanza::encode(vec![one.clone(), raw, one], &Default::default());
     let counts = protos::check(protos::Signal::Logs, &bytes, &protos::Budget::UNLIMITED).unwrap();
     assert_eq!(counts.items, 3);
     let request = ExportLogsServiceRequest::decode(&*bytes).unwrap();

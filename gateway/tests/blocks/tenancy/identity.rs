@@ -125,6 +125,56 @@ impl MockIssuer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn oidc_extension_verifies_tokens_and_exposes_the_subject() {
+    let issuer = MockIssuer::start().await;
+    let [key, other_key] = [(); 2]
+        .map(|()| EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der()));
+    issuer.publish(Some(&key));
+
+    let address = test_support::free_address().to_string();
+    let yaml = "
+extensions: {oidc: {issuer_url: 'ISSUER', audience: corten, username_claim: email}}
+receivers: {otlp: {protocols: {http: {endpoint: 'ADDRESS', auth: {authenticator: oidc}}}}}
+processors: {attributes: {actions: [{key: user, from_context: auth.subject, action: upsert}]}}
+exporters: {debug: {verbosity: detailed}}
+service:
+  extensions: [oidc]
+  pipelines: {logs: {receivers: [otlp], processors: [attributes], exporters: [debug]}}";
+    let yaml = yaml
+        .replace("ISSUER", &issuer.url)
+        .replace("ADDRESS", &address);
+    let directory = tempfile::tempdir().unwrap();
+    let gateway =
+        test_support::Gateway::start(directory.path(), &yaml, &["--config.format=otelcol"])
+            .await
+            .unwrap();
+
+    let body = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{}]}]}]}"#;
+    for (key, claim, value, expected) in [
+        (&other_key, "sub", json!("a"), 401),
+        (&key, "aud", json!("other"), 401),
+        (&key, "iss", json!("other"), 401),
+        (&key, "exp", json!(1), 401),
+        (&key, "sub", json!("a"), 200),
+    ] {
+        let mut claims =
+            json!({"iss": issuer.url, "aud": "corten", "exp": u32::MAX, "email": "pat@shop"});
+        claims[claim] = value;
+        let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, key).unwrap();
+        let headers = [
+            ("content-type", "application/json"),
+            ("authorization", &format!("Bearer {token}")),
+        ];
+        let (status, text) =
+            test_support::http_request(&address, ::http::Method::POST, "/v1/logs", &headers, body)
+                .await
+                .unwrap();
+        assert_eq!(status, expected, "{claim}: {text}");
+    }
+    test_support::eventually(async || gateway.log().contains("pat@shop")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn jwt_is_verified_through_key_rotation_and_issuer_outages() {
     let issuer = MockIssuer::start().await;
     let gateway = TenantGateway::start(&format!(

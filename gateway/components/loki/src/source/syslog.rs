@@ -297,6 +297,7 @@ impl ListenerBlock {
             .raw_format_options
             .is_some_and(|options| options.use_null_terminator_delimiter);
         FramingConfig {
+            joins_lines: true,
             end: if ends_with_zero { 0 } else { b'\n' },
             is_raw: self.syslog_format == SyslogFormat::Raw,
             is_datagram: self.protocol == TransportProtocol::Udp,

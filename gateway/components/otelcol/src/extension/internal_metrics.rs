@@ -14,11 +14,12 @@
 //! | `otelcol_exporter_queue_capacity` | `data_type`, `exporter` | Estimated number of items at which the queue or the WAL is full. |
 //! | `otelcol_processor_incoming_items`, `otelcol_processor_outgoing_items` | `otel_signal`, `processor` | Items received and forwarded since the processor was added. |
 //! | `otelcol_processor_filter_KIND_filtered` | `filter` | Items dropped by a filter. `KIND` is `logs`, `datapoints` or `spans`. |
+//! | `otelcol_processor_memory_limiter_accepted_ITEMS`, `otelcol_processor_memory_limiter_refused_ITEMS` | `processor` | Items that a memory limiter accepted and refused. |
 //! | `otelcol_process_cpu_seconds` | | CPU time. |
 //! | `otelcol_process_memory_rss` | | Resident memory in bytes. |
 //! | `otelcol_process_uptime` | | Seconds since the process started. |
 //!
-//! The Collector's other metrics, such as those of batching, the memory limiter and the Go
+//! The Collector's other metrics, such as those of batching and the Go
 //! runtime, do not exist. There is no `transport` label and no `target_info`.
 //!
 //! With an `output` block, the metrics in the table are also pushed as OTLP, with the `service.name`
@@ -209,6 +210,7 @@ impl Arguments {
         let mut samples = Vec::new();
         self.add_process(own, &mut samples);
         self.add_processor_items(own, &mut samples);
+        self.add_memory_limiter_items(own, &mut samples);
         self.add_filtered_items(accounts, &mut samples);
         for (role, names, counters) in [
             ("receiver", &self.receiver_names, RECEIVER_COUNTERS),

@@ -29,6 +29,8 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind},
     graph::{self, ComponentContext, ComponentError},
 };
+use prometheus_client::metrics::{counter::Counter, family::Family};
+use protos::Signal;
 use syntax::ByteSize;
 
 use super::super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
@@ -187,6 +189,39 @@ pub struct Component {
     ctx: ComponentContext,
     arguments: Arguments,
     outputs: SignalRouter,
+    accepted: SignalCounters,
+    refused: SignalCounters,
+}
+
+/// A counter for each of [`Signal::ALL`].
+#[derive(Debug)]
+struct SignalCounters([Counter; Signal::ALL.len()]);
+
+impl SignalCounters {
+    fn new(ctx: &ComponentContext, name: &'static str, help: &str) -> Self {
+        let family: Family<SignalLabels, Counter> = ctx.services().metrics().family(name, help);
+        Self(Signal::ALL.map(|signal| {
+            let labels = SignalLabels {
+                component_id: ctx.id().to_string(),
+                signal: signal.as_str(),
+            };
+            family.get_or_create(&labels).clone()
+        }))
+    }
+
+    fn count_items(&self, batch: &Batch) {
+        for (signal, counter) in Signal::ALL.into_iter().zip(&self.0) {
+            if batch.signal() == engine::batch::Signal::from(signal) {
+                counter.inc_by(batch.items());
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, prometheus_client::encoding::EncodeLabelSet)]
+struct SignalLabels {
+    component_id: String,
+    signal: &'static str,
 }
 
 impl graph::Component for Component {
@@ -196,6 +231,16 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
+            accepted: SignalCounters::new(
+                &ctx,
+                "corten_memory_limiter_accepted_items",
+                "Items that a memory limiter accepted",
+            ),
+            refused: SignalCounters::new(
+                &ctx,
+                "corten_memory_limiter_refused_items",
+                "Items that a memory limiter refused",
+            ),
             ctx,
             arguments,
             outputs,
@@ -218,8 +263,14 @@ impl Consumer for Component {
         let reservation = batch.context.reservation.as_ref();
         let own = reservation.map_or(0, |reservation| reservation.bytes());
         match admit(&self.arguments, self.ctx.services().memory(), own) {
-            Ok(()) => self.outputs.consume(batch),
-            Err(refusal) => Box::pin(async { Err(refusal) }),
+            Ok(()) => {
+                self.accepted.count_items(&batch);
+                self.outputs.consume(batch)
+            }
+            Err(refusal) => {
+                self.refused.count_items(&batch);
+                Box::pin(async { Err(refusal) })
+            }
         }
     }
 }

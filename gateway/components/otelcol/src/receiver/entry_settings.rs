@@ -1,4 +1,4 @@
-//! The attributes and operators of the receivers that read log lines from sockets.
+//! The attributes and operators of the receivers that read from sockets or the journal.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use common::ArgumentError;
 use stanza::{AttributeTemplates, OperatorPipeline};
 use syntax::{Object, Value};
 
-use super::operators::pipeline;
+use super::operators::{DefaultScope, pipeline};
 use crate::statements;
 
 /// How entries are enriched and parsed.
@@ -24,6 +24,8 @@ pub(super) struct EntrySettings {
     /// Resource attributes to add to every record, like `attributes`. Specific to Corten.
     #[attr(default)]
     resource: BTreeMap<String, String>,
+    #[squash]
+    pub(super) scope: DefaultScope,
 }
 
 impl EntrySettings {

@@ -61,7 +61,9 @@ use super::{
         AuthHandler, DebugMetrics, OutputBlock, rate_limited_log::RateLimitedLog,
         storage::known_files::KnownFiles,
     },
-    operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
+    operators::{
+        DefaultScope, MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline,
+    },
 };
 use crate::statements;
 
@@ -123,9 +125,12 @@ pub struct Arguments {
     /// Maximum number of batches of files per poll.
     #[attr(default = 0, unused = "files are read in turn, a few at a time")]
     max_batches: i64,
-    /// Maximum size of an entry. Longer entries are split.
+    /// Maximum size of an entry.
     #[attr(default = "1MiB")]
     max_log_size: ByteSize,
+    /// Whether to `"split"` or `"truncate"` a longer entry. Specific to Corten.
+    #[attr(default = OversizeAction::Split)]
+    max_log_size_behavior: OversizeAction,
     /// The Collector operators to apply to entries, each with its `type` and settings.
     #[attr(default)]
     operators: Vec<Object>,
@@ -154,6 +159,8 @@ pub struct Arguments {
     storage: Option<AuthHandler>,
     #[squash]
     trimming: WhitespaceTrimming,
+    #[squash]
+    scope: DefaultScope,
     /// Selects files and collects metadata like a Filebeat input. Specific to Corten.
     #[block]
     filebeat: Option<FilebeatBlock>,
@@ -193,6 +200,13 @@ pub enum FileCompression {
     /// Detected from the file name.
     #[keyword("auto")]
     Auto,
+}
+
+/// What happens to an entry above the maximum size.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+enum OversizeAction {
+    Split,
+    Truncate,
 }
 
 /// Where to start reading existing files.
@@ -282,6 +296,7 @@ impl Arguments {
 /// The compiled settings that all files share.
 struct FilelogSettings {
     split: SplitConfig,
+    scope: DefaultScope,
     text: TextEncoding,
     pipeline: OperatorPipeline,
     /// The attributes of every record.
@@ -333,7 +348,14 @@ impl FilelogSettings {
             Ok((pattern, operators))
         });
         Ok(Self {
-            split: split.map_err(|why| ArgumentError::new("multiline", why))?,
+            split: SplitConfig {
+                truncates: match arguments.max_log_size_behavior {
+                    OversizeAction::Split => false,
+                    OversizeAction::Truncate => true,
+                },
+                ..split.map_err(|why| ArgumentError::new("multiline", why))?
+            },
+            scope: arguments.scope.clone(),
             text: TextEncoding::new(&arguments.encoding)
                 .map_err(|why| ArgumentError::new("encoding", why))?,
             pipeline: pipeline(&arguments.operators)

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     super::{OutputBlock, rate_limited_log::RateLimitedLog},
-    operators::{TextEncoding, log_failures, payload},
+    operators::{DefaultScope, TextEncoding, log_failures, payload},
 };
 
 /// Effectively no idle timeout, because a log sender may be silent for days.
@@ -52,6 +52,7 @@ pub(super) struct LineSettings {
     pub(super) framing: Option<FramingConfig>,
     pub(super) operators: OperatorPipeline,
     pub(super) attributes: AttributeTemplates,
+    pub(super) scope: DefaultScope,
     /// Whether to add the `net.*` address attributes to records.
     pub(super) adds_attributes: bool,
 }
@@ -288,7 +289,10 @@ impl PendingRecords {
         listener.settings.operators.finish(&mut self.state);
         log_failures(&listener.failures, &listener.component, &mut self.state);
         let (entries, _) = self.state.ready(u64::MAX);
-        (payload(entries), self.state.take_dropped())
+        (
+            payload(entries, &listener.settings.scope),
+            self.state.take_dropped(),
+        )
     }
 }
 

@@ -14,6 +14,7 @@ mod http;
 mod http_component;
 pub mod influxdb;
 pub mod jaeger;
+pub mod journald;
 #[cfg(feature = "kafka")]
 pub mod kafka;
 mod lines;
@@ -24,6 +25,7 @@ pub mod prometheus;
 mod settings;
 mod spans;
 pub mod splunkhec;
+pub mod statsd;
 pub mod syslog;
 pub mod tcplog;
 pub mod zipkin;

@@ -10,7 +10,7 @@ use engine::{
     graph::{ComponentError, ErrorContext},
     relabel::search,
 };
-use protos::Signal;
+use protos::{Signal, otlp::common::v1::InstrumentationScope};
 use stanza::{
     ConfigError, EntryBoundary, LogEntry, Map, OperatorPipeline, PipelineState, SettingError,
     SplitConfig, Value as Json,
@@ -39,6 +39,27 @@ pub(super) struct MultilineBlock {
     /// Whether to remove the matched text from entries.
     #[attr(default = false)]
     omit_pattern: bool,
+}
+
+/// The instrumentation scope of the records for which no operator sets one.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub(super) struct DefaultScope {
+    /// The name of the instrumentation scope. Specific to Corten.
+    #[attr(default)]
+    scope_name: String,
+    /// The version of the instrumentation scope. Specific to Corten.
+    #[attr(default)]
+    scope_version: String,
+}
+
+impl DefaultScope {
+    pub(super) fn to_otlp(&self) -> InstrumentationScope {
+        InstrumentationScope {
+            name: self.scope_name.clone(),
+            version: self.scope_version.clone(),
+            ..InstrumentationScope::default()
+        }
+    }
 }
 
 /// Whether whitespace around an entry is kept.
@@ -115,6 +136,7 @@ impl WhitespaceTrimming {
             omits_pattern: multiline.is_some_and(|multiline| multiline.omit_pattern),
             keeps_leading: self.preserve_leading_whitespaces,
             keeps_trailing: self.preserve_trailing_whitespaces,
+            truncates: false,
             bytes_max,
         })
     }
@@ -212,9 +234,9 @@ pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &m
 }
 
 /// Encodes entries as an OTLP payload.
-pub(super) fn payload(entries: Vec<LogEntry>) -> Payload {
+pub(super) fn payload(entries: Vec<LogEntry>, scope: &DefaultScope) -> Payload {
     let items = entries.len() as u64;
-    let bytes = stanza::encode(entries);
+    let bytes = stanza::encode(entries, &scope.to_otlp());
     Payload::Otlp(OtlpPayload::plain(Signal::Logs, items, bytes.into()))
 }
 

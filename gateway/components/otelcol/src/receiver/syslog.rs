@@ -56,6 +56,10 @@ pub struct Arguments {
     /// regardless of this setting.
     #[attr(default = false)]
     enable_octet_counting: bool,
+    /// Whether a line without a syslog header continues the previous message of its TCP connection.
+    /// Specific to Corten.
+    #[attr(default = true)]
+    join_continuation_lines: bool,
     /// The time zone for timestamps that have none.
     #[attr(default = "UTC")]
     location: String,
@@ -294,6 +298,7 @@ impl Arguments {
                 _ => b'\n',
             },
             is_raw: false,
+            joins_lines: is_datagram || self.join_continuation_lines,
             is_datagram,
             message_bytes_max: bytes_max,
         };
@@ -306,6 +311,7 @@ impl Arguments {
                 .entries
                 .build_operators(self.parse.then(|| self.describe_parser()))?,
             attributes: self.entries.build_attributes()?,
+            scope: self.entries.scope.clone(),
             adds_attributes: lines.add_attributes,
         })
     }

@@ -134,6 +134,7 @@ impl Arguments {
             framing: None,
             operators: self.entries.build_operators(None)?,
             attributes: self.entries.build_attributes()?,
+            scope: self.entries.scope.clone(),
             adds_attributes: self.add_attributes,
         })
     }

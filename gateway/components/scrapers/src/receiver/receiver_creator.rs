@@ -1,4 +1,4 @@
-//! Starts the receivers that Kubernetes pods request with `io.opentelemetry.discovery.*` annotations.
+//! Starts receivers for Kubernetes pods, from templates or `io.opentelemetry.discovery.*` annotations.
 //!
 //! It scrapes container ports if `output` has `metrics`, and reads container logs from
 //! `/var/log/pods` if it has `logs`. It needs `list` and `watch` on pods. An invalid annotation or
@@ -24,6 +24,7 @@
 mod annotations;
 mod children;
 mod log_slots;
+mod templates;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -46,7 +47,10 @@ use otelcol::OutputBlock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::children::PodReceivers;
+use self::{
+    children::PodReceivers,
+    templates::{ReceiverTemplate, TemplateBlock},
+};
 use crate::{kubernetes, scraper::Exports};
 
 /// How often the health of the started receivers is summarised.
@@ -67,6 +71,12 @@ pub(crate) struct Arguments {
     /// Types of receivers that annotations cannot start, such as `"redis"`.
     #[attr(default)]
     ignore_receivers: Vec<String>,
+    /// Whether annotations start receivers.
+    #[attr(default = true)]
+    use_annotations: bool,
+    /// Starts a receiver for each pod, port or container that matches a rule.
+    #[block(name = "template")]
+    templates: Vec<TemplateBlock>,
     /// Configures the connection to the API server.
     #[block(default)]
     client: ServerArguments,
@@ -77,6 +87,7 @@ pub(crate) struct Arguments {
 
 pub(crate) struct Component {
     arguments: Arguments,
+    templates: Vec<ReceiverTemplate>,
     ctx: ComponentContext,
 }
 
@@ -88,7 +99,16 @@ impl graph::Component for Component {
         arguments.client.access()?;
         // This marks the component as a source before it has any receiver.
         arguments.output.outputs(&ctx);
-        Ok(Self { arguments, ctx })
+        let templates = arguments
+            .templates
+            .iter()
+            .map(ReceiverTemplate::new)
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            arguments,
+            templates,
+            ctx,
+        })
     }
 
     fn exports(&self) -> Exports {
@@ -138,7 +158,12 @@ impl Component {
                 Ok(Event::InitApply(pod) | Event::Apply(pod)) => {
                     let uid = pod.uid().unwrap_or_default();
                     let output = &self.arguments.output;
-                    let mut requests = annotations::requests(&pod, &self.arguments);
+                    let mut requests = if self.arguments.use_annotations {
+                        annotations::requests(&pod, &self.arguments)
+                    } else {
+                        Vec::new()
+                    };
+                    templates::add_requests(&self.templates, &pod, &mut requests);
                     requests.retain(|request| match request.log_key {
                         Some(_) => !output.logs.is_empty(),
                         None => !output.metrics.is_empty(),

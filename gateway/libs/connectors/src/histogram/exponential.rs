@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 /// The highest scale, at which adjacent bounds differ by less than one part per million.
-const SCALE_MAX: i32 = 20;
+pub const SCALE_MAX: i32 = 20;
 
 const MANTISSA_BITS: u32 = 52;
 const EXPONENT_BIAS: i32 = 1023;
@@ -107,7 +107,7 @@ impl ExponentialBuckets {
 /// Returns the bucket index at the highest scale. Buckets include their upper bound, so a power of
 /// two is the last value of its bucket at every scale. It is handled separately because the
 /// logarithm is inexact.
-fn finest_index(value: f64) -> i32 {
+pub fn finest_index(value: f64) -> i32 {
     let bits = value.to_bits();
     let exponent = (bits >> MANTISSA_BITS) as i32 - EXPONENT_BIAS;
     let first = exponent << SCALE_MAX;

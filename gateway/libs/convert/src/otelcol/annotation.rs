@@ -99,10 +99,8 @@ impl AnnotatedReceiver {
     /// # Errors
     /// Fails if the settings are invalid, not allowed or cannot be converted exactly.
     pub fn convert(&self) -> Result<String, AnnotationError> {
-        let receiver = known(receivers::ALL, &self.kind)
-            .ok_or_else(|| AnnotationError::Invalid(format!("unknown receiver `{}`", self.kind)))?;
-        let mut given =
-            yaml::read(&self.config).map_err(|error| AnnotationError::Invalid(error.message))?;
+        let receiver = self.find_receiver()?;
+        let mut given = self.read_config()?;
         self.resolve(&mut given)?;
         self.check_settings(&given)?;
         let target = &self.target;
@@ -119,7 +117,37 @@ impl AnnotatedReceiver {
             "otelcol.receiver.nginx" => json!({"endpoint": format!("http://{target}/status")}),
             _ => json!({"endpoint": target}),
         };
-        let mut settings = YamlNode::from_json(1, &defaults);
+        self.print_block(&defaults, given)
+    }
+
+    /// Like [`convert`](Self::convert), for the expanded settings of the operator's own template.
+    ///
+    /// # Errors
+    /// Fails if the settings are invalid or cannot be converted exactly.
+    pub fn convert_trusted(&self) -> Result<String, AnnotationError> {
+        let defaults = match self.find_receiver()?.component {
+            "otelcol.receiver.filelog" | "otelcol.receiver.httpcheck" => json!({}),
+            _ => json!({"endpoint": self.target}),
+        };
+        self.print_block(&defaults, self.read_config()?)
+    }
+
+    fn find_receiver(&self) -> Result<&'static super::CollectorComponent, AnnotationError> {
+        known(receivers::ALL, &self.kind)
+            .ok_or_else(|| AnnotationError::Invalid(format!("unknown receiver `{}`", self.kind)))
+    }
+
+    fn read_config(&self) -> Result<YamlNode, AnnotationError> {
+        yaml::read(&self.config).map_err(|error| AnnotationError::Invalid(error.message))
+    }
+
+    fn print_block(
+        &self,
+        defaults: &serde_json::Value,
+        given: YamlNode,
+    ) -> Result<String, AnnotationError> {
+        let receiver = self.find_receiver()?;
+        let mut settings = YamlNode::from_json(1, defaults);
         settings.overlay(given);
         let mut converter = Converter::new(VariableSyntax::None, |_| true);
         let mut arguments = converter.convert(receiver.fields, &settings);

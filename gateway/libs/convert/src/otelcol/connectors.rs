@@ -140,6 +140,10 @@ const SPANMETRICS: &[FieldMapping] = &[
         "the metrics always keep their resource attributes",
     ),
     number("dimensions_cache_size"),
+    unsupported(
+        "enable_metrics_sampling_method",
+        "the attribute `sampling.method` is not added",
+    ),
     custom("aggregation_temporality", |converter, connector, body| {
         let temporality = converter.constant(connector, "aggregation_temporality");
         if temporality.ends_with("DELTA") {

@@ -4,6 +4,11 @@
 use super::{feature_gates::FeatureGates, legacy::children, parts};
 use crate::{table::Converter, yaml::YamlNode};
 
+/// The release that the conversion follows.
+const COLLECTOR_VERSION: &str = "0.165.0";
+
+const CONTRIB_MODULE: &str = "github.com/open-telemetry/opentelemetry-collector-contrib";
+
 pub(super) fn apply(converter: &mut Converter, root: &mut YamlNode, gates: &FeatureGates) {
     for connector in children(root, "connectors") {
         if !matches!(parts(&connector.key).0, "spanmetrics" | "span_metrics")
@@ -27,11 +32,28 @@ pub(super) fn apply(converter: &mut Converter, root: &mut YamlNode, gates: &Feat
         }
     }
 
+    for processor in children(root, "processors") {
+        if parts(&processor.key).0.replace('_', "") == "cumulativetodelta" {
+            processor.value.set_default("max_staleness", "1h");
+        }
+    }
+
     for receiver in children(root, "receivers") {
-        if parts(&receiver.key).0 == "zipkin" {
-            receiver
-                .value
-                .set_default("current_attribute_names", "true");
+        let kind = parts(&receiver.key).0.replace('_', "");
+        let settings = &mut receiver.value;
+        match kind.as_str() {
+            "syslog" => settings.set_default("join_continuation_lines", "false"),
+            "zipkin" => settings.set_default("current_attribute_names", "true"),
+            _ => {}
+        }
+
+        let reads_logs = matches!(kind.as_str(), "filelog" | "journald" | "syslog" | "tcplog");
+        if kind == "statsd" || reads_logs && !gates.omits_log_scope {
+            settings.set_default(
+                "scope_name",
+                &format!("{CONTRIB_MODULE}/receiver/{kind}receiver"),
+            );
+            settings.set_default("scope_version", COLLECTOR_VERSION);
         }
     }
 }

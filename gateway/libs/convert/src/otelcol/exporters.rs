@@ -142,7 +142,10 @@ const PROMETHEUS_PULL: &[FieldMapping] = &[
     prometheus::RESOURCE_LABELS,
     group(
         "resource_to_telemetry_conversion",
-        &[boolean("enabled").named("resource_to_telemetry_conversion")],
+        &[
+            boolean("enabled").named("resource_to_telemetry_conversion"),
+            super::prometheus::SERVICE_ATTRIBUTES,
+        ],
     ),
     ignored("sending_queue", "series are updated as requests arrive"),
     also(READ_ONLY_SERVER),

@@ -10,7 +10,7 @@ use crate::{
     report::DiagnosticLevel,
     table::{
         Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
-        inexact, number, text, texts, texts_map,
+        inexact, number, text, texts, texts_map, unsupported,
     },
     yaml::YamlNode,
 };
@@ -35,6 +35,7 @@ const ALL: &[CollectorComponent] = &[
         JAEGER_SAMPLING,
     ),
     extension(&["oauth2client"], "otelcol.auth.oauth2", OAUTH2),
+    extension(&["oidc"], "otelcol.auth.oidc", OIDC),
     extension(&[prometheus::SIGV4], "otelcol.auth.sigv4", SIGV4),
     extension(&["file_storage"], "otelcol.storage.file", STORAGE),
 ];
@@ -156,6 +157,42 @@ const OAUTH2: &[FieldMapping] = &[
     block("tls", CLIENT_TLS),
     duration("timeout"),
     duration("expiry_buffer").default("5m"),
+];
+
+const OIDC: &[FieldMapping] = &[
+    text("attribute").default("authorization"),
+    blocks("providers", OIDC_PROVIDER).named("provider"),
+    // The older form has one provider's settings at the top level.
+    custom("issuer_url", |converter, oidc, body| {
+        body.block("provider", converter.part(OIDC_PROVIDER, oidc));
+    }),
+    elsewhere("audience"),
+    elsewhere("ignore_audience"),
+    elsewhere("issuer_ca_path"),
+    elsewhere("username_claim"),
+    elsewhere("groups_claim"),
+];
+
+const OIDC_PROVIDER: &[FieldMapping] = &[
+    text("issuer_url"),
+    text("audience"),
+    boolean("ignore_audience"),
+    text("jwks_uri"),
+    text("username_claim"),
+    text("groups_claim"),
+    custom("issuer_ca_path", |converter, provider, body| {
+        let mut client = BlockBody::default();
+        client.block(
+            "tls_config",
+            converter.part(&[text("issuer_ca_path").named("ca_file")], provider),
+        );
+        body.block("client", client);
+    }),
+    unsupported("public_keys_file", "serve the keys, and set `jwks_uri`"),
+    unsupported(
+        "ignore_issuer",
+        "set `issuer_url` to the tokens' `iss` claim",
+    ),
 ];
 
 const GOOGLE: &[FieldMapping] = &[

@@ -7,6 +7,7 @@ use crate::report::{ConversionReport, DiagnosticLevel};
 pub(super) struct FeatureGates {
     pub(super) appends_lists: bool,
     pub(super) omits_instance_id: bool,
+    pub(super) omits_log_scope: bool,
     unsupported: Vec<String>,
 }
 
@@ -20,6 +21,7 @@ impl FeatureGates {
                 "connector.spanmetrics.includeCollectorInstanceID" => {
                     gates.omits_instance_id = !is_enabled
                 }
+                "pkg.stanza.addDefaultScopeName" => gates.omits_log_scope = !is_enabled,
                 // These only permit configurations that Corten always accepts.
                 "" | "ottl.functions.enableLambda" | "service.profilesSupport" => {}
                 _ => gates.unsupported.push(flag.to_owned()),

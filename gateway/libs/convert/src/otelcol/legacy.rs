@@ -42,16 +42,23 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
                 ],
             );
         }
+        flatten_http_keepalive(&mut receiver.value);
         upgrade_server(&mut receiver.value);
         if parts(&receiver.key).0 == "kafka" {
             upgrade_kafka_topic(&mut receiver.value);
         }
         for protocol in children(&mut receiver.value, "protocols") {
+            if protocol.key != "grpc" {
+                flatten_http_keepalive(&mut protocol.value);
+            }
             upgrade_server(&mut protocol.value);
         }
     }
     for MapEntry { key, value, .. } in children(root, "exporters") {
         let kind = parts(key).0;
+        if kind == "prometheus" {
+            flatten_http_keepalive(value);
+        }
         upgrade_client(kind, value);
         value.relocate("logLevel", &["loglevel"]);
         if matches!(kind, "debug" | "logging") {
@@ -177,6 +184,16 @@ fn upgrade_client(kind: &str, exporter: &mut YamlNode) {
         exporter.overlay(keepalive);
     }
     apply_enabled(exporter, &["auth", "keepalive"]);
+}
+
+fn flatten_http_keepalive(server: &mut YamlNode) {
+    if let Some(mut keepalive) = server
+        .take("keepalive")
+        .filter(|keepalive| !keepalive.is_null())
+    {
+        keepalive.relocate("enabled", &["keep_alives_enabled"]);
+        server.overlay(keepalive);
+    }
 }
 
 fn upgrade_server(server: &mut YamlNode) {

@@ -12,7 +12,7 @@ use crate::{
     body::{BlockBody, quote},
     table::{
         Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
-        ignored, mebibytes, number, ottl, same, text, texts, unsupported,
+        group, ignored, mebibytes, number, ottl, same, text, texts, unsupported,
     },
     yaml::{NodeContent, YamlNode},
 };
@@ -428,6 +428,10 @@ const FILTER: &[FieldMapping] = &[
 
 const TRANSFORM: &[FieldMapping] = &[
     unsupported("flatten_data", "add a `groupbyattrs` processor"),
+    group(
+        "flatten",
+        &[unsupported("log", "add a `groupbyattrs` processor")],
+    ),
     text("error_mode").default("ignore"),
     custom("trace_statements", |converter, map, body| {
         statements(converter, map, "trace_statements", body)

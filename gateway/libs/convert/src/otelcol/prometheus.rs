@@ -88,7 +88,17 @@ pub(super) const EXPORTER_NAMES: &[&str] = &["prometheusremotewrite", "prometheu
 
 pub(super) const RESOURCE_LABELS: FieldMapping = block(
     "resource_constant_labels",
-    &[texts("included"), texts("excluded")],
+    &[
+        texts("included"),
+        texts("excluded"),
+        unsupported("enabled", "list the attributes in `included`"),
+        SERVICE_ATTRIBUTES,
+    ],
+);
+
+pub(super) const SERVICE_ATTRIBUTES: FieldMapping = unsupported(
+    "exclude_service_attributes",
+    "list them in `resource_constant_labels.excluded`",
 );
 
 const CONNECTIONS: &str = "remote write manages its connections automatically";
@@ -115,7 +125,10 @@ pub(super) const EXPORTER: &[FieldMapping] = &[
     RESOURCE_LABELS,
     group(
         "resource_to_telemetry_conversion",
-        &[boolean("enabled").named("resource_to_telemetry_conversion")],
+        &[
+            boolean("enabled").named("resource_to_telemetry_conversion"),
+            SERVICE_ATTRIBUTES,
+        ],
     ),
     group(
         "target_info",
@@ -142,6 +155,12 @@ pub(super) const EXPORTER: &[FieldMapping] = &[
         "requests are retried until the backend accepts them",
     ),
     ignored("wal", SENT),
+    unsupported(
+        "convert_explicit_histograms_to_nhcb",
+        "they are sent as classic histograms",
+    ),
+    ignored("keep_classic_histograms", "they are always sent"),
+    ignored("force_attempt_http2", CONNECTIONS),
     ignored("disable_keep_alives", CONNECTIONS),
     ignored("idle_conn_timeout", CONNECTIONS),
     ignored("max_conns_per_host", CONNECTIONS),

@@ -12,8 +12,8 @@ use super::{
     transport::{GRPC_SERVER, HTTP_SERVER, HTTP_SETTINGS},
 };
 use crate::table::{
-    FieldMapping, also, block, boolean, bytes, duration, elsewhere, group, ignored, number,
-    section, text, unsupported,
+    FieldMapping, also, any, block, blocks, boolean, bytes, duration, elsewhere, group, ignored,
+    number, section, text, unsupported,
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
@@ -83,6 +83,13 @@ pub(super) const ALL: &[CollectorComponent] = &[
         SPLUNK,
         &["metrics", "logs"],
     ),
+    receiver(
+        &["journald"],
+        "otelcol.receiver.journald",
+        lines::JOURNALD,
+        LOGS,
+    ),
+    receiver(&["statsd"], "otelcol.receiver.statsd", STATSD, METRICS),
     receiver(&["syslog"], "otelcol.receiver.syslog", lines::SYSLOG, LOGS),
     receiver(
         &["tcplog", "tcp_log"],
@@ -283,6 +290,40 @@ const DATAGRAMS: &[FieldMapping] = &[
     bytes("max_packet_size").default("65KiB").absent("65000B"),
     number("workers").default("10"),
     bytes("socket_buffer_size"),
+];
+
+const STATSD: &[FieldMapping] = &[
+    text("endpoint").default("localhost:8125"),
+    text("transport").default("udp"),
+    duration("aggregation_interval").default("1m"),
+    text("counter_type").default("int"),
+    boolean("enable_ip_only_aggregation"),
+    boolean("enable_metric_type"),
+    boolean("enable_simple_tags"),
+    boolean("ignore_host"),
+    boolean("is_monotonic_counter"),
+    text("scope_name"),
+    text("scope_version"),
+    blocks(
+        "timer_histogram_mapping",
+        &[
+            text("statsd_type"),
+            text("observer_type"),
+            group("summary", &[any("percentiles")]),
+            group(
+                "histogram",
+                &[
+                    number("max_size"),
+                    blocks(
+                        "explicit_buckets",
+                        &[text("matcher_pattern"), any("buckets")],
+                    ),
+                ],
+            ),
+        ],
+    ),
+    ignored("socket_permissions", "it applies only to Unix sockets"),
+    ignored("socket_buffer_size", "it applies only to Unix sockets"),
 ];
 
 const ZIPKIN: &[FieldMapping] = &[

@@ -120,23 +120,26 @@ pub(super) const HTTP_SETTINGS: &[FieldMapping] = &[
     boolean("include_metadata"),
     texts("compression_algorithms"),
     map("response_headers"),
-    custom("transport", |converter, server, _| {
-        converter.require(
-            server,
-            "transport",
-            "tcp",
-            "HTTP servers listen only on TCP",
-        )
-    }),
+    TCP_ONLY,
     duration("read_timeout"),
     boolean("keep_alives_enabled").default("true"),
     custom("auth", auth),
 ];
 
+const TCP_ONLY: FieldMapping = custom("transport", |converter, server, _| {
+    converter.require(
+        server,
+        "transport",
+        "tcp",
+        "HTTP servers listen only on TCP",
+    )
+});
+
 const NO_BODIES: &str = "this server accepts no data";
 
 /// The settings of a server for probes or scrapes.
 pub(super) const READ_ONLY_SERVER: &[FieldMapping] = &[
+    TCP_ONLY,
     duration("idle_timeout").default("5m"),
     duration("read_header_timeout").default("1m"),
     boolean("keep_alives_enabled").default("true"),

@@ -24,6 +24,8 @@ pub struct FramingConfig {
     /// Whether every line is a message. Otherwise, lines that do not start a message continue the
     /// previous one.
     pub is_raw: bool,
+    /// Whether a message can have continuation lines, unless `is_raw` is set.
+    pub joins_lines: bool,
     /// Whether a message without a priority can also have continuation lines.
     pub is_datagram: bool,
     /// Maximum size of a message with a length prefix. The rest is discarded.
@@ -222,7 +224,9 @@ impl FrameDecoder {
 
     /// Whether the message at `start` may have continuation lines.
     fn continues_after_newline(&self, start: usize) -> bool {
-        !self.framing.is_raw && (self.framing.is_datagram || priority(&self.buffer[start..]))
+        self.framing.joins_lines
+            && !self.framing.is_raw
+            && (self.framing.is_datagram || priority(&self.buffer[start..]))
     }
 
     /// Whether the line at `at` starts a new message.
@@ -282,6 +286,7 @@ mod tests {
     use super::*;
 
     const FRAMING: FramingConfig = FramingConfig {
+        joins_lines: true,
         end: b'\n',
         is_raw: false,
         is_datagram: false,

@@ -29,18 +29,7 @@ impl Arguments {
         samples: &mut Vec<InternalSample<'a>>,
     ) {
         for (prefix, name, help) in ITEM_COUNTERS {
-            let mut totals: BTreeMap<_, f64> = BTreeMap::new();
-            let counters = own
-                .lines()
-                .filter_map(|line| parse_counter(line.strip_prefix(prefix)?));
-            for (id, signal, items) in counters {
-                if items > 0.0 && id.contains("otelcol.processor.") {
-                    let processor = self.processor_names.get(id).map_or(id, String::as_str);
-                    *totals.entry((processor, signal)).or_default() += items;
-                }
-            }
-
-            for ((processor, signal), value) in totals {
+            for ((processor, signal), value) in self.sum_by_processor(own, prefix) {
                 samples.push(InternalSample {
                     name: self.name(name, "", MetricKind::Counter),
                     help,
@@ -50,6 +39,56 @@ impl Arguments {
                 });
             }
         }
+    }
+
+    pub(super) fn add_memory_limiter_items<'a>(
+        &'a self,
+        own: &'a str,
+        samples: &mut Vec<InternalSample<'a>>,
+    ) {
+        for (outcome, help) in [
+            ("accepted", "Items accepted by the memory limiter."),
+            ("refused", "Items refused by the memory limiter."),
+        ] {
+            let prefix = format!("corten_memory_limiter_{outcome}_items_total{{");
+            for ((processor, signal), value) in self.sum_by_processor(own, &prefix) {
+                let items = match signal {
+                    "logs" => "log_records",
+                    "metrics" => "metric_points",
+                    _ => "spans",
+                };
+                samples.push(InternalSample {
+                    name: self.name(
+                        &format!("processor_memory_limiter_{outcome}_{items}"),
+                        "",
+                        MetricKind::Counter,
+                    ),
+                    help,
+                    kind: MetricKind::Counter,
+                    labels: vec![("processor", processor)],
+                    value,
+                });
+            }
+        }
+    }
+
+    /// Sums the counters that start with `prefix` by the Collector's processor ID and by signal.
+    fn sum_by_processor<'a>(
+        &'a self,
+        own: &'a str,
+        prefix: &str,
+    ) -> BTreeMap<(&'a str, &'a str), f64> {
+        let mut totals: BTreeMap<_, f64> = BTreeMap::new();
+        let counters = own
+            .lines()
+            .filter_map(|line| parse_counter(line.strip_prefix(prefix)?));
+        for (id, signal, items) in counters {
+            if items > 0.0 && id.contains("otelcol.processor.") {
+                let processor = self.processor_names.get(id).map_or(id, String::as_str);
+                *totals.entry((processor, signal)).or_default() += items;
+            }
+        }
+        totals
     }
 
     pub(super) fn add_filtered_items<'a>(

@@ -52,6 +52,8 @@ pub(super) struct PendingRecords {
     header: Map<String, Value>,
     /// Whether the next line may be a header line.
     is_header: bool,
+    /// Whether the next line is the rest of a truncated one.
+    is_truncating: bool,
     splitter: EntrySplitter,
     state: PipelineState,
     /// The number of lines read. `ends` has the offsets after the lines that are not yet accepted.
@@ -77,6 +79,7 @@ impl PendingRecords {
                 .unwrap_or_else(|| settings.pipeline.clone()),
             metadata,
             is_header: settings.header.is_some(),
+            is_truncating: false,
             settings,
             outlet: files.outlet.clone(),
             position,
@@ -157,6 +160,13 @@ impl PendingRecords {
         self.starts
             .push_back(previous.map_or(0, |[_, _, offset, ..]| offset));
         self.ends.push_back((self.line, numbers(&line.end)));
+
+        let is_remainder = self.is_truncating && !line.is_first;
+        self.is_truncating = self.settings.split.truncates && line.is_partial;
+        if is_remainder {
+            return Vec::new();
+        }
+
         if self.is_header && self.take_header(&line.text) {
             return Vec::new();
         }
@@ -264,7 +274,7 @@ impl PendingRecords {
             }
         }
 
-        let payload = payload(entries);
+        let payload = payload(entries, &self.settings.scope);
         self.charge
             .set(held_bytes + payload.uncompressed_bytes() as usize);
         let forwarded = self.outlet.forward(payload, attached).await;

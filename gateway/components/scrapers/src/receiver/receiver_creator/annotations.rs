@@ -40,6 +40,8 @@ pub(super) struct ReceiverRequest {
     pub(super) receiver: AnnotatedReceiver,
     pub(super) attributes: Strings,
     pub(super) uses_host_network: bool,
+    /// Whether the settings come from the operator, so that the limits for annotations do not apply.
+    pub(super) is_template: bool,
 }
 
 pub(super) fn requests(pod: &DynamicObject, arguments: &Arguments) -> Vec<ReceiverRequest> {
@@ -172,6 +174,7 @@ impl AnnotatedContainer<'_> {
                 variables["pod.namespace"], variables["pod.name"]
             ),
             log_key: None,
+            is_template: false,
             uses_host_network: self.pod.data["spec"]["hostNetwork"] == true,
             attributes: select(&variables, POD_ATTRIBUTES),
             receiver: AnnotatedReceiver {

@@ -241,7 +241,7 @@ impl PodReceivers {
         request: &ReceiverRequest,
         ctx: ComponentContext,
     ) -> Result<RunReceiver, ComponentError> {
-        if request.uses_host_network {
+        if request.uses_host_network && !request.is_template {
             return Err(CreateError::HostNetwork.into());
         }
         let attributes = request.attributes.clone();
@@ -255,7 +255,12 @@ fn erase<C: Component>(receiver: C) -> RunReceiver {
 }
 
 fn decode<A: syntax::Arguments>(request: &ReceiverRequest) -> Result<A, ComponentError> {
-    let source = SourceFile::new("annotation", request.receiver.convert()?);
+    let text = if request.is_template {
+        request.receiver.convert_trusted()?
+    } else {
+        request.receiver.convert()?
+    };
+    let source = SourceFile::new("annotation", text);
     let (file, _) = syntax::parse(&source);
     let block = file
         .body

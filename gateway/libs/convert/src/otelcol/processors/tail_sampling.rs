@@ -8,6 +8,7 @@ pub(super) const FIELDS: &[FieldMapping] = &[
     blocks("policies", POLICY).named("policy"),
     duration("decision_wait").default("30s"),
     duration("decision_wait_after_root_received"),
+    ignored("num_shards", "it only tunes the Collector's concurrency"),
     number("num_traces").default("50000"),
     boolean("block_on_overflow"),
     number("expected_new_traces_per_sec"),

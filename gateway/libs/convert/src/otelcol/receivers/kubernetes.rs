@@ -165,14 +165,84 @@ pub(super) const CREATOR: &[FieldMapping] = &[
             map("default_annotations"),
         ],
     ),
-    unsupported(
-        "receivers",
-        "use annotations, or `foreach` with `discovery.kubernetes`",
-    ),
-    unsupported("resource_attributes", "add a `k8sattributes` processor"),
+    custom("receivers", convert_templates),
+    custom("resource_attributes", |converter, creator, _| {
+        if uses_annotations(creator) {
+            let message =
+                "`resource_attributes` applies only to templates; add a `k8sattributes` processor";
+            converter.report.error(creator.line, message);
+        }
+    }),
 ];
 
-const ONLY_PODS: &str = "only the annotations of pods create receivers";
+fn uses_annotations(creator: &YamlNode) -> bool {
+    creator
+        .get("discovery")
+        .is_some_and(|discovery| discovery.text_of("enabled") == "true")
+}
+
+fn convert_templates(converter: &mut Converter, creator: &YamlNode, body: &mut BlockBody) {
+    const TEMPLATE: &[FieldMapping] = &[
+        text("rule"),
+        elsewhere("config"),
+        elsewhere("resource_attributes"),
+    ];
+
+    for entry in creator
+        .get("receivers")
+        .map(YamlNode::entries)
+        .unwrap_or_default()
+    {
+        let endpoint_type = entry
+            .value
+            .text_of("rule")
+            .split(['"', '\''])
+            .nth(1)
+            .unwrap_or_default();
+        if !matches!(endpoint_type, "pod" | "port" | "pod.container") {
+            let message =
+                "the rule must start with a test for the `type` `pod`, `port` or `pod.container`";
+            converter.report.error(entry.line, message);
+        }
+        if !matches!(
+            parts(&entry.key).0.replace('_', "").as_str(),
+            "filelog" | "httpcheck" | "nginx" | "postgresql" | "redis"
+        ) {
+            let message = format!(
+                "a template cannot start `{}`; use `discovery.kubernetes` instead",
+                entry.key
+            );
+            converter.report.error(entry.line, message);
+        }
+
+        let mut template = converter.convert(TEMPLATE, &entry.value);
+        template.set("receiver", crate::body::quote(&entry.key));
+        if let Some(config) = entry.value.get("config") {
+            template.set(
+                "config",
+                format!("encoding.to_json({})", converter.any(config)),
+            );
+        }
+
+        let mut attributes = YamlNode::empty(entry.line);
+        let inherited = creator
+            .get("resource_attributes")
+            .and_then(|by_type| by_type.get(endpoint_type));
+        for layer in inherited
+            .into_iter()
+            .chain(entry.value.get("resource_attributes"))
+        {
+            attributes.overlay(layer.clone());
+        }
+        template.set(
+            "resource_attributes",
+            converter.collection(crate::table::FieldKind::Map, &attributes),
+        );
+        body.block("template", template);
+    }
+}
+
+const ONLY_PODS: &str = "receivers are created only for pods";
 
 const OBSERVER: &[FieldMapping] = &[
     text("node"),
@@ -193,18 +263,19 @@ pub(super) fn observer(
     body: &mut BlockBody,
 ) -> Vec<GeneratedBlock> {
     let settings = source.settings;
-    let is_enabled = settings
-        .get("discovery")
-        .is_some_and(|it| it.text_of("enabled") == "true");
+    if !uses_annotations(settings) {
+        body.set("use_annotations", "false");
+    }
+
     let name = match settings.get("watch_observers").map(YamlNode::elements) {
-        Some([name]) if is_enabled => name.text().filter(|name| parts(name).0 == "k8s_observer"),
+        Some([name]) => name.text().filter(|name| parts(name).0 == "k8s_observer"),
         _ => None,
     };
     match name.and_then(|name| source.root.get("extensions")?.entry(name)) {
         Some(observer) => body.append(converter.convert(OBSERVER, &observer.value)),
         None => converter.report.error(
             settings.line,
-            "`receiver_creator` is converted only with `discovery` enabled and one `k8s_observer`",
+            "`receiver_creator` is converted only with one `k8s_observer`",
         ),
     }
     Vec::new()

@@ -1,10 +1,10 @@
-//! Converts the receivers that read log lines from files and sockets.
+//! Converts the receivers that read log lines from files, sockets and the journal.
 
 use crate::{
     otelcol::transport::{SERVER_TLS, refer},
     table::{
-        FieldMapping, also, any, block, blocks, boolean, bytes, custom, duration, map, number,
-        text, texts,
+        FieldMapping, also, any, block, blocks, boolean, bytes, custom, duration, ignored, map,
+        moved, number, text, texts, unsupported,
     },
 };
 
@@ -36,14 +36,9 @@ pub(super) const FILELOG: &[FieldMapping] = &[
     text("start_at").default("end"),
     bytes("fingerprint_size").default("1KiB"),
     bytes("max_log_size").default("1MiB"),
-    custom("max_log_size_behavior", |converter, receiver, _| {
-        converter.require(
-            receiver,
-            "max_log_size_behavior",
-            "split",
-            "longer entries are split, not truncated",
-        )
-    }),
+    text("max_log_size_behavior").default("split"),
+    ignored("initial_buffer_size", "buffers grow as needed"),
+    moved("on_truncate", "a truncated file is read from its beginning"),
     duration("force_flush_period").default("500ms"),
     boolean("delete_after_read"),
     boolean("include_file_record_number"),
@@ -67,12 +62,52 @@ pub(super) const FILELOG: &[FieldMapping] = &[
     }),
 ];
 
+pub(super) const JOURNALD: &[FieldMapping] = &[
+    text("directory"),
+    texts("files"),
+    text("start_at").default("end"),
+    texts("units"),
+    texts("identifiers"),
+    any("matches"),
+    text("priority").default("info"),
+    text("grep"),
+    boolean("dmesg"),
+    boolean("all"),
+    text("namespace"),
+    boolean("merge"),
+    boolean("convert_message_bytes"),
+    boolean("include_log_record_original"),
+    also(ENTRIES),
+    custom("journalctl_path", |converter, receiver, _| {
+        converter.require(
+            receiver,
+            "journalctl_path",
+            "journalctl",
+            "add its directory to `PATH`",
+        );
+    }),
+    moved(
+        "storage",
+        "the cursor is stored in the WAL, and is not imported",
+    ),
+    ignored(
+        "retry_on_failure",
+        "entries stay in the journal until they are accepted",
+    ),
+    unsupported("root_path", "set `directory` to the host's journal"),
+    unsupported(
+        "convert_to_semantic_conventions",
+        "move the fields with `operators`",
+    ),
+];
+
 pub(super) const TCPLOG: &[FieldMapping] = &[also(TCP), also(ENTRIES), RETRY];
 
 pub(super) const SYSLOG: &[FieldMapping] = &[
     text("protocol").default("rfc5424"),
     text("location").default("UTC"),
     boolean("enable_octet_counting"),
+    boolean("join_continuation_lines").default("true"),
     number("max_octets"),
     boolean("allow_skip_pri_header"),
     text("non_transparent_framing_trailer"),
@@ -123,7 +158,13 @@ const SPLIT: &[FieldMapping] = &[
     boolean("preserve_trailing_whitespaces"),
 ];
 
-const ENTRIES: &[FieldMapping] = &[map("attributes"), map("resource"), any("operators")];
+const ENTRIES: &[FieldMapping] = &[
+    map("attributes"),
+    map("resource"),
+    any("operators"),
+    text("scope_name"),
+    text("scope_version"),
+];
 
 const RETRY: FieldMapping = block(
     "retry_on_failure",

@@ -1,0 +1,241 @@
+//! Reads the systemd journal by running `journalctl`. Each entry's fields become the body of a record.
+//!
+//! The cursor is stored in the same WAL commit as the records, so reading resumes after a crash.
+//!
+//! ```alloy
+//! otelcol.receiver.journald "default" {
+//!     units = ["ssh"]
+//!
+//!     output {
+//!         logs = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
+
+mod reader;
+
+use std::{collections::BTreeMap, process::Stdio, sync::Arc};
+
+use common::{ArgumentError, clock, positions::PositionStore};
+use engine::graph::{self, ComponentContext, ComponentError, ErrorContext};
+use stanza::journal_cursor::{self, JournalCursor};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::{ChildStderr, Command},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{entry_settings::EntrySettings, filelog::StartAt};
+use crate::OutputBlock;
+
+const CURSOR_KEY: u64 = 1;
+
+/// The position that holds the time of the first run, in Unix microseconds.
+const FIRST_RUN_KEY: u64 = 2;
+
+/// Arguments of `otelcol.receiver.journald`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// Whether to include very long fields, which are otherwise null.
+    #[attr(default = false)]
+    all: bool,
+    /// Whether a message with unprintable characters becomes a string instead of a list of bytes.
+    #[attr(default = false)]
+    convert_message_bytes: bool,
+    /// The directory with the journal files. Defaults to the host's journal.
+    #[attr]
+    directory: Option<String>,
+    /// Whether to read only kernel messages.
+    #[attr(default = false)]
+    dmesg: bool,
+    /// The journal files to read if `directory` is not set.
+    #[attr(default)]
+    files: Vec<String>,
+    /// A regular expression that messages must match.
+    #[attr]
+    grep: Option<String>,
+    /// The syslog identifiers to read. By default, all are read.
+    #[attr(default)]
+    identifiers: Vec<String>,
+    /// Whether to add the entry's JSON as the attribute `log.record.original`.
+    #[attr(default = false)]
+    include_log_record_original: bool,
+    /// Selects the entries that have all field values of any of these objects.
+    #[attr(default)]
+    matches: Vec<BTreeMap<String, String>>,
+    /// Whether to include all journals, such as those of remote hosts.
+    #[attr(default = false)]
+    merge: bool,
+    /// The journal namespace to read.
+    #[attr]
+    namespace: Option<String>,
+    /// The lowest priority to read, or a range such as `"emerg..err"`.
+    #[attr(default = "info")]
+    priority: String,
+    /// Where to start when the component first runs: `"end"` or `"beginning"`.
+    #[attr(default = StartAt::End)]
+    start_at: StartAt,
+    /// The systemd units to read. By default, all are read.
+    #[attr(default)]
+    units: Vec<String>,
+    #[squash]
+    entries: EntrySettings,
+    /// Where to send the logs.
+    #[block]
+    output: OutputBlock,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        let is_valid = |name: &str| {
+            !name.is_empty()
+                && name
+                    .bytes()
+                    .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+        };
+        match self
+            .matches
+            .iter()
+            .flat_map(BTreeMap::keys)
+            .find(|name| !is_valid(name))
+        {
+            Some(name) => Err(ArgumentError::new(
+                "matches",
+                format!("has {name:?}, which is not a journal field such as _PID"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn build_command(&self, cursor: Option<JournalCursor>, first_run: u64) -> Command {
+        let mut command = Command::new("journalctl");
+        command.args(["--utc", "--output=json", "--follow", "--no-tail", "--quiet"]);
+        // `--after-cursor` skips an unread entry if the cursor's own entry no longer matches.
+        if let Some(cursor) = cursor {
+            command.arg(format!("--cursor={cursor}"));
+        } else if self.start_at == StartAt::End {
+            command.arg(format!(
+                "--since=@{}.{:06}",
+                first_run / 1_000_000,
+                first_run % 1_000_000
+            ));
+        }
+
+        let files = if self.directory.is_some() {
+            &[]
+        } else {
+            self.files.as_slice()
+        };
+        for (flag, values) in [
+            ("directory", self.directory.as_slice()),
+            ("file", files),
+            ("grep", self.grep.as_slice()),
+            ("identifier", &self.identifiers),
+            ("namespace", self.namespace.as_slice()),
+            ("priority", std::slice::from_ref(&self.priority)),
+            ("unit", &self.units),
+        ] {
+            command.args(values.iter().map(|value| format!("--{flag}={value}")));
+        }
+        for (flag, is_set) in [
+            ("--all", self.all),
+            ("--dmesg", self.dmesg),
+            ("--merge", self.merge),
+        ] {
+            command.args(is_set.then_some(flag));
+        }
+        for (index, fields) in self.matches.iter().enumerate() {
+            command.args((index > 0).then_some("+"));
+            command.args(fields.iter().map(|(name, value)| format!("{name}={value}")));
+        }
+
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        command
+    }
+}
+
+/// The component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// The `otelcol.receiver.journald` component.
+pub struct Component {
+    arguments: Arguments,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        Ok(Self { arguments, ctx })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let positions = PositionStore::open(
+            self.ctx.services().wal(),
+            self.ctx.id(),
+            journal_cursor::NAMES,
+        )
+        .await?;
+        let position = positions.of(CURSOR_KEY)?;
+        let saved_time = positions.of(FIRST_RUN_KEY)?;
+        let first_run = saved_time
+            .get()
+            .map_or(clock::nanoseconds() / 1000, |[time, ..]| time);
+        saved_time.set([first_run; 8]);
+
+        let mut process = self
+            .arguments
+            .build_command(position.get().map(JournalCursor), first_run)
+            .spawn()
+            .context("cannot start journalctl, which is part of systemd")?;
+        let (stdout, stderr) = process
+            .stdout
+            .take()
+            .zip(process.stderr.take())
+            .ok_or("failed to capture the output of journalctl")?;
+
+        let reading = async {
+            tokio::try_join!(
+                self.forward_entries(stdout, &position),
+                self.log_errors(stderr)
+            )
+        };
+        let Some(result) = stop.run_until_cancelled(reading).await else {
+            return Ok(());
+        };
+        let ((), last_error) = result?;
+        let status = process.wait().await?;
+        Err(format!("journalctl exited with {status}: {last_error}").into())
+    }
+}
+
+impl Component {
+    /// Returns the last line.
+    async fn log_errors(&self, stderr: ChildStderr) -> Result<String, ComponentError> {
+        let mut lines = BufReader::new(stderr).lines();
+        let mut last_line = String::new();
+        while let Some(line) = lines.next_line().await? {
+            tracing::warn!(component = &**self.ctx.id(), "journalctl: {line}");
+            last_line = line;
+        }
+        Ok(last_line)
+    }
+}

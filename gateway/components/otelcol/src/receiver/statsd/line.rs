@@ -1,0 +1,129 @@
+//! Parses a line with the Collector's rules, which are stricter than those of the StatsD exporter.
+
+use std::collections::BTreeMap;
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum StatsdType {
+    Counter,
+    Gauge,
+    Timing,
+    Timer,
+    Histogram,
+    Distribution,
+}
+
+impl StatsdType {
+    pub(super) fn attribute_value(self) -> &'static str {
+        match self {
+            Self::Counter => "counter",
+            Self::Gauge => "gauge",
+            Self::Timing | Self::Timer => "timing",
+            Self::Histogram => "histogram",
+            Self::Distribution => "distribution",
+        }
+    }
+
+    pub(super) fn is_timer(self) -> bool {
+        matches!(self, Self::Timing | Self::Timer)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LineError {
+    #[error("expected NAME:VALUE|TYPE")]
+    Format,
+    #[error("expected the type c, g, ms, h or d")]
+    Type,
+    #[error("the value, sample rate or timestamp is not a finite number")]
+    Number,
+    #[error("a tag has no name, or has no value and enable_simple_tags is false")]
+    Tag,
+    #[error("a field after the type is not supported for that type")]
+    Field,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct StatsdSeries {
+    pub(super) name: String,
+    pub(super) kind: StatsdType,
+    pub(super) tags: BTreeMap<String, String>,
+}
+
+pub(super) struct StatsdSample {
+    pub(super) value: f64,
+    /// Whether the value has a sign, so that it changes a gauge instead of setting it.
+    pub(super) is_relative: bool,
+    pub(super) rate: f64,
+    pub(super) unix_nanoseconds: Option<u64>,
+}
+
+pub(super) fn parse_line(
+    line: &str,
+    allows_simple_tags: bool,
+) -> Result<(StatsdSeries, StatsdSample), LineError> {
+    let mut fields = line.split('|');
+    let (name, value) = fields
+        .next()
+        .and_then(|first| first.split_once(':'))
+        .filter(|(name, _)| !name.is_empty())
+        .ok_or(LineError::Format)?;
+    let kind = match fields.next().ok_or(LineError::Format)? {
+        "c" => StatsdType::Counter,
+        "g" => StatsdType::Gauge,
+        "ms" => StatsdType::Timing,
+        "h" => StatsdType::Histogram,
+        "d" => StatsdType::Distribution,
+        _ => return Err(LineError::Type),
+    };
+
+    let mut tags = BTreeMap::new();
+    let mut sample = StatsdSample {
+        value: parse_number(value)?,
+        is_relative: value.starts_with(['+', '-']),
+        rate: 1.0,
+        unix_nanoseconds: None,
+    };
+    for field in fields.take_while(|field| !field.is_empty()) {
+        match field.split_at_checked(1) {
+            Some(("@", rate)) => {
+                let rate = parse_number(rate)?;
+                sample.rate = if rate > 0.0 { rate.min(1.0) } else { 1.0 };
+            }
+            Some(("#", list)) => {
+                for tag in list.split(',').filter(|tag| !tag.is_empty()) {
+                    let (key, value) = tag.split_once(':').unwrap_or((tag, ""));
+                    if key.is_empty() || value.is_empty() && !allows_simple_tags {
+                        return Err(LineError::Tag);
+                    }
+                    tags.insert(key.to_owned(), value.to_owned());
+                }
+            }
+            Some(("T", seconds)) if matches!(kind, StatsdType::Counter | StatsdType::Gauge) => {
+                let seconds: u64 = seconds.parse().map_err(|_| LineError::Number)?;
+                sample.unix_nanoseconds =
+                    seconds.checked_mul(1_000_000_000).filter(|time| *time > 0);
+            }
+            _ => {
+                let container = field.strip_prefix("c:").ok_or(LineError::Field)?;
+                if !container.is_empty() {
+                    tags.insert("container.id".to_owned(), container.to_owned());
+                }
+            }
+        }
+    }
+    Ok((
+        StatsdSeries {
+            name: name.to_owned(),
+            kind,
+            tags,
+        },
+        sample,
+    ))
+}
+
+fn parse_number(text: &str) -> Result<f64, LineError> {
+    text.parse()
+        .ok()
+        .filter(|number: &f64| number.is_finite())
+        .ok_or(LineError::Number)
+}
