@@ -29,7 +29,7 @@ ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
 SUITES := aggregation azure-gcp bench-aggregation \
-  bench-pipelines chart chart-install clients compare counters discovery edge elastic exporters \
+  bench-pipelines chart chart-install clients collector compare counters discovery edge elastic exporters \
   handoff-faults kafka kafka-queues kafka-scenarios kafka-upgrade \
   kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
   sampling sdk sick-node stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
@@ -68,6 +68,14 @@ PROMETHEUS3 = $(abspath $(CARGO_TARGET_DIR))/tools/prometheus3
 prometheus3: tested
 	go build -C gateway/tests/prometheus/server -o $(PROMETHEUS3) .
 	PYTHONPATH=gateway/tests python3 -B gateway/tests/prometheus/prometheus3.py $(TESTED) $(PROMETHEUS3)
+
+.PHONY: collector
+OTELCOL = $(abspath $(CARGO_TARGET_DIR))/tools/otelcol
+collector: tested
+	CGO_ENABLED=0 go build -C gateway/tests/collector/server -buildvcs=false -gcflags='all=-N -l -dwarf=false' -o $(OTELCOL) .
+	for script in defaults endpoints compare; do \
+	  PYTHONPATH=gateway/tests python3 -B gateway/tests/collector/$$script.py $(TESTED) $(OTELCOL) || exit; \
+	done
 
 tier-prometheus: tested
 	gateway/tests/prometheus/run $(TESTED) tier

@@ -1,4 +1,4 @@
-"""Sends the same requests through Corten and OpenTelemetry Collector 0.158, and compares the output.
+"""Sends the same requests through Corten and OpenTelemetry Collector 0.165, and compares the output.
 
 Usage: compare.py CORTEN COLLECTOR [SCENARIO...]
 """
@@ -207,6 +207,9 @@ def main() -> int:
     if len(sys.argv) < 3:
         raise SystemExit(__doc__)
     corten, collector, *names = sys.argv[1:]
+    if not names and b"servicegraph" not in subprocess.check_output([collector, "components"]).replace(b"_", b""):
+        print("servicegraph is not compared: this Collector does not have it")
+        names = [one.component for one in SCENARIOS if not one.component.startswith("servicegraph")]
     results = [
         compare(corten, collector, one)
         for one in SCENARIOS

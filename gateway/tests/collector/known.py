@@ -4,6 +4,11 @@ FUNCTIONS = "transform/functions.*"
 
 KNOWN: list[tuple[str, str, str]] = [
     (
+        "transform/(functions.*|paths)",
+        r"the Collector nil$|^body <- .*the Collector None$",
+        "`set` with nil does nothing, as in Collector 0.158",
+    ),
+    (
         FUNCTIONS,
         r"@\[0\]\] <- bytes",
         "a byte is a number; the Collector's `set` cannot store it",
