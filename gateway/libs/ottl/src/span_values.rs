@@ -46,7 +46,11 @@ impl SpanExpressions {
 
 /// Evaluates [`SpanExpressions`] for the spans of one scope.
 #[derive(Debug)]
-pub struct SpanEvaluator<'a>(EvalContext<'a>);
+pub struct SpanEvaluator<'a> {
+    context: EvalContext<'a>,
+    /// The resource attributes that were read, by their expression.
+    resource_values: Vec<(&'a Expr, String)>,
+}
 
 impl<'a> SpanEvaluator<'a> {
     /// Creates an evaluator for a scope of a request that has passed [`protos::check`].
@@ -60,31 +64,122 @@ impl<'a> SpanEvaluator<'a> {
         ] {
             context.frame_mut(frame).reset(Cow::Borrowed(message));
         }
-        Self(context)
+        Self {
+            context,
+            resource_values: Vec::new(),
+        }
     }
 
     /// Passes each expression's value to `visit` as a string. The string is empty if the value is
     /// nil or the expression fails.
     pub fn visit_strings(
         &mut self,
-        expressions: &SpanExpressions,
+        expressions: &'a SpanExpressions,
         span: Span<'a>,
         report: Report<'_>,
         mut visit: impl FnMut(&str),
     ) {
-        self.0
-            .frame_mut(ContextFrame::Item)
-            .reset(Cow::Borrowed(span.bytes()));
-        self.0.item_memory = ItemMemory::default();
-
         for (source, expression) in &expressions.0 {
-            match expression.get(EvalScope::of(&self.0)).and_then(text_like) {
-                Ok(value) => visit(value.as_deref().unwrap_or_default()),
-                Err(error) => {
-                    report(source, &error);
-                    visit("");
+            match expression {
+                Expr::Path(path) if path.is_span_name() => visit(span.name()),
+                Expr::Path(path) if path.is_resource_attribute() => {
+                    let mut cached = self.resource_values.iter();
+                    if let Some((_, value)) =
+                        cached.find(|(known, _)| std::ptr::eq(*known, expression))
+                    {
+                        visit(value);
+                        continue;
+                    }
+
+                    let value = self.evaluate(source, expression, report).into_owned();
+                    visit(&value);
+                    self.resource_values.push((expression, value));
+                }
+                _ => {
+                    self.context
+                        .frame_mut(ContextFrame::Item)
+                        .reset(Cow::Borrowed(span.bytes()));
+                    self.context.item_memory = ItemMemory::default();
+                    visit(&self.evaluate(source, expression, report));
                 }
             }
         }
+    }
+
+    fn evaluate<'v>(
+        &'v self,
+        source: &str,
+        expression: &'v Expr,
+        report: Report<'_>,
+    ) -> Cow<'v, str> {
+        match expression
+            .get(EvalScope::of(&self.context))
+            .and_then(text_like)
+        {
+            Ok(value) => value.unwrap_or_default(),
+            Err(error) => {
+                report(source, &error);
+                Cow::default()
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protos::otlp::{
+        Message,
+        common::v1::{AnyValue, KeyValue, any_value},
+        resource,
+        trace::v1 as trace,
+    };
+
+    use super::*;
+
+    #[test]
+    fn only_constant_resource_attributes_are_shared_between_spans() {
+        let attributes = [("a", 1), ("b", 2)].map(|(key, number)| KeyValue {
+            key: key.to_owned(),
+            value: Some(AnyValue {
+                value: Some(any_value::Value::IntValue(number)),
+            }),
+            ..KeyValue::default()
+        });
+        let resource = trace::ResourceSpans {
+            resource: Some(resource::v1::Resource {
+                attributes: attributes.into(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        }
+        .encode_to_vec();
+        let spans = ["a", "b"].map(|name| {
+            trace::Span {
+                name: name.to_owned(),
+                ..Default::default()
+            }
+            .encode_to_vec()
+        });
+        let sources = [
+            "span.name",
+            r#"resource.attributes["b"]"#,
+            r#"resource.attributes["missing"]"#,
+            "resource.attributes[span.name]",
+        ];
+        let compile: Compile = |source| regex::Regex::new(source).map_err(crate::RegexError::new);
+        let expressions = SpanExpressions::new(&sources.map(String::from), compile).unwrap();
+
+        let client = ClientInfo::default();
+        let mut evaluator = SpanEvaluator::new(&client, Resource::new(&resource), Scope::new(&[]));
+        let mut values = Vec::new();
+        for span in &spans {
+            evaluator.visit_strings(
+                &expressions,
+                Span::new(span),
+                &mut |_, error| panic!("{error}"),
+                |value| values.push(value.to_owned()),
+            );
+        }
+        assert_eq!(values, ["a", "2", "", "1", "b", "2", "", "2"]);
     }
 }

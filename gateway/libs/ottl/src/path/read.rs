@@ -9,7 +9,7 @@ use super::{
     FieldRef, FieldType, PointField, ResolvedPath, keys::pick, keys::value_type, tracestate,
 };
 use crate::EvalError;
-use crate::context::EvalContext;
+use crate::context::{ContextFrame, EvalContext};
 use crate::eval::EvalScope;
 use crate::record::EncodedRecord;
 use crate::value::{IdKind, OrderedMap, Time, Value};
@@ -25,6 +25,21 @@ pub(super) const KINDS: [(&str, &str); 6] = [
 ];
 
 impl ResolvedPath {
+    /// Whether the path is a resource attribute with a constant key.
+    pub(crate) fn is_resource_attribute(&self) -> bool {
+        self.place.frame == ContextFrame::Resource && self.attribute_key().is_some()
+    }
+
+    /// Whether a path of the span context is the span's name.
+    pub(crate) fn is_span_name(&self) -> bool {
+        const NAME: FieldRef = FieldRef {
+            frame: ContextFrame::Item,
+            number: 5,
+            form: FieldType::Text,
+        };
+        self.place == NAME && self.keys.is_empty()
+    }
+
     /// Reads the current value.
     pub(crate) fn get<'v>(&'v self, scope: EvalScope<'v>) -> Result<Value<'v>, EvalError> {
         let context = scope.context;

@@ -1,14 +1,15 @@
 //! The span that represents a trace in probability sampling: its root span, or else its earliest.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use engine::trace_tracker::TraceId;
-use ottl::SpanEvaluator;
-use protos::Span;
+use ottl::{ClientInfo, SpanEvaluator};
+use protos::{Resource, Scope, Span};
 
 use super::{
     adaptive::{AdaptivePolicy, SamplingKey},
     probability::threshold_for,
+    traces::PendingTrace,
 };
 use crate::processor::{
     threshold::{Randomness, RejectionThreshold},
@@ -20,6 +21,8 @@ use crate::processor::{
 pub(super) struct LeadSpan {
     is_root: bool,
     start: Option<u64>,
+    /// The trace's index in [`LeadCandidates`], while a request is read.
+    candidate: Option<u32>,
     /// `ot=rv`.
     randomness: Option<Randomness>,
     /// `ot=th`, from an earlier sampler.
@@ -29,25 +32,10 @@ pub(super) struct LeadSpan {
 }
 
 impl LeadSpan {
-    /// Whether `span` becomes the lead span. If so, the caller must pass it, or a later lead span,
-    /// to [`Self::read_values`].
-    pub(super) fn offer_span(&mut self, span: Span<'_>, start: u64) -> bool {
-        if self.is_root {
-            return false;
-        }
-
-        self.is_root = is_root(span);
-        let leads = self.is_root || self.start.is_none_or(|earliest| start < earliest);
-        if leads {
-            self.start = Some(start);
-        }
-        leads
-    }
-
-    pub(super) fn read_values<'a>(
+    fn read_values<'a>(
         &mut self,
         span: Span<'a>,
-        policies: &[Arc<AdaptivePolicy>],
+        policies: &'a [Arc<AdaptivePolicy>],
         evaluator: &mut SpanEvaluator<'a>,
     ) {
         let state = TraceState::parse_leniently(span.trace_state());
@@ -68,6 +56,66 @@ impl LeadSpan {
         match self.incoming_threshold {
             Some(incoming) if fraction < 1.0 => threshold_for(fraction * incoming.probability()),
             _ => threshold_for(fraction),
+        }
+    }
+}
+
+/// The new lead spans in a request. They are read at its end, because children usually precede their
+/// root span and would each be evaluated in vain.
+#[derive(Default)]
+pub(super) struct LeadCandidates<'a> {
+    scopes: Vec<(Resource<'a>, Scope<'a>)>,
+    /// Each with the index of its scope, or `None` if a later span has replaced it.
+    spans: Vec<Option<(usize, TraceId, Span<'a>)>>,
+}
+
+impl<'a> LeadCandidates<'a> {
+    /// Sets the scope of the following spans.
+    pub(super) fn enter_scope(&mut self, resource: Resource<'a>, scope: Scope<'a>) {
+        self.scopes.push((resource, scope));
+    }
+
+    pub(super) fn offer_span(
+        &mut self,
+        lead: &mut LeadSpan,
+        id: TraceId,
+        span: Span<'a>,
+        start: u64,
+    ) {
+        if lead.is_root {
+            return;
+        }
+
+        lead.is_root = is_root(span);
+        if lead.is_root || lead.start.is_none_or(|earliest| start < earliest) {
+            lead.start = Some(start);
+            if let Some(replaced) = lead.candidate.replace(self.spans.len() as u32) {
+                self.spans[replaced as usize] = None;
+            }
+            self.spans.push(Some((self.scopes.len() - 1, id, span)));
+        }
+    }
+
+    /// Stores the values of the lead spans in their traces.
+    pub(super) fn read_spans(
+        self,
+        traces: &mut HashMap<TraceId, PendingTrace>,
+        policies: &[Arc<AdaptivePolicy>],
+    ) {
+        let client = ClientInfo::default();
+        let spans: Vec<_> = self.spans.into_iter().flatten().collect();
+        for scope_spans in spans.chunk_by(|left, right| left.0 == right.0) {
+            let (resource, scope) = self.scopes[scope_spans[0].0];
+            let mut evaluator = SpanEvaluator::new(&client, resource, scope);
+            for (_, id, span) in scope_spans {
+                if let Some(trace) = traces.get_mut(id) {
+                    trace.summary.lead.candidate = None;
+                    trace
+                        .summary
+                        .lead
+                        .read_values(*span, policies, &mut evaluator);
+                }
+            }
         }
     }
 }

@@ -17,15 +17,14 @@ use std::{
 };
 
 use engine::trace_tracker::{TraceId, trace_id};
-use ottl::{ClientInfo, SpanEvaluator};
-use protos::{Resource, Scope, Span};
+use protos::Span;
 use tokio::time::Instant;
 
 use super::{
     adaptive::{AdaptiveSampler, RatesSnapshot},
     arrival::SpanArrival,
     conditions::{ConditionBits, PolicyConditions},
-    lead_span::is_root,
+    lead_span::{LeadCandidates, is_root},
     policies::TraceSummary,
     probability::ThresholdUpdate,
     recent::RecentCache,
@@ -240,12 +239,15 @@ impl TraceTable {
         let mut spans = 0_usize..;
         // The spans of a trace are often adjacent, and adding one leaves the trace open.
         let mut last_added = None;
-        let mut lead_spans = Vec::new();
+        let mut candidates = self.rules.records_probability.then(LeadCandidates::default);
         for resource in protos::resources(body) {
             let of_resource = self.rules.conditions.of_resource(resource);
             let identity = resource.identity().len();
             for scope in resource.scopes() {
                 self.scopes = self.scopes.wrapping_add(1);
+                if let Some(candidates) = &mut candidates {
+                    candidates.enter_scope(resource, scope);
+                }
                 let wrappers = identity + scope.identity().len() + 2 * HEADER_BYTES;
                 for (span, index) in scope.entries().map(Span::new).zip(spans.by_ref()) {
                     record.left += 1;
@@ -260,7 +262,8 @@ impl TraceTable {
                         Some(end) => record.end(1, end),
                         None => {
                             let known = found.with(&of_resource, index);
-                            let leads = self.add(
+                            let start = times.start;
+                            let trace = self.add(
                                 number,
                                 &known,
                                 wrappers,
@@ -268,47 +271,26 @@ impl TraceTable {
                                 (span, times),
                                 (seconds, arrival),
                             );
-                            if leads {
-                                lead_spans.pop_if(|(previous, _)| *previous == id);
-                                lead_spans.push((id, span));
+                            if let Some(candidates) = &mut candidates
+                                && trace.end.is_none()
+                            {
+                                candidates.offer_span(&mut trace.summary.lead, id, span, start);
                             }
                             last_added = Some(id);
                         }
                     }
                 }
-                self.read_lead_spans(resource, scope, &mut lead_spans);
             }
+        }
+
+        if let Some(candidates) = candidates {
+            candidates.read_spans(&mut self.open, self.rules.conditions.adaptive_policies());
         }
         if record.left == 0 {
             return Some(record);
         }
         self.records.push_back(Some(record));
         None
-    }
-
-    /// Evaluates keys once per scope, because children usually precede their root span and would
-    /// each be evaluated in vain.
-    fn read_lead_spans(
-        &mut self,
-        resource: Resource<'_>,
-        scope: Scope<'_>,
-        spans: &mut Vec<(TraceId, Span<'_>)>,
-    ) {
-        if spans.is_empty() {
-            return;
-        }
-
-        let client = ClientInfo::default();
-        let mut evaluator = SpanEvaluator::new(&client, resource, scope);
-        let policies = self.rules.conditions.adaptive_policies();
-        for (id, span) in spans.drain(..) {
-            if let Some(trace) = self.open.get_mut(&id) {
-                trace
-                    .summary
-                    .lead
-                    .read_values(span, policies, &mut evaluator);
-            }
-        }
     }
 
     /// Passes the late spans since the last call to the adaptive policies.
@@ -334,7 +316,7 @@ impl TraceTable {
         (was_done && self.sampled.get(id).is_some()).then_some(SpanOutcome::Forwarded)
     }
 
-    /// Adds a span to its trace. Returns whether it is now the trace's lead span.
+    /// Adds a span to its trace, and returns the trace.
     fn add(
         &mut self,
         record: u32,
@@ -343,7 +325,7 @@ impl TraceTable {
         id: TraceId,
         (span, times): (Span<'_>, Range<u64>),
         (seconds, arrival): (Duration, SpanArrival),
-    ) -> bool {
+    ) -> &mut PendingTrace {
         let (rules, sampled, due) = (&self.rules, &mut self.sampled, &mut self.due);
         let trace = self.open.entry(id).or_insert_with(|| {
             let decision = sampled.get(&id);
@@ -362,9 +344,6 @@ impl TraceTable {
         if let Some(key) = trace.late_key {
             *self.late_spans.entry((key, true)).or_default() += 1;
         }
-        let leads = rules.records_probability
-            && trace.end.is_none()
-            && trace.summary.lead.offer_span(span, times.start);
         trace.add(record, span, times);
         rules
             .conditions
@@ -387,7 +366,7 @@ impl TraceTable {
             trace.due = at;
             due.entry(at).or_default().push(id);
         }
-        leads
+        trace
     }
 
     /// Removes and returns the traces that are due.

@@ -94,7 +94,7 @@ pub(crate) struct SamplingKey {
 
 impl AdaptivePolicy {
     pub(crate) fn evaluate_key<'a>(
-        &self,
+        &'a self,
         span: Span<'a>,
         evaluator: &mut SpanEvaluator<'a>,
     ) -> SamplingKey {
