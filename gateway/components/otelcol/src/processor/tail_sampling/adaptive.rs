@@ -38,8 +38,8 @@ const GAP_HALF_LIFE_SECONDS: f64 = 60.0;
 /// Rates are discarded after this long without traces.
 const RATES_EXPIRY: Duration = Duration::from_secs(15 * 60);
 
-/// Traces can be decided out of arrival order by `decision_wait` plus this margin.
-const REORDER_MARGIN: Duration = Duration::from_secs(10);
+/// Ticks and handoffs delay and reorder decisions by up to this much.
+const REORDER_MARGIN: Duration = Duration::from_secs(3);
 
 /// The inputs that can change between rounds of decisions.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,9 @@ pub(super) struct AdaptiveSampler {
     measured_until: Duration,
     /// The longest recent step.
     usual_gap_seconds: f64,
-    reorder_window: Duration,
+    decision_wait: Duration,
+    /// Traces that arrived before this time are overdue.
+    overdue_before: Duration,
     overflow_traces: u64,
 }
 
@@ -94,7 +96,8 @@ impl AdaptiveSampler {
             nodes: 1.0,
             measured_until: Duration::from_millis(snapshot.measured_until),
             usual_gap_seconds: 0.0,
-            reorder_window: settings.wait + REORDER_MARGIN,
+            decision_wait: settings.wait,
+            overdue_before: Duration::ZERO,
             overflow_traces: 0,
         }
     }
@@ -113,6 +116,10 @@ impl AdaptiveSampler {
     pub(super) fn set_context(&mut self, context: BudgetContext) {
         self.budget_override = context.spans_per_second;
         self.nodes = context.nodes as f64;
+        self.overdue_before = context
+            .now
+            .saturating_sub(self.decision_wait)
+            .saturating_sub(REORDER_MARGIN);
         // The system clock may have been set back.
         self.measured_until = self.measured_until.min(context.now);
     }
@@ -158,8 +165,16 @@ impl AdaptiveSampler {
         }
 
         for (index, policy) in candidates {
-            let lead = &mut step[index].1.summary.lead;
-            let probability = self.controllers[policy].probability(lead.keys[policy].hash);
+            let trace = &mut step[index].1;
+            let hash = trace.summary.lead.keys[policy].hash;
+            let controller = &self.controllers[policy];
+            let probability = if self.is_outdated(trace) {
+                controller.uncorrected_probability(hash)
+            } else {
+                controller.probability(hash)
+            };
+
+            let lead = &mut trace.summary.lead;
             lead.keys[policy].threshold = Some(lead.threshold_keeping(probability));
         }
         length
@@ -184,10 +199,10 @@ impl AdaptiveSampler {
         seconds
     }
 
-    /// Whether a trace belongs to an earlier period, such as one from an adopted WAL. It gets the
-    /// current probability, but must not use up the budget of live traffic.
+    /// Whether a trace is overdue and its period has been measured without it, as after a crash or
+    /// in an adopted WAL. Counting it would look like a burst of live traffic.
     fn is_outdated(&self, trace: &PendingTrace) -> bool {
-        trace.arrival + self.reorder_window < self.measured_until
+        trace.arrival < self.overdue_before && trace.arrival + REORDER_MARGIN < self.measured_until
     }
 
     fn count_trace(&mut self, trace: &mut PendingTrace, policy: usize) {

@@ -215,7 +215,11 @@ impl BudgetController {
         self.balance = carried + allowance;
 
         let correction = (1.0 + carried / (CORRECTION_SECONDS * budget)).max(SPENDING_MIN);
-        let lowest = self.level_spending(self.balance - tolerance);
+        let active_keys = self.keys.values().filter(|key| key.step.spans > 0.0);
+        let busiest = active_keys
+            .map(|key| key.rate.per_second())
+            .fold(0.0, f64::max);
+        let lowest = self.level_spending(self.balance - tolerance).min(busiest);
         let highest = self.level_spending((self.balance + tolerance).max(SPENDING_MIN * allowance));
         self.corrected_level = (level * correction)
             .max(lowest)
@@ -256,16 +260,27 @@ impl BudgetController {
         self.memory.set(self.keys.len() * KEY_BYTES);
     }
 
+    /// The probability for the traces that were counted in the last step.
     pub(super) fn probability(&self, hash: u64) -> f64 {
-        match self
+        self.find_rate(hash)
+            .map_or(INITIAL_PROBABILITY, |rate| self.probability_at(rate))
+    }
+
+    /// The probability for traces that were not counted, and which the correction therefore ignores.
+    pub(super) fn uncorrected_probability(&self, hash: u64) -> f64 {
+        if self.level.is_infinite() {
+            return 1.0;
+        }
+        self.find_rate(hash)
+            .map_or(INITIAL_PROBABILITY, |rate| (self.level / rate).min(1.0))
+    }
+
+    fn find_rate(&self, hash: u64) -> Option<f64> {
+        let key = self
             .keys
             .get(&hash)
-            .or_else(|| self.keys.get(&self.policy.fingerprint))
-        {
-            Some(key) => self.probability_at(key.rate.per_second()),
-            None if self.level.is_infinite() => 1.0,
-            None => INITIAL_PROBABILITY,
-        }
+            .or_else(|| self.keys.get(&self.policy.fingerprint))?;
+        Some(key.rate.per_second())
     }
 
     pub(super) fn probability_at(&self, rate: f64) -> f64 {

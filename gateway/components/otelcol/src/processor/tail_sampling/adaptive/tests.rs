@@ -229,6 +229,29 @@ fn adopted_traces_do_not_use_the_live_budget() {
 }
 
 #[test]
+fn recovered_traces_that_newer_ones_overtook_are_not_a_burst() {
+    for (rate, expected) in [(40.0, 1.0..=1.0), (200.0, 0.2..=0.35)] {
+        let mut simulation = Simulation::new(&adaptive("policy", 50));
+        for second in (0..30).chain([40]) {
+            simulation.second = second;
+            simulation.send_traces("key", rate);
+            simulation.tick();
+        }
+
+        simulation.results.clear();
+        for second in 30..40 {
+            simulation.second = second;
+            simulation.send_traces("key", rate);
+        }
+        simulation.second = 41;
+        simulation.tick();
+
+        let fraction = simulation.sampled_fraction("key");
+        assert!(expected.contains(&fraction), "{fraction}");
+    }
+}
+
+#[test]
 fn budget_holds_after_the_clock_is_set_back() {
     let mut simulation = Simulation::new(&adaptive("policy", 50));
     simulation.second = 3600;
