@@ -13,7 +13,10 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use engine::{
-    batch::{QueueKey, QueueLocation, Signal, Tenant, dead_letters_of, parse_dead_letters_name},
+    batch::{
+        QueueKey, QueueLocation, Signal, Tenant, component_of, dead_letters_of,
+        parse_dead_letters_name,
+    },
     delivery::DeadLetters,
 };
 use kafka::{PartitionId, consumer::ConsumedRecord, producer::ProducerMessage};
@@ -65,6 +68,7 @@ pub(crate) struct HeldReplica<'a> {
     /// The offset up to which `stored` is current, or `None` if the topic is not known to exist.
     next_offset: Option<i64>,
     next_creation: Instant,
+    has_removed_renamed: bool,
 }
 
 fn encode_key(id: u64, chunk: u32) -> Option<Bytes> {
@@ -97,6 +101,7 @@ impl<'a> HeldReplica<'a> {
             deleted: HashSet::new(),
             next_offset: None,
             next_creation: Instant::now(),
+            has_removed_renamed: false,
         }
     }
 
@@ -107,17 +112,26 @@ impl<'a> HeldReplica<'a> {
             .any(|tracked| !tracked.ids.is_empty())
     }
 
+    /// The local queues of this kind whose destination a filter selects.
+    fn queue_names(&self, is_selected: impl Fn(&str) -> bool) -> Vec<String> {
+        self.reader
+            .log
+            .ctx
+            .services()
+            .wal()
+            .queue_names(|name| match self.kind {
+                HeldKind::Parked => {
+                    QueueLocation::of(name).is_parked()
+                        && QueueKey::parse(name).is_some_and(|(owner, _)| is_selected(owner))
+                }
+                HeldKind::DeadLetters => dead_letters_of(name).is_some_and(&is_selected),
+            })
+    }
+
     /// Scans the local queues, and returns the records to pass to [`Self::delete_finished`].
     async fn scan_local(&mut self) -> Result<Vec<u64>, wal::Error> {
         let wal = self.reader.log.ctx.services().wal();
-        let destination = &*self.reader.destination;
-        let names = wal.queue_names(|name| match self.kind {
-            HeldKind::Parked => {
-                QueueLocation::of(name).is_parked()
-                    && QueueKey::parse(name).is_some_and(|(owner, _)| owner == destination)
-            }
-            HeldKind::DeadLetters => dead_letters_of(name) == Some(destination),
-        });
+        let names = self.queue_names(|owner| *owner == *self.reader.destination);
         self.local.scan(wal, names).await
     }
 
@@ -196,6 +210,10 @@ impl<'a> HeldReplica<'a> {
     ) -> Result<(), CopyError> {
         self.scan_local().await?;
         self.read_changes().await?;
+        if !self.has_removed_renamed && !self.stored.is_empty() {
+            self.remove_renamed().await?;
+        }
+        self.has_removed_renamed = true;
 
         // A recreated topic can have fewer partitions.
         let layout = lock(&self.reader.topic.state).layout;
@@ -220,6 +238,30 @@ impl<'a> HeldReplica<'a> {
         });
         let missing = missing.map(|(id, stored)| (*id, stored.offset)).collect();
         self.restore(missing).await
+    }
+
+    /// Removes the stored records from the queues that an endpoint had before it was edited.
+    async fn remove_renamed(&self) -> Result<(), wal::Error> {
+        let services = self.reader.log.ctx.services();
+        let destination = &*self.reader.destination;
+        let running = services.queues().destinations();
+        let names = self.queue_names(|owner| {
+            owner != destination
+                && component_of(owner) == component_of(destination)
+                && running.iter().all(|name| **name != *owner)
+        });
+
+        let mut renamed = LocalRecords::default();
+        renamed.scan(services.wal(), names).await?;
+        let released = renamed.release(|id| {
+            self.stored
+                .get(&id)
+                .is_some_and(|stored| stored.is_complete)
+        });
+        for (queue, positions) in released {
+            copies::remove(services, &queue, positions).await?;
+        }
+        Ok(())
     }
 
     async fn ensure_topic(&mut self) -> Result<bool, CopyError> {

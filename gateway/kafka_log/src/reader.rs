@@ -193,10 +193,14 @@ impl TopicReader {
             () = checkpoints.run() => {}
         }
 
-        if !matches!(
-            timeout(FINISH_TIMEOUT, Box::pin(checkpoints.finish())).await,
-            Ok(Ok(()))
-        ) {
+        // A member that stops during a rebalance may not get to revoke its partitions.
+        let remaining = self.topic.window.commits().into_keys().collect();
+        let finish = async {
+            self.revoked(remaining).await;
+            checkpoints.finish().await
+        };
+
+        if !matches!(timeout(FINISH_TIMEOUT, Box::pin(finish)).await, Ok(Ok(()))) {
             tracing::warn!(
                 topic,
                 "failed to update parked data and dead letters in Kafka; some may be duplicated"

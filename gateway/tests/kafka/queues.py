@@ -15,12 +15,16 @@ LINES = range(40)
 ITEMS = len(STREAMS) * len(LINES)
 MINUTES = range(0, 240, 4)
 
+# It makes a backlog of lines larger than one fetch from Kafka, which is copied whole.
+PADDING = random.Random(1).randbytes(20_000).hex()
+
 
 def queue_lines(bed: QueueBed) -> None:
     bed.backend.is_down = True
     bed.start()
-    bed.send_lines(STREAMS, LINES)
+    bed.send_lines(STREAMS, LINES, padding=PADDING)
     bed.until_queued(ITEMS)
+    assert bed.metric("corten_kafka_log_read_items_total") < ITEMS
 
 
 def deliver_lines(bed: QueueBed) -> None:
@@ -177,7 +181,7 @@ def parked_data_survives_the_disk(bed: QueueBed) -> None:
     bed.backend.bad_response = THROTTLED
     bed.start()
     bed.send_lines(["bad", *STREAMS], LINES)
-    bed.send_lines(["bad"], [40], padding=random.Random(1).randbytes(30_000).hex())
+    bed.send_lines(["bad"], [40], padding=PADDING)
     until("the stream is parked", lambda: bed.metric("corten_queue_parked_items") == 41)
     until_committed(bed)
 
@@ -215,6 +219,17 @@ def dead_letters_survive_the_disk(bed: QueueBed) -> None:
     bed.expect_items(["bad"], [1, 0, 2])
 
 
+def renamed_endpoint_has_each_dead_letter_once(bed: QueueBed) -> None:
+    bed.backend.bad_response = REJECTED
+    bed.start()
+    bed.send_lines(["a", "bad"], range(3))
+    until("the lines are dead letters", lambda: len(bed.dead_letters()) == 3)
+    bed.stop()
+    bed.pipelines = [lambda node: bed.lines_pipeline(node).replace("url =", 'name = "new"\nurl =')]
+    bed.start()
+    until("the letters have moved", lambda: [letter["component"] for letter in bed.dead_letters()] == ["loki.write.out#new"] * 3)
+
+
 def undecided_traces_survive_the_disk(bed: QueueBed) -> None:
     bed.pipelines = [bed.spans_pipeline]
     bed.start()
@@ -238,8 +253,8 @@ def unread_topic_is_reported(bed: QueueBed) -> None:
     bed.start()
     until("the topic is reported", lambda: "no node reads" in str(bed.call_api("status")["problems"]))
 
-    topic = re.findall(r"topic=(\S+loki.write.out\S+)", bed.tier.log(bed.process(0)))[0]
-    bed.kafka_settings = f'topics = {{"loki.write.renamed#{bed.url}/loki/api/v1/push" = "{topic}"}}'
+    (_, topic), (destination, _) = re.findall(r"destination=(\S+) topic=(\S+)", bed.tier.log(bed.process(0)))
+    bed.kafka_settings = f'topics = {{"{destination}" = "{topic}"}}'
     bed.reload()
     deliver_lines(bed)
 
@@ -261,6 +276,7 @@ REPLICATION_TESTS = (
     returning_node_adds_no_duplicates,
     parked_data_survives_the_disk,
     dead_letters_survive_the_disk,
+    renamed_endpoint_has_each_dead_letter_once,
     undecided_traces_survive_the_disk,
     unread_topic_is_reported,
 )

@@ -3,6 +3,7 @@
 The third argument is the absolute path of the old binary.
 """
 
+import re
 import sys
 
 from queue_bed import SERIES, QueueBed, running_bed
@@ -22,12 +23,20 @@ def send_requests(bed: QueueBed, first: int, sends_samples: bool) -> int:
     return numbers.stop
 
 
+def is_balanced(bed: QueueBed) -> bool:
+    """Whether each node has four partitions of both topics."""
+    logs = (bed.tier.log(bed.process(node)).rpartition("starting Corten")[2] for node in NODES)
+    return all(list(dict(re.findall(r"topic=(\S+) partitions=(\d+)", log)).values()) == ["4", "4"] for log in logs)
+
+
 def roll(bed: QueueBed, binary: str, sent: int, sends_samples: bool) -> int:
     """Replaces the nodes during an outage, so that each version reads the other's messages and commits."""
     bed.backend.is_down = True
     bed.tier.corten = binary
     sent = send_requests(bed, sent, sends_samples)
     for node in NODES:
+        # The old version keeps its copies if it stops during a rebalance, and they arrive twice.
+        until("the rebalance ends", lambda: is_balanced(bed))
         bed.stop(node)
         bed.start(node)
         sent = send_requests(bed, sent, sends_samples)
