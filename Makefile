@@ -34,6 +34,8 @@ SUITES := aggregation azure-gcp bench-aggregation \
   kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
   sampling sdk sick-node stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
+SUITES += databases kafka-recovery
+
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
 demo: tools
@@ -180,6 +182,13 @@ package: $(if $(IS_NAMED),,build)
 package-test: $(if $(IS_NAMED),,build)
 	program=$(PACKAGED); gateway/tests/packages/run "$$program"
 
+.PHONY: databases kafka-recovery
+databases: tested
+	PYTHONPATH=gateway/tests PATH=$$PATH:/usr/sbin python3 -B gateway/tests/exporters_compare/observability.py $(TESTED)
+
+kafka-recovery: tested
+	gateway/tests/kafka/run-log recovery $(TESTED) $(ARGS)
+
 compare: build
 	$(if $(PROGRAMS),,$(error PROGRAMS is the folder with alloy, cortex, loki, tempo and pyroscope))
 	PYTHONPATH=gateway/tests python3 -B gateway/tests/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
@@ -187,10 +196,28 @@ compare: build
 check: tools
 	.ci/features
 	.ci/required-crates
+	.ci/reachable
 	.ci/lint
 	cargo fmt --all --check
 	$(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(WORKSPACE) --no-deps
+
+.PHONY: advisories check-minimal fuzz list-faults properties
+advisories:
+	.ci/lint advisories
+
+check-minimal: tools
+	$(CARGO) check --locked --package corten --no-default-features
+
+fuzz: tools
+	.ci/fuzz $(ARGS)
+
+list-faults:
+	@printf '%s\n' $(FAULTS)
+
+# Make prints the command, and with it the seed.
+properties: tools
+	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test $(WORKSPACE) --no-fail-fast
 
 docs: tested
 	$(TESTED) docs --output docs/reference
