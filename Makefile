@@ -17,9 +17,15 @@ SHELL := bash
 CARGO_TARGET_DIR ?= $(CURDIR)/target
 export CARGO_TARGET_DIR
 CARGO := .ci/cargo
+TOOLCHAIN := $(shell .ci/toolchain)
+ifneq ($(TOOLCHAIN),)
+export RUSTUP_TOOLCHAIN ?= $(TOOLCHAIN)
+endif
 PROFILE ?= dev
+# The profile of `build`, the benchmarks and the fault scenarios.
+OPTIMISED := $(PROFILE:dev=release)
 WORKSPACE := --workspace --locked --profile $(PROFILE)
-CORTEN := $(CARGO_TARGET_DIR)/release/corten
+CORTEN := $(CARGO_TARGET_DIR)/$(OPTIMISED)/corten
 # The binary to test. Defaults to the PROFILE build; override it with: make ui CORTEN=path
 IS_NAMED := $(filter command line,$(origin CORTEN))
 TESTED := $(if $(IS_NAMED),$(CORTEN),$(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/corten)
@@ -194,6 +200,7 @@ compare: build
 	PYTHONPATH=gateway/tests python3 -B gateway/tests/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
 
 check: tools
+	.ci/toolchain --check
 	.ci/features
 	.ci/required-crates
 	.ci/reachable
@@ -223,11 +230,11 @@ docs: tested
 	$(TESTED) docs --output docs/reference
 
 bench: build
-	$(CARGO_TARGET_DIR)/release/loadtest $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
+	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
 
 .PHONY: bench-pipelines
 bench-pipelines: build
-	$(CARGO_TARGET_DIR)/release/loadtest pipelines --gateway $(CORTEN) $(ARGS)
+	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest pipelines --gateway $(CORTEN) $(ARGS)
 
 .PHONY: memory
 memory: tools
@@ -235,10 +242,10 @@ memory: tools
 
 .PHONY: tenants tenant-faults
 tenants: build
-	$(CARGO_TARGET_DIR)/release/loadtest tenants --gateway $(CORTEN) $(ARGS)
+	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest tenants --gateway $(CORTEN) $(ARGS)
 
 tenant-faults: build
-	$(CARGO_TARGET_DIR)/release/loadtest faults tenants --gateway $(CORTEN) $(ARGS)
+	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest faults tenants --gateway $(CORTEN) $(ARGS)
 
 .PHONY: edge
 edge: build
@@ -275,13 +282,13 @@ scaling: build
 	PYTHONPATH=gateway/tests target/scaling/bin/python -B gateway/tests/scaling/measure.py $(CORTEN) $(ARGS)
 
 $(FAULTS): build
-	$(CARGO_TARGET_DIR)/release/loadtest faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
+	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
 
 run: build
 	$(CORTEN) run $(ARGS)
 
 build: tools
-	$(CARGO) build --workspace --locked --release
+	$(CARGO) build --workspace --locked --profile $(OPTIMISED)
 
 tested: tools
 	$(CARGO) build $(WORKSPACE)
