@@ -77,10 +77,12 @@ fn main() -> io::Result<()> {
             "cargo::rustc-link-arg-bins=-Wl,-z,keep-text-section-prefix"
         )?;
         if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+            let order = env::var("CORTEN_LINK_ORDER").unwrap_or_else(|_| ORDER.to_owned());
             let script = out.join("order.ld");
-            fs::write(&script, linker_script(&fs::read_to_string(ORDER)?))?;
+            fs::write(&script, linker_script(&fs::read_to_string(&order)?))?;
             writeln!(cargo, "cargo::rustc-link-arg-bins=-T{}", script.display())?;
-            writeln!(cargo, "cargo::rerun-if-changed={ORDER}")?;
+            writeln!(cargo, "cargo::rerun-if-changed={order}")?;
+            writeln!(cargo, "cargo::rerun-if-env-changed=CORTEN_LINK_ORDER")?;
         }
     }
     writeln!(cargo, "cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR")?;

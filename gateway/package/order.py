@@ -6,8 +6,8 @@ Usage: order.py CORTEN LOADTEST: the optimised programs. It needs valgrind and s
 build.rs has the linker put these functions beside each other. The kernel maps a program in pieces of 64 KiB and more, so
 a few megabytes of code that are strewn over all of it make most of it resident. A list that has become old costs only memory.
 
-Of a generic function with many instances, those that ran come first, by their hashes. Another compiler gives other hashes;
-then all instances are taken, by the name.
+order.txt has no symbol hashes, because most builds change them. A second list, CORTEN.order, uses them to put first those
+instances of a generic function that ran. To link the same commit with it, set CORTEN_LINK_ORDER to its absolute path.
 """
 
 import os
@@ -80,6 +80,12 @@ def ordered(functions: set[str], symbols: set[str]) -> list[list[str]]:
     return [sorted(first), sorted(set(map(stable, generic)))]
 
 
+def remove_hashes(patterns: list[str]) -> list[str]:
+    """Omits single instances of generic functions, and replaces the standard library's crate hashes with wildcards."""
+    names = (pattern for pattern in patterns if "*" not in pattern)
+    return sorted({re.sub(r"Cs[0-9A-Za-z]+(_|$)", "Cs*", name) if name.startswith("_R") else name for name in names})
+
+
 def main(program: str, loadtest: str) -> None:
     """Runs, and writes the list."""
     with tempfile.TemporaryDirectory() as name, sink() as port:
@@ -101,6 +107,8 @@ def main(program: str, loadtest: str) -> None:
     forwarding, _ = ordered(functions, defined)
     processing, generic = ordered(with_processing, defined)
     groups = [forwarding, sorted(set(processing) - set(forwarding)), generic]
+    Path(f"{program}.order").write_text("\n\n".join(map("\n".join, groups)) + "\n")
+    groups = [remove_hashes(group) for group in groups]
     Path(__file__).with_name("order.txt").write_text("\n\n".join(map("\n".join, groups)) + "\n")
 
 
