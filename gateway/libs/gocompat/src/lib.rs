@@ -1,0 +1,3 @@
+//! The syntax that configurations inherit from Go programs: time layouts and globs.
+
+pub mod time;
