@@ -13,6 +13,7 @@ mod converted_series;
 mod failover;
 mod filebeat;
 mod fluentd;
+mod go_syntax;
 mod log_agents;
 mod metricstransform;
 mod prometheus_pull;

@@ -1,14 +1,11 @@
 //! Expands glob patterns with the rules of Go's `filepath.Glob`.
-//!
-//! Glob crates follow the shell instead: they negate a class with `!` rather than `^`, treat `**`
-//! as recursive, and differ in escaping.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-use regex::Regex;
+use gocompat::glob::GlobDialect;
 
 /// Returns the existing paths that match `pattern`, sorted. A malformed pattern matches nothing.
 pub(crate) fn expand(pattern: &str) -> Vec<PathBuf> {
@@ -19,7 +16,7 @@ pub(crate) fn expand(pattern: &str) -> Vec<PathBuf> {
             paths.iter_mut().for_each(|path| path.push(component));
             continue;
         }
-        let Some(regex) = translate(&text) else {
+        let Ok(regex) = GlobDialect::Filepath.compile(&text) else {
             return Vec::new();
         };
         let matching = |parent: &PathBuf| {
@@ -34,32 +31,6 @@ pub(crate) fn expand(pattern: &str) -> Vec<PathBuf> {
     paths.retain(|path| path.symlink_metadata().is_ok());
     paths.sort();
     paths
-}
-
-/// Translates one path component to a regular expression.
-fn translate(component: &str) -> Option<Regex> {
-    let literal = |character: char| format!(r"\x{{{:x}}}", u32::from(character));
-    let mut regex = String::from("(?s)^");
-    let mut in_class = false;
-    let mut characters = component.chars().peekable();
-    while let Some(character) = characters.next() {
-        match (character, in_class) {
-            ('\\', _) => regex += &literal(characters.next()?),
-            ('*', false) => regex += ".*",
-            ('?', false) => regex.push('.'),
-            ('[', false) => {
-                in_class = true;
-                regex.push('[');
-                regex.extend(characters.next_if_eq(&'^'));
-            }
-            (']' | '-', true) => {
-                in_class = character == '-';
-                regex.push(character);
-            }
-            _ => regex += &literal(character),
-        }
-    }
-    Regex::new(&(regex + "$")).ok()
 }
 
 #[cfg(test)]

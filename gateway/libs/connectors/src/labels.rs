@@ -5,6 +5,7 @@ use std::{
     sync::LazyLock,
 };
 
+use gocompat::glob::matches_wildcards;
 use protos::{
     Attribute, AttributeValue,
     otlp::common::v1::{AnyValue, ArrayValue, KeyValue, KeyValueList, any_value::Value},
@@ -12,10 +13,7 @@ use protos::{
 
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::{
-    dimension::{Dimension, matches},
-    series::SeriesKey,
-};
+use crate::{dimension::Dimension, series::SeriesKey};
 
 /// A random seed, so that clients cannot construct hash collisions.
 static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
@@ -77,7 +75,7 @@ impl<'a> UniqueLabels<'a> {
                     }
                 }
                 Dimension::Glob(pattern) => {
-                    self.add_sorted(attributes.filter(|it| matches(pattern, it.key)));
+                    self.add_sorted(attributes.filter(|it| matches_wildcards(pattern, it.key)));
                 }
             }
         }

@@ -17,7 +17,7 @@ pub mod spanmetrics;
 #[cfg(test)]
 mod testing;
 
-pub use dimension::{Dimension, matches as matches_glob};
+pub use dimension::Dimension;
 pub use labels::INSTANCE;
 pub use histogram::{BucketLayout, SCALE_MAX, finest_index};
 

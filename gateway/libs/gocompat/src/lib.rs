@@ -1,3 +1,4 @@
 //! The syntax that configurations inherit from Go programs: time layouts and globs.
 
+pub mod glob;
 pub mod time;

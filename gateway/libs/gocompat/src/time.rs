@@ -13,6 +13,7 @@ use jiff::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimeLayout {
     parts: Vec<LayoutElement>,
+    is_lenient: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,10 +49,10 @@ enum LayoutElement {
         minutes: bool,
         seconds: bool,
     },
-    /// A fraction with exactly this many digits.
-    Fraction(usize),
-    /// An optional fraction with at most this many digits.
-    AnyFraction(usize),
+    /// A separator and a fraction with exactly this many digits.
+    Fraction(char, usize),
+    /// An optional separator and fraction with at most this many digits.
+    AnyFraction(char, usize),
     /// A fraction after a colon, as IBM servers write it. Go treats this as literal text.
     ColonFraction(String),
 }
@@ -156,20 +157,22 @@ fn nanoseconds(time: jiff::Timestamp) -> Option<i64> {
     i64::try_from(time.as_nanosecond()).ok()
 }
 
-/// The fields parsed from a timestamp.
+/// The fields of a timestamp, before defaults apply. The date has not been validated.
 #[derive(Debug, Default)]
-struct ParsedFields {
-    year: Option<i64>,
-    month: Option<i64>,
-    day: Option<i64>,
-    year_day: Option<i64>,
-    hour: i64,
-    minute: i64,
-    second: i64,
-    nanosecond: i64,
-    afternoon: Option<bool>,
-    offset_seconds: Option<i32>,
-    zone: Option<String>,
+#[non_exhaustive]
+pub struct ParsedFields {
+    pub year: Option<i64>,
+    pub month: Option<i64>,
+    pub day: Option<i64>,
+    pub year_day: Option<i64>,
+    pub hour: i64,
+    pub minute: i64,
+    pub second: i64,
+    pub nanosecond: i64,
+    pub afternoon: Option<bool>,
+    pub offset_seconds: Option<i32>,
+    /// A time zone abbreviation, such as `CET` or `+03`.
+    pub zone: Option<String>,
 }
 
 /// Why a string cannot be parsed with a layout.
@@ -206,13 +209,13 @@ impl TimeLayout {
         let mut parts: Vec<LayoutElement> = Vec::new();
         let mut rest = layout;
         while let Some(first) = rest.chars().next() {
-            let is_behind_seconds = matches!(
+            let follows_seconds = matches!(
                 parts.last(),
                 Some(LayoutElement::Second | LayoutElement::ZeroSecond)
             );
-            let fraction = colon_fraction(rest).filter(|_| is_behind_seconds);
-            let (part, length) = match fraction.or_else(|| sign(rest)) {
-                Some(found) => found,
+            let fraction = match_colon_fraction(rest).filter(|_| follows_seconds);
+            let (part, length) = match fraction.or_else(|| match_token(rest)) {
+                Some(token) => token,
                 None => (LayoutElement::Text(first.to_string()), first.len_utf8()),
             };
             rest = &rest[length..];
@@ -223,7 +226,19 @@ impl TimeLayout {
                 (_, part) => parts.push(part),
             }
         }
-        Self { parts }
+        Self {
+            parts,
+            is_lenient: false,
+        }
+    }
+
+    /// Also accepts numbers with other padding, fractions of any length, and any form of offset for `Z07`.
+    #[must_use]
+    pub fn lenient(self) -> Self {
+        Self {
+            is_lenient: true,
+            ..self
+        }
     }
 
     /// Whether the layout includes a year.
@@ -244,24 +259,17 @@ impl TimeLayout {
         zone: &TimeZone,
         now: jiff::Timestamp,
     ) -> Result<i64, TimeError> {
-        let mut found = ParsedFields::default();
-        let rest = self.read(text, &mut found)?;
-        if !rest.is_empty() {
-            return Err(TimeError::ExtraText {
-                text: text.to_owned(),
-                rest: rest.to_owned(),
-            });
-        }
+        let mut fields = self.parse_fields(text)?;
         if !self.has_year() {
             let now = now.to_zoned(TimeZone::UTC);
             let year = i64::from(now.year());
-            found.year = Some(match (found.month.unwrap_or(1), now.month()) {
+            fields.year = Some(match (fields.month.unwrap_or(1), now.month()) {
                 (12, 1) => year - 1,
                 (1, 12) => year + 1,
                 _ => year,
             });
         }
-        let time = found.time(zone).map_err(|source| TimeError::Field {
+        let time = fields.time(zone).map_err(|source| TimeError::Field {
             text: text.to_owned(),
             source,
         })?;
@@ -270,23 +278,38 @@ impl TimeLayout {
         })
     }
 
-    fn read<'t>(&self, text: &'t str, found: &mut ParsedFields) -> Result<&'t str, TimeError> {
+    /// Parses `text` for a caller that has its own defaults for missing fields.
+    ///
+    /// # Errors
+    /// Fails if the text does not match the layout.
+    pub fn parse_fields(&self, text: &str) -> Result<ParsedFields, TimeError> {
+        let mut fields = ParsedFields::default();
         let mut rest = text;
-        for (at, part) in self.parts.iter().enumerate() {
-            let next = self.parts.get(at + 1);
-            rest = part
-                .read(rest, next, found)
-                .ok_or_else(|| TimeError::Mismatch {
-                    text: text.to_owned(),
-                    rest: rest.to_owned(),
-                })?;
+        for (index, part) in self.parts.iter().enumerate() {
+            let next = self.parts.get(index + 1);
+            let remainder = if self.is_lenient {
+                part.read_leniently(rest, next, &mut fields)
+            } else {
+                part.read(rest, next, &mut fields)
+            };
+            rest = remainder.ok_or_else(|| TimeError::Mismatch {
+                text: text.to_owned(),
+                rest: rest.to_owned(),
+            })?;
         }
-        Ok(rest)
+
+        if !rest.is_empty() {
+            return Err(TimeError::ExtraText {
+                text: text.to_owned(),
+                rest: rest.to_owned(),
+            });
+        }
+        Ok(fields)
     }
 }
 
 /// Matches a colon followed by three or more zeros or nines. Returns the part and its length.
-fn colon_fraction(layout: &str) -> Option<(LayoutElement, usize)> {
+fn match_colon_fraction(layout: &str) -> Option<(LayoutElement, usize)> {
     let digits = layout.strip_prefix(':')?;
     let other = digits.find(|letter: char| !letter.is_ascii_digit());
     let digits = &digits[..other.unwrap_or(digits.len())];
@@ -299,10 +322,10 @@ fn colon_fraction(layout: &str) -> Option<(LayoutElement, usize)> {
 }
 
 /// Matches the token at the start of `layout`. Returns the part and its length.
-fn sign(layout: &str) -> Option<(LayoutElement, usize)> {
+fn match_token(layout: &str) -> Option<(LayoutElement, usize)> {
     let digit = |at: usize| layout.as_bytes().get(at).is_some_and(u8::is_ascii_digit);
     // A fraction is a period or comma followed by only zeros or only nines.
-    if layout.starts_with(['.', ',']) {
+    if let Some(separator @ ('.' | ',')) = layout.chars().next() {
         for fill in [b'0', b'9'] {
             let digits = layout
                 .bytes()
@@ -311,8 +334,8 @@ fn sign(layout: &str) -> Option<(LayoutElement, usize)> {
                 .count();
             if digits > 0 && !digit(1 + digits) {
                 let part = match fill {
-                    b'0' => LayoutElement::Fraction(digits),
-                    _ => LayoutElement::AnyFraction(digits),
+                    b'0' => LayoutElement::Fraction(separator, digits),
+                    _ => LayoutElement::AnyFraction(separator, digits),
                 };
                 return Some((part, 1 + digits));
             }
@@ -336,25 +359,26 @@ impl LayoutElement {
         &self,
         text: &'t str,
         next: Option<&Self>,
-        found: &mut ParsedFields,
+        fields: &mut ParsedFields,
     ) -> Option<&'t str> {
         match self {
-            Self::Text(expected) => skip(text, expected),
+            Self::Text(expected) => skip_literal(text, expected),
             Self::LongMonth => {
-                let (index, rest) = word(text, &LONG_MONTHS, usize::MAX)?;
-                found.month = Some(index + 1);
+                let (index, rest) = read_name(text, &LONG_MONTHS, usize::MAX)?;
+                fields.month = Some(index + 1);
                 Some(rest)
             }
             Self::Month => {
-                let (index, rest) = word(text, &LONG_MONTHS, 3)?;
-                found.month = Some(index + 1);
+                let (index, rest) = read_name(text, &LONG_MONTHS, 3)?;
+                fields.month = Some(index + 1);
                 Some(rest)
             }
-            Self::LongWeekDay => word(text, &LONG_DAYS, usize::MAX).map(|(_, rest)| rest),
-            Self::WeekDay => word(text, &LONG_DAYS, 3).map(|(_, rest)| rest),
+            Self::LongWeekDay => read_name(text, &LONG_DAYS, usize::MAX).map(|(_, rest)| rest),
+            Self::WeekDay => read_name(text, &LONG_DAYS, 3).map(|(_, rest)| rest),
             Self::NumberMonth | Self::ZeroMonth => {
-                let (month, rest) = number(text, 1 + usize::from(*self == Self::ZeroMonth), 2)?;
-                found.month = Some(month);
+                let (month, rest) =
+                    read_number(text, 1 + usize::from(*self == Self::ZeroMonth), 2)?;
+                fields.month = Some(month);
                 Some(rest)
             }
             Self::Day | Self::UnderDay | Self::ZeroDay => {
@@ -362,8 +386,8 @@ impl LayoutElement {
                     Self::UnderDay => text.strip_prefix(' ').unwrap_or(text),
                     _ => text,
                 };
-                let (day, rest) = number(trimmed, 1 + usize::from(*self == Self::ZeroDay), 2)?;
-                found.day = Some(day);
+                let (day, rest) = read_number(trimmed, 1 + usize::from(*self == Self::ZeroDay), 2)?;
+                fields.day = Some(day);
                 Some(rest)
             }
             Self::UnderYearDay | Self::ZeroYearDay => {
@@ -372,18 +396,18 @@ impl LayoutElement {
                     _ => text,
                 };
                 let digits = if *self == Self::ZeroYearDay { 3 } else { 1 };
-                let (day, rest) = number(trimmed, digits, 3)?;
-                found.year_day = Some(day);
+                let (day, rest) = read_number(trimmed, digits, 3)?;
+                fields.year_day = Some(day);
                 Some(rest)
             }
             Self::LongYear => {
-                let (year, rest) = number(text, 4, 4)?;
-                found.year = Some(year);
+                let (year, rest) = read_number(text, 4, 4)?;
+                fields.year = Some(year);
                 Some(rest)
             }
             Self::Year => {
-                let (year, rest) = number(text, 2, 2)?;
-                found.year = Some(if year >= 69 { year + 1900 } else { year + 2000 });
+                let (year, rest) = read_number(text, 2, 2)?;
+                fields.year = Some(if year >= 69 { year + 1900 } else { year + 2000 });
                 Some(rest)
             }
             Self::UpperHalf | Self::LowerHalf => {
@@ -392,56 +416,85 @@ impl LayoutElement {
                     Self::UpperHalf => ("AM", "PM"),
                     _ => ("am", "pm"),
                 };
-                found.afternoon = Some(half == after);
+                fields.afternoon = Some(half == after);
                 (half == before || half == after).then(|| &text[2..])
             }
-            Self::ZoneName => zone_name(text, found),
+            Self::ZoneName => read_zone_name(text, fields),
             Self::Offset {
                 zulu,
                 colon,
                 minutes,
                 seconds,
-            } => read_offset(text, *zulu, *colon, *minutes, *seconds, found),
-            Self::Fraction(digits) => {
+            } => read_offset(text, *zulu, *colon, *minutes, *seconds, fields),
+            Self::Fraction(_, digits) => {
                 let rest = text.strip_prefix(['.', ','])?;
-                let (fraction, rest) = number(rest, *digits, *digits)?;
-                found.nanosecond = scaled(fraction, *digits);
+                let (fraction, rest) = read_number(rest, *digits, *digits)?;
+                fields.nanosecond = scale_to_nanoseconds(fraction, *digits);
                 Some(rest)
             }
-            Self::AnyFraction(_) => Some(fraction(text, found)),
+            Self::AnyFraction(..) => Some(read_fraction(text, fields)),
             Self::ColonFraction(digits) => {
                 let text = text.strip_prefix(':')?;
-                let (fraction, rest) = number(text, 1, digits.len() - 1)?;
-                found.nanosecond = scaled(fraction, text.len() - rest.len());
+                let (fraction, rest) = read_number(text, 1, digits.len() - 1)?;
+                fields.nanosecond = scale_to_nanoseconds(fraction, text.len() - rest.len());
                 Some(rest)
             }
-            _ => self.read_clock(text, next, found),
+            _ => self.read_clock(text, next, fields),
         }
+    }
+
+    fn read_leniently<'t>(
+        &self,
+        text: &'t str,
+        next: Option<&Self>,
+        fields: &mut ParsedFields,
+    ) -> Option<&'t str> {
+        let unpadded = match self {
+            Self::NumberMonth | Self::ZeroMonth => Self::NumberMonth,
+            Self::Day | Self::UnderDay | Self::ZeroDay => Self::Day,
+            Self::Hour => Self::Hour,
+            Self::Hour12 | Self::ZeroHour12 => Self::Hour12,
+            Self::Minute | Self::ZeroMinute => Self::Minute,
+            Self::Second | Self::ZeroSecond => Self::Second,
+            Self::Fraction(..) => return Some(read_fraction(text, fields)),
+            Self::Offset {
+                zulu: true,
+                seconds,
+                ..
+            } => {
+                let colon = text.as_bytes().get(3) == Some(&b':');
+                return read_offset(text, true, colon, true, *seconds, fields)
+                    .or_else(|| read_offset(text, true, colon, true, false, fields))
+                    .or_else(|| read_offset(text, true, false, false, false, fields));
+            }
+            _ => return self.read(text, next, fields),
+        };
+        unpadded.read(text.trim_start_matches(' '), next, fields)
     }
 
     fn read_clock<'t>(
         &self,
         text: &'t str,
         next: Option<&Self>,
-        found: &mut ParsedFields,
+        fields: &mut ParsedFields,
     ) -> Option<&'t str> {
         let fixed = matches!(self, Self::ZeroHour12 | Self::ZeroMinute | Self::ZeroSecond);
-        let (value, rest) = number(text, 1 + usize::from(fixed), 2)?;
+        let (value, rest) = read_number(text, 1 + usize::from(fixed), 2)?;
         let (slot, below) = match self {
-            Self::Hour => (&mut found.hour, 24),
-            Self::Hour12 | Self::ZeroHour12 => (&mut found.hour, 13),
-            Self::Minute | Self::ZeroMinute => (&mut found.minute, 60),
-            _ => (&mut found.second, 60),
+            Self::Hour => (&mut fields.hour, 24),
+            Self::Hour12 | Self::ZeroHour12 => (&mut fields.hour, 13),
+            Self::Minute | Self::ZeroMinute => (&mut fields.minute, 60),
+            _ => (&mut fields.second, 60),
         };
         *slot = value;
         if value >= below {
             return None;
         }
         let is_second = matches!(self, Self::Second | Self::ZeroSecond);
-        let is_fraction = matches!(next, Some(Self::Fraction(_) | Self::AnyFraction(_)));
+        let is_fraction = matches!(next, Some(Self::Fraction(..) | Self::AnyFraction(..)));
         if is_second && !is_fraction {
             // Go accepts a fraction after the seconds even if the layout has none.
-            Some(fraction(rest, found))
+            Some(read_fraction(rest, fields))
         } else {
             Some(rest)
         }
@@ -449,7 +502,7 @@ impl LayoutElement {
 }
 
 /// Skips literal text. A space matches any number of spaces.
-fn skip<'t>(text: &'t str, expected: &str) -> Option<&'t str> {
+fn skip_literal<'t>(text: &'t str, expected: &str) -> Option<&'t str> {
     let mut rest = text;
     let mut expected = expected;
     while let Some(first) = expected.chars().next() {
@@ -468,7 +521,7 @@ fn skip<'t>(text: &'t str, expected: &str) -> Option<&'t str> {
 }
 
 /// Matches the first `letters` characters of one of `words`, ignoring case.
-fn word<'t>(text: &'t str, words: &[&str], letters: usize) -> Option<(i64, &'t str)> {
+fn read_name<'t>(text: &'t str, words: &[&str], letters: usize) -> Option<(i64, &'t str)> {
     words.iter().zip(0..).find_map(|(word, index)| {
         let word = &word[..letters.min(word.len())];
         let start = text.get(..word.len())?;
@@ -478,7 +531,7 @@ fn word<'t>(text: &'t str, words: &[&str], letters: usize) -> Option<(i64, &'t s
 }
 
 /// Parses a number with `least` to `most` digits.
-fn number(text: &str, least: usize, most: usize) -> Option<(i64, &str)> {
+fn read_number(text: &str, least: usize, most: usize) -> Option<(i64, &str)> {
     let digits = text
         .bytes()
         .take(most)
@@ -491,7 +544,7 @@ fn number(text: &str, least: usize, most: usize) -> Option<(i64, &str)> {
 }
 
 /// Parses an optional fraction.
-fn fraction<'t>(text: &'t str, found: &mut ParsedFields) -> &'t str {
+fn read_fraction<'t>(text: &'t str, fields: &mut ParsedFields) -> &'t str {
     let Some(rest) = text.strip_prefix(['.', ',']) else {
         return text;
     };
@@ -502,25 +555,24 @@ fn fraction<'t>(text: &'t str, found: &mut ParsedFields) -> &'t str {
     // Digits beyond nanoseconds are ignored.
     let counted = digits.min(9);
     if let Ok(fraction) = rest[..counted].parse() {
-        found.nanosecond = scaled(fraction, counted);
+        fields.nanosecond = scale_to_nanoseconds(fraction, counted);
     }
     &rest[digits..]
 }
 
-fn scaled(fraction: i64, digits: usize) -> i64 {
+fn scale_to_nanoseconds(fraction: i64, digits: usize) -> i64 {
     (digits..9).fold(fraction, |fraction, _| fraction * 10)
 }
 
 /// Parses a zone abbreviation of three to five letters, `GMT+3` or `+03`.
-fn zone_name<'t>(text: &'t str, found: &mut ParsedFields) -> Option<&'t str> {
+fn read_zone_name<'t>(text: &'t str, fields: &mut ParsedFields) -> Option<&'t str> {
     if let Some(rest) = text.strip_prefix("UTC") {
-        found.offset_seconds = Some(0);
+        fields.offset_seconds = Some(0);
         return Some(rest);
     }
     if text.starts_with(['+', '-']) {
-        let (hours, rest) = number(&text[1..], 2, 2)?;
-        found.zone = Some(text[..text.len() - rest.len()].to_owned());
-        let _ = hours;
+        let (_, rest) = read_number(&text[1..], 2, 2)?;
+        fields.zone = Some(text[..text.len() - rest.len()].to_owned());
         return Some(rest);
     }
     let letters = text.bytes().take_while(u8::is_ascii_uppercase).count();
@@ -528,13 +580,13 @@ fn zone_name<'t>(text: &'t str, found: &mut ParsedFields) -> Option<&'t str> {
         return None;
     }
     let (name, rest) = text.split_at(letters);
-    found.zone = Some(name.to_owned());
+    fields.zone = Some(name.to_owned());
     // As in Go, the hours after GMT are only part of the name.
     if name == "GMT"
         && rest.starts_with(['+', '-'])
-        && let Some((_, behind)) = number(&rest[1..], 1, 2)
+        && let Some((_, remainder)) = read_number(&rest[1..], 1, 2)
     {
-        return Some(behind);
+        return Some(remainder);
     }
     Some(rest)
 }
@@ -545,10 +597,10 @@ fn read_offset<'t>(
     colon: bool,
     minutes: bool,
     seconds: bool,
-    found: &mut ParsedFields,
+    fields: &mut ParsedFields,
 ) -> Option<&'t str> {
     if zulu && let Some(rest) = text.strip_prefix('Z') {
-        found.offset_seconds = Some(0);
+        fields.offset_seconds = Some(0);
         return Some(rest);
     }
     let is_west = text.starts_with('-');
@@ -561,14 +613,14 @@ fn read_offset<'t>(
         if colon && unit != 3600 {
             rest = rest.strip_prefix(':')?;
         }
-        let (value, behind) = number(rest, 2, 2)?;
+        let (value, remainder) = read_number(rest, 2, 2)?;
         if value > if unit == 3600 { 24 } else { 60 } {
             return None;
         }
         total += i32::try_from(value).ok()? * unit;
-        rest = behind;
+        rest = remainder;
     }
-    found.offset_seconds = Some(if is_west { -total } else { total });
+    fields.offset_seconds = Some(if is_west { -total } else { total });
     Some(rest)
 }
 

@@ -46,6 +46,6 @@ pub use program::{
     ConditionFilter, ConditionSequence, ErrorMode, Report, StatementError, StatementSequence,
 };
 pub use span_values::{SpanEvaluator, SpanExpressions};
-pub use strftime::TimeFormat;
+pub use strftime::{GoTimeFormat, TimeFormat};
 
 pub(crate) use value::Value;

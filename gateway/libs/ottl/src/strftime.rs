@@ -4,6 +4,7 @@
 //! Parsing is as lenient as the Collector's: leading zeros are optional, a space matches several,
 //! and seconds may have a fraction that the format does not mention.
 
+mod go_layout;
 mod locale;
 
 use jiff::{
@@ -17,6 +18,7 @@ use crate::{
     value::Time,
 };
 
+pub use go_layout::GoTimeFormat;
 pub(crate) use locale::Locale;
 
 const MONTHS: [&str; 12] = [
@@ -100,70 +102,7 @@ const WHOLE: [(char, &str); 9] = [
     ('h', "%b"),
 ];
 
-/// The elements of a Go layout. Longer elements precede their prefixes.
-const GO: [(&str, FormatPart); 32] = [
-    ("January", FormatPart::MonthName { is_short: false }),
-    ("Jan", FormatPart::MonthName { is_short: true }),
-    ("Monday", FormatPart::DayName { is_short: false }),
-    ("Mon", FormatPart::DayName { is_short: true }),
-    ("MST", FormatPart::ZoneName),
-    ("01", FormatPart::Month(Padding::Zero)),
-    ("02", FormatPart::Day(Padding::Zero)),
-    ("03", FormatPart::Hour12(Padding::Zero)),
-    ("04", FormatPart::Minute),
-    ("05", FormatPart::Second),
-    ("06", FormatPart::ShortYear),
-    ("15", FormatPart::Hour),
-    ("1", FormatPart::Month(Padding::None)),
-    ("2006", FormatPart::Year),
-    ("2", FormatPart::Day(Padding::None)),
-    ("_2006", FormatPart::Year),
-    ("_2", FormatPart::Day(Padding::Blank)),
-    ("3", FormatPart::Hour12(Padding::None)),
-    ("4", FormatPart::Minute),
-    ("5", FormatPart::Second),
-    ("PM", FormatPart::Noon { is_upper: true }),
-    ("pm", FormatPart::Noon { is_upper: false }),
-    ("-07:00:00", signed(2, ":")),
-    ("-070000", signed(2, "")),
-    ("-07:00", signed(1, ":")),
-    ("-0700", signed(1, "")),
-    ("-07", signed(0, "")),
-    ("Z07:00:00", FormatPart::Offset),
-    ("Z070000", FormatPart::Offset),
-    ("Z07:00", FormatPart::Offset),
-    ("Z0700", FormatPart::Offset),
-    ("Z07", FormatPart::Offset),
-];
-
 impl TimeFormat {
-    /// Compiles a Go layout, such as `2006-01-02T15:04:05.000Z07:00`.
-    #[must_use]
-    pub fn from_go_layout(layout: &str) -> Self {
-        let mut parts = Vec::new();
-        let mut rest = layout;
-        while let Some(letter) = rest.chars().next() {
-            if let Some((sign, part)) = GO.iter().find(|(sign, _)| rest.starts_with(sign)) {
-                parts.push(*part);
-                rest = &rest[sign.len()..];
-                continue;
-            }
-            rest = &rest[letter.len_utf8()..];
-            let digits = ['0', '9'].map(|digit| rest.len() - rest.trim_start_matches(digit).len());
-            let digits = digits[0].max(digits[1]);
-            let is_fraction = matches!(letter, '.' | ',')
-                && digits > 0
-                && !rest[digits..].starts_with(|next: char| next.is_ascii_digit());
-            if is_fraction {
-                parts.push(FormatPart::Fraction(letter, digits.min(9)));
-                rest = &rest[digits..];
-            } else {
-                parts.push(FormatPart::Letter(letter))
-            }
-        }
-        Self(parts)
-    }
-
     /// Parses a time into Unix nanoseconds. `zone` applies if `text` specifies none.
     ///
     /// # Errors
@@ -171,14 +110,6 @@ impl TimeFormat {
     pub fn nanoseconds(&self, text: &str, zone: &TimeZone) -> Result<i64, TimeParseError> {
         let time = self.read(text, zone.clone())?;
         Ok(time.unix_nanoseconds())
-    }
-
-    /// Parses a time and keeps its time zone. `zone` applies if `text` specifies none.
-    ///
-    /// # Errors
-    /// Fails if `text` does not match the format.
-    pub fn zoned(&self, text: &str, zone: &TimeZone) -> Result<jiff::Zoned, TimeParseError> {
-        Ok(self.read(text, zone.clone())?.zoned())
     }
 
     /// Compiles a `strftime` format.
@@ -285,7 +216,7 @@ impl TimeFormat {
         zone: TimeZone,
         locale: Option<Locale>,
     ) -> Result<Time, TimeParseError> {
-        let wrong = || TimeParseError::Mismatch(text.to_owned());
+        let mismatch = || TimeParseError::Mismatch(text.to_owned());
         let mut reader = TimeReader {
             rest: text,
             locale,
@@ -293,7 +224,7 @@ impl TimeFormat {
         };
         for (index, part) in self.0.iter().enumerate() {
             let next = self.0.get(index + 1);
-            reader.parse_part(*part, next).ok_or_else(wrong)?;
+            reader.parse_part(*part, next).ok_or_else(mismatch)?;
         }
         if !reader.rest.is_empty() {
             return Err(TimeParseError::ExtraText {
@@ -301,7 +232,7 @@ impl TimeFormat {
                 extra: reader.rest.to_owned(),
             });
         }
-        reader.found.time(zone).ok_or_else(wrong)?
+        reader.found.time(zone).ok_or_else(mismatch)?
     }
 }
 
@@ -591,13 +522,13 @@ impl ParsedFields {
                 Date::new(year, month.unwrap_or(1), day.unwrap_or(1)).ok()?
             }
         };
-        let mut told: DateTime = date.at(0, 0, 0, 0);
+        let mut civil: DateTime = date.at(0, 0, 0, 0);
         let clock = jiff::civil::Time::new(hour, self.minute, self.second, self.nanosecond);
-        told = told.with().time(clock.ok()?).build().ok()?;
+        civil = civil.with().time(clock.ok()?).build().ok()?;
         if self.year.is_none() && self.month.or(self.day).is_some() {
             let ahead = now.datetime().checked_add(7.days()).ok()?;
-            if told > ahead {
-                told = told.checked_sub(1.year()).ok()?;
+            if civil > ahead {
+                civil = civil.checked_sub(1.year()).ok()?;
             }
         }
         let zone = match (self.offset, self.zone) {
@@ -606,7 +537,7 @@ impl ParsedFields {
             (None, Some(name)) if name == "UTC" => TimeZone::UTC,
             (None, Some(name)) => {
                 // Prefer the local zone's abbreviation to a zone of the same name.
-                let own = zone.to_ambiguous_timestamp(told).compatible().ok()?;
+                let own = zone.to_ambiguous_timestamp(civil).compatible().ok()?;
                 if zone.to_offset_info(own).abbreviation() == name {
                     zone
                 } else {
@@ -618,7 +549,7 @@ impl ParsedFields {
             }
             (None, None) => zone,
         };
-        let at = zone.to_ambiguous_timestamp(told).compatible().ok()?;
+        let at = zone.to_ambiguous_timestamp(civil).compatible().ok()?;
         Some(Ok(Time { at, zone }))
     }
 }
@@ -721,31 +652,6 @@ mod tests {
                 .read_in("9 March 2023", TimeZone::UTC, german)
                 .is_err()
         );
-    }
-
-    #[test]
-    fn go_layouts_are_parsed() {
-        for (layout, text, expected) in [
-            (
-                "2006-01-02T15:04:05.999999999Z07:00",
-                "2024-04-13T07:59:37.505201169-05:00",
-                "2024-04-13T07:59:37.505201169-05:00",
-            ),
-            (
-                "Jan _2 2006 3:04PM",
-                "Feb  3 2021 4:05PM",
-                "2021-02-03T16:05:00Z",
-            ),
-            (
-                "02/Jan/2006:15:04:05 -0700",
-                "13/Apr/2024:07:59:37 +0200",
-                "2024-04-13T07:59:37+02:00",
-            ),
-            ("06.1.2 15h", "24.4.13 07h", "2024-04-13T07:00:00Z"),
-        ] {
-            let read = TimeFormat::from_go_layout(layout).read(text, TimeZone::UTC);
-            assert_eq!(read.map(|time| rfc3339(&time)).as_deref(), Ok(expected));
-        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use gocompat::glob::{GlobDialect, GlobError};
 use regex::Regex;
 
 /// Maximum directory entries visited per pattern, so that a mistyped pattern still terminates.
@@ -65,32 +66,17 @@ enum EntryKind {
     Other,
 }
 
-/// An invalid glob pattern.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum GlobError {
-    /// A `[` or `{` is not closed.
-    #[error("invalid glob pattern {0:?}: a bracket or brace is not closed")]
-    Unclosed(String),
-    /// It cannot be compiled or expanded.
-    #[error("invalid glob pattern {0:?}")]
-    Invalid(String),
-}
-
 impl Glob {
     /// Compiles a pattern.
     ///
     /// # Errors
     /// Fails if the pattern is invalid, such as with an unclosed bracket or brace.
     pub fn new(pattern: &str) -> Result<Self, GlobError> {
-        let unclosed = || GlobError::Unclosed(pattern.to_owned());
-        let bad = || GlobError::Invalid(pattern.to_owned());
-        let compile = |pattern: &str| {
-            let source = translate(pattern).ok_or_else(unclosed)?;
-            Regex::new(&format!("^{source}$")).map_err(|_| bad())
-        };
+        let invalid = || GlobError::Invalid(pattern.to_owned());
+        let compile = |pattern: &str| GlobDialect::Doublestar.compile(pattern);
         let regex = compile(pattern)?;
         let mut expansions = Vec::new();
-        for expansion in alternatives(pattern).ok_or_else(bad)? {
+        for expansion in alternatives(pattern).ok_or_else(invalid)? {
             let steps = expansion.split('/').filter(|step| !step.is_empty()).map(
                 |step| -> Result<GlobSegment, GlobError> {
                     Ok(match step {
@@ -260,57 +246,6 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
         }
     }
     Some(vec![pattern.to_owned()])
-}
-
-/// Translates a pattern to a regular expression.
-fn translate(pattern: &str) -> Option<String> {
-    let mut out = String::new();
-    let mut letters = pattern.chars().peekable();
-    let mut braces = 0;
-    let mut at_start = true;
-    while let Some(letter) = letters.next() {
-        let starts_part = std::mem::replace(&mut at_start, letter == '/');
-        match letter {
-            '*' if letters.next_if_eq(&'*').is_some() => match letters.peek() {
-                Some('/') if starts_part => {
-                    letters.next();
-                    out.push_str("(?:.*/)?");
-                    at_start = true;
-                }
-                None if starts_part => out.push_str(".*"),
-                _ => out.push_str("[^/]*"),
-            },
-            '*' => out.push_str("[^/]*"),
-            '?' => out.push_str("[^/]"),
-            '[' => {
-                out.push('[');
-                if letters.next_if(|next| matches!(next, '!' | '^')).is_some() {
-                    out.push('^');
-                }
-                loop {
-                    match letters.next()? {
-                        ']' => break,
-                        '-' => out.push('-'),
-                        '\\' => out.push_str(&regex::escape(&letters.next()?.to_string())),
-                        other => out.push_str(&regex::escape(&other.to_string())),
-                    }
-                }
-                out.push(']');
-            }
-            '{' => {
-                braces += 1;
-                out.push_str("(?:");
-            }
-            '}' if braces > 0 => {
-                braces -= 1;
-                out.push(')');
-            }
-            ',' if braces > 0 => out.push('|'),
-            '\\' => out.push_str(&regex::escape(&letters.next()?.to_string())),
-            other => out.push_str(&regex::escape(&other.to_string())),
-        }
-    }
-    (braces == 0).then_some(out)
 }
 
 #[cfg(test)]

@@ -16,7 +16,8 @@ use tail::{ReadPosition, TailStart, TailedLine};
 use tokio::sync::Semaphore;
 
 pub use file_positions::{FilePositions, numbers};
-pub use glob::{Glob, GlobError};
+pub use glob::Glob;
+pub use gocompat::glob::GlobError;
 pub use logs::TailedFiles;
 pub use pattern::LabeledPattern;
 pub use search::GlobSearch;

@@ -1,6 +1,6 @@
 //! The `resource_constant_labels` block of the Prometheus exporters.
 
-use connectors::matches_glob;
+use gocompat::glob::matches_wildcards;
 
 /// Selects the resource attributes that become labels of every series. In the patterns, `*` matches
 /// any characters and `?` matches one.
@@ -16,8 +16,11 @@ pub(crate) struct ResourceLabelsBlock {
 
 impl ResourceLabelsBlock {
     pub(crate) fn selects(&self, key: &str) -> bool {
-        let matches =
-            |patterns: &[String]| patterns.iter().any(|pattern| matches_glob(pattern, key));
+        let matches = |patterns: &[String]| {
+            patterns
+                .iter()
+                .any(|pattern| matches_wildcards(pattern, key))
+        };
         let includes_all = self.included.is_empty() && !self.excluded.is_empty();
         (includes_all || matches(&self.included)) && !matches(&self.excluded)
     }

@@ -29,6 +29,7 @@ use engine::{
     relabel::search,
 };
 use futures::{StreamExt, stream};
+use gocompat::glob::GlobDialect;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use regex::Regex;
@@ -92,15 +93,15 @@ struct ImagePattern {
 impl ImagePattern {
     fn new(entry: &str) -> Result<Self, ComponentError> {
         let pattern = entry.strip_prefix('!').unwrap_or(entry);
-        let source = match pattern
+        let context = format!("excluded_images has the invalid entry {entry:?}");
+        let regex = match pattern
             .strip_prefix('/')
             .and_then(|rest| rest.strip_suffix('/'))
         {
-            Some(regex) => regex.to_owned(),
-            None => glob_to_regex(pattern),
+            Some(source) => search(source).context(context)?,
+            None => GlobDialect::Gobwas.compile(pattern).context(context)?,
         };
-        let regex =
-            search(&source).context(format!("excluded_images has the invalid entry {entry:?}"))?;
+
         Ok(Self {
             regex,
             is_negated: entry.starts_with('!'),
@@ -110,19 +111,6 @@ impl ImagePattern {
     fn matches(&self, image: &str) -> bool {
         self.regex.is_match(image) != self.is_negated
     }
-}
-
-fn glob_to_regex(glob: &str) -> String {
-    let parts = glob.chars().map(|character| match character {
-        '*' => ".*".to_owned(),
-        '?' => ".".to_owned(),
-        '{' => "(?:".to_owned(),
-        ',' => "|".to_owned(),
-        '}' => ")".to_owned(),
-        '[' | ']' | '-' => character.to_string(),
-        other => regex::escape(&other.to_string()),
-    });
-    format!("^(?:{})$", parts.collect::<String>().replace("[!", "[^"))
 }
 
 pub(crate) struct DockerScraper {

@@ -71,15 +71,15 @@ impl LayoutElement {
                 }
                 Ok(())
             }
-            Self::Fraction(digits) | Self::AnyFraction(digits) => {
+            Self::Fraction(separator, digits) | Self::AnyFraction(separator, digits) => {
                 let all = format!("{:09}", time.subsec_nanosecond());
                 let zeros = digits.saturating_sub(all.len());
-                let shown = &all[..all.len().min(*digits)];
+                let fraction = &all[..all.len().min(*digits)];
                 match self {
-                    Self::Fraction(_) => write!(out, ".{shown}{}", "0".repeat(zeros)),
-                    _ => match shown.trim_end_matches('0') {
+                    Self::Fraction(..) => write!(out, "{separator}{fraction}{}", "0".repeat(zeros)),
+                    _ => match fraction.trim_end_matches('0') {
                         "" => Ok(()),
-                        shown => write!(out, ".{shown}"),
+                        fraction => write!(out, "{separator}{fraction}"),
                     },
                 }
             }

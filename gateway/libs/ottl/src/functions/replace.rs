@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use gocompat::glob::GlobDialect;
 use regex::Regex;
 
 use super::editors::{inputs, target};
@@ -223,45 +224,11 @@ pub(crate) struct Glob(Regex);
 
 impl Glob {
     pub(crate) fn new(pattern: &str) -> Result<Self, EvalError> {
-        let mut source = String::from("(?s)^(?:");
-        let mut letters = pattern.chars().peekable();
-        let mut open = 0;
-        while let Some(letter) = letters.next() {
-            match letter {
-                '*' => source.push_str(".*"),
-                '?' => source.push('.'),
-                '{' => {
-                    open += 1;
-                    source.push_str("(?:");
-                }
-                '}' if open > 0 => {
-                    open -= 1;
-                    source.push(')');
-                }
-                ',' if open > 0 => source.push('|'),
-                '[' => {
-                    source.push('[');
-                    if letters.next_if_eq(&'!').is_some() {
-                        source.push('^');
-                    }
-                    for letter in letters.by_ref().take_while(|letter| *letter != ']') {
-                        if matches!(letter, '[' | '\\' | '^' | '&' | '~') {
-                            source.push('\\');
-                        }
-                        source.push(letter);
-                    }
-                    source.push(']');
-                }
-                '\\' => {
-                    let letter = letters.next().unwrap_or('\\');
-                    source.push_str(&regex::escape(&letter.to_string()));
-                }
-                letter => source.push_str(&regex::escape(&letter.to_string())),
-            }
-        }
-        source.push_str(")$");
-        let wrong = |_| format!("the pattern {pattern:?} is not a valid glob pattern").into();
-        Regex::new(&source).map(Self).map_err(wrong)
+        let invalid = |_| format!("the pattern {pattern:?} is not a valid glob pattern").into();
+        GlobDialect::Gobwas
+            .compile(pattern)
+            .map(Self)
+            .map_err(invalid)
     }
 
     fn matches(&self, text: &str) -> bool {

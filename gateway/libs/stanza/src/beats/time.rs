@@ -1,7 +1,7 @@
 //! The `timestamp` processor, which parses a field with the first layout that matches.
 
 use jiff::{fmt::temporal::DateTimeParser, tz::TimeZone};
-use ottl::TimeFormat;
+use ottl::GoTimeFormat;
 
 use super::{
     TIMESTAMP, fields, format_time,
@@ -13,7 +13,7 @@ use crate::{SettingError, Value, settings::OperatorSettings};
 enum TimestampLayout {
     /// A Unix time, with its unit in nanoseconds.
     Unix(i64),
-    Go(TimeFormat),
+    Go(GoTimeFormat),
 }
 
 pub(super) fn build(settings: &OperatorSettings<'_>) -> Result<Processor, SettingError> {
@@ -61,7 +61,7 @@ impl TimestampLayout {
         match layout {
             "UNIX" => Self::Unix(1_000_000_000),
             "UNIX_MS" => Self::Unix(1_000_000),
-            _ => Self::Go(TimeFormat::from_go_layout(layout)),
+            _ => Self::Go(GoTimeFormat::new(layout)),
         }
     }
 

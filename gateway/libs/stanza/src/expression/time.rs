@@ -5,12 +5,13 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
+use gocompat::time::TimeLayout;
 use jiff::{
     SignedDuration, Timestamp, Zoned,
     civil::DateTime,
     tz::{Offset, TimeZone},
 };
-use ottl::{EvalError, TimeFormat};
+use ottl::{EvalError, GoTimeFormat};
 use serde_json::json;
 
 use super::{
@@ -71,7 +72,11 @@ pub(super) fn method(name: &str, arguments: usize) -> Result<Method, CompileErro
         ("Sub", 1) => |values| Ok(difference(instant(&values[0])?, instant(&values[1])?)),
         ("UTC", 0) => |values| Ok(from_time(&instant(&values[0])?.to_zoned(TimeZone::UTC))),
         ("In", 1) => |values| Ok(from_time(&instant(&values[0])?.to_zoned(zone(&values[1])?))),
-        ("Format", 1) => |values| Ok(format(&time(&values[0])?, text(&values[1])?).into()),
+        ("Format", 1) => |values| {
+            Ok(TimeLayout::new(text(&values[1])?)
+                .format(&time(&values[0])?)
+                .into())
+        },
         ("Hours", 0) => |values| Ok((duration(&values[0])? as f64 / 3.6e12).into()),
         ("Minutes", 0) => |values| Ok((duration(&values[0])? as f64 / 6e10).into()),
         ("Seconds", 0) => |values| Ok((duration(&values[0])? as f64 / 1e9).into()),
@@ -146,7 +151,7 @@ fn date(values: &[Cow<'_, Value>]) -> Result<Value, EvalError> {
     ];
     let input = text(&values[0])?;
     let zone = values.get(2).map_or(Ok(TimeZone::UTC), |name| zone(name))?;
-    let parse = |layout: &str| TimeFormat::from_go_layout(layout).zoned(input, &zone);
+    let parse = |layout: &str| GoTimeFormat::new(layout).zoned(input, &zone);
     if let Some(layout) = values.get(1) {
         let time = parse(text(layout)?)?;
         return Ok(from_time(&time));
@@ -221,7 +226,7 @@ pub(super) fn calculate(
 /// Formats a time as RFC 3339, or a duration as Go does. Returns `None` for other values.
 pub(super) fn display(value: &Value) -> Option<String> {
     if let Some(time) = as_time(value) {
-        return Some(format(&time, "2006-01-02T15:04:05.999999999Z07:00"));
+        return Some(TimeLayout::new("2006-01-02T15:04:05.999999999Z07:00").format(&time));
     }
     let duration = as_duration(value)?;
     let (sign, nanoseconds) = (if duration < 0 { "-" } else { "" }, duration.unsigned_abs());
@@ -247,74 +252,4 @@ pub(super) fn stringify(value: &mut Value) {
         Value::Object(entries) => entries.values_mut().for_each(stringify),
         _ => {}
     }
-}
-
-/// Elements of Go's reference time and their `strftime` equivalents. Longer elements precede their prefixes.
-const LAYOUT_ELEMENTS: [(&str, &str); 33] = [
-    ("January", "%B"),
-    ("Jan", "%b"),
-    ("Monday", "%A"),
-    ("Mon", "%a"),
-    ("MST", "%Z"),
-    ("2006", "%Y"),
-    ("002", "%j"),
-    ("01", "%m"),
-    ("02", "%d"),
-    ("03", "%I"),
-    ("04", "%M"),
-    ("05", "%S"),
-    ("06", "%y"),
-    ("15", "%H"),
-    ("_2006", "_%Y"),
-    ("_2", "%e"),
-    ("1", "%-m"),
-    ("2", "%-d"),
-    ("3", "%-I"),
-    ("4", "%-M"),
-    ("5", "%-S"),
-    ("PM", "%p"),
-    ("pm", "%P"),
-    ("-07:00", "%:z"),
-    ("-0700", "%z"),
-    ("-07", "%:::z"),
-    ("Z07:00", "%:z"),
-    ("Z0700", "%z"),
-    ("Z07", "%:::z"),
-    (".000000000", ".%9f"),
-    (".000000", ".%6f"),
-    (".000", ".%3f"),
-    ("%", "%%"),
-];
-
-/// Formats a time with a Go layout.
-fn format(time: &Zoned, layout: &str) -> String {
-    let mut out = String::new();
-    let mut rest = layout;
-    while let Some(character) = rest.chars().next() {
-        let element = LAYOUT_ELEMENTS
-            .iter()
-            .find(|(element, _)| rest.starts_with(element));
-        let length = if let Some((element, directive)) = element {
-            match *element {
-                "MST" if time.offset().is_zero() => out.push_str("UTC"),
-                "Z07:00" | "Z0700" | "Z07" if time.offset().is_zero() => out.push('Z'),
-                _ => out.push_str(&time.strftime(directive).to_string()),
-            }
-            element.len()
-        } else if rest.starts_with(".9") {
-            let length = rest.len() - rest[1..].trim_start_matches('9').len();
-            let fraction = format!(".{:09}", time.subsec_nanosecond());
-            out.push_str(
-                fraction[..length.min(fraction.len())]
-                    .trim_end_matches('0')
-                    .trim_end_matches('.'),
-            );
-            length
-        } else {
-            out.push(character);
-            character.len_utf8()
-        };
-        rest = &rest[length..];
-    }
-    out
 }

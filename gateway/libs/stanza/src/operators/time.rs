@@ -1,7 +1,7 @@
 //! Parses timestamps.
 
 use jiff::tz::TimeZone;
-use ottl::TimeFormat;
+use ottl::{GoTimeFormat, TimeFormat};
 
 use crate::{EntryError, EntryField, LogEntry, SettingError, Value, settings::OperatorSettings};
 
@@ -11,7 +11,8 @@ pub(crate) struct TimeParser {
 }
 
 enum TimeLayout {
-    Written(TimeFormat, TimeZone),
+    Strptime(TimeFormat, TimeZone),
+    Go(GoTimeFormat, TimeZone),
     /// A Unix time. Holds the unit of the integer part and of the fractional part, in nanoseconds.
     Epoch(i64, Option<i64>),
 }
@@ -23,7 +24,7 @@ impl TimeParser {
         let layout = settings.text("layout")?.filter(|layout| !layout.is_empty());
         let layout = OperatorSettings::required("layout", layout)?;
         let location = settings.text("location")?.unwrap_or_default();
-        let written = |format, is_utc: bool| -> Result<TimeLayout, SettingError> {
+        let load_zone = |is_utc: bool| -> Result<TimeZone, SettingError> {
             let zone = match location {
                 "" if is_utc => TimeZone::UTC,
                 "" | "Local" => TimeZone::system(),
@@ -33,14 +34,17 @@ impl TimeParser {
                     ))
                 })?,
             };
-            Ok(TimeLayout::Written(format, zone))
+            Ok(zone)
         };
         let layout = match kind {
             "strptime" => {
                 let format = TimeFormat::new(layout)?;
-                written(format, layout.ends_with('Z') && !layout.ends_with("%Z"))?
+                let is_utc = layout.ends_with('Z') && !layout.ends_with("%Z");
+                TimeLayout::Strptime(format, load_zone(is_utc)?)
             }
-            "gotime" => written(TimeFormat::from_go_layout(layout), layout.ends_with('Z'))?,
+            "gotime" => {
+                TimeLayout::Go(GoTimeFormat::new(layout), load_zone(layout.ends_with('Z'))?)
+            }
             "epoch" => match layout {
                 "s" => TimeLayout::Epoch(1_000_000_000, None),
                 "ms" => TimeLayout::Epoch(1_000_000, None),
@@ -70,15 +74,15 @@ impl TimeParser {
             .from
             .get(entry)
             .ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
+        let require_string = || {
+            value
+                .as_str()
+                .ok_or_else(|| EntryError::invalid(format!("{value} cannot be parsed as a time")))
+        };
+
         let time = match &self.layout {
-            TimeLayout::Written(format, zone) => match value {
-                Value::String(text) => format.nanoseconds(text, zone)?,
-                other => {
-                    return Err(EntryError::invalid(format!(
-                        "{other} cannot be parsed as a time"
-                    )));
-                }
-            },
+            TimeLayout::Strptime(format, zone) => format.nanoseconds(require_string()?, zone)?,
+            TimeLayout::Go(format, zone) => format.nanoseconds(require_string()?, zone)?,
             TimeLayout::Epoch(unit, part) => epoch(value, *unit, *part).ok_or_else(|| {
                 EntryError::invalid(format!("invalid value {value} for its layout"))
             })?,

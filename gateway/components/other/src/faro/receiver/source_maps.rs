@@ -14,6 +14,7 @@ use common::{
     blocks::http_client::{HttpClient, HttpClientArguments, resolve},
 };
 use engine::graph::ComponentError;
+use gocompat::glob::matches_wildcards;
 use http::{HeaderMap, StatusCode, Uri, header::LOCATION};
 use sourcemap::SourceMap;
 use tokio::{
@@ -306,7 +307,7 @@ impl SourceMapStore {
     fn is_asked(&self, program: &str, url: &Uri) -> bool {
         let is_web = matches!(url.scheme_str(), Some("http" | "https"));
         let mut origins = self.arguments.download_from_origins.iter();
-        is_web && origins.any(|origin| is_match(&format!("{origin}*"), program))
+        is_web && origins.any(|origin| matches_wildcards(&format!("{origin}*"), program))
     }
 
     /// Whether an origin matches the whole host, and not only a prefix or another part of the URL.
@@ -319,7 +320,8 @@ impl SourceMapStore {
             let after_scheme = origin.split_once("://").map_or(&**origin, |(_, rest)| rest);
             let pattern = after_scheme.split('/').next().unwrap_or_default();
             let is_any_host = pattern.split(':').next() == Some("*");
-            !is_any_host && (is_match(pattern, host) || is_match(pattern, &authority))
+            !is_any_host
+                && (matches_wildcards(pattern, host) || matches_wildcards(pattern, &authority))
         })
     }
 
@@ -370,34 +372,6 @@ fn is_remote(address: IpAddr) -> bool {
         || address.is_loopback()
         || address.is_unspecified()
         || METADATA_SERVERS.contains(&address))
-}
-
-/// Matches a glob in which `*` is any string and `?` any character.
-fn is_match(pattern: &str, text: &str) -> bool {
-    let (pattern, text): (Vec<char>, Vec<char>) =
-        (pattern.chars().collect(), text.chars().collect());
-    let (mut at, mut place) = (0, 0);
-    // The backtracking position of the last `*`.
-    let mut star = None;
-    while place < text.len() {
-        match pattern.get(at) {
-            Some('*') => {
-                star = Some((at, place));
-                at += 1;
-            }
-            Some(letter) if *letter == '?' || *letter == text[place] => {
-                (at, place) = (at + 1, place + 1);
-            }
-            _ => {
-                let Some((star_at, taken)) = star else {
-                    return false;
-                };
-                star = Some((star_at, taken + 1));
-                (at, place) = (star_at + 1, taken + 1);
-            }
-        }
-    }
-    pattern[at..].iter().all(|letter| *letter == '*')
 }
 
 /// Returns the source map URL in the last line of a script.
