@@ -2,7 +2,12 @@
 
 use std::{io, path::Path, time::Duration};
 
-use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error};
+use bollard::{
+    API_DEFAULT_VERSION, BollardRequest, Docker,
+    errors::Error,
+    models::{ContainerInspectResponse, ContainerSummary, Network, SystemInfo},
+    query_parameters::ListContainersOptions,
+};
 use bytes::Bytes;
 use engine::{boxed, net::client::PooledBody};
 use http::{HeaderMap, Request, Response, Uri, header::HOST};
@@ -10,10 +15,10 @@ use http_body_util::Empty;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
     time::timeout,
 };
+use tokio_util::either::Either;
 
 use crate::blocks::http_client::{HttpClient, RequestError, UrlError, resolve, url};
 
@@ -114,7 +119,11 @@ impl DockerHost {
     }
 
     /// Creates a client, which connects on first use.
-    pub fn connect(&self, client: &HttpClient, limit: Duration) -> Result<Docker, DockerError> {
+    pub fn connect(
+        &self,
+        client: &HttpClient,
+        limit: Duration,
+    ) -> Result<DockerClient, DockerError> {
         let seconds = limit.as_secs().max(1);
         let docker = match self {
             Self::Unix(path) => {
@@ -133,9 +142,10 @@ impl DockerHost {
                     let client = client.clone();
                     async move {
                         let (head, _) = request.into_parts();
-                        let answer = client.get(&head.uri, &head.headers).await;
-                        let answer = answer.map(|answer| answer.map(PooledBody::into_incoming));
-                        answer.map_err(|error| Error::from(io::Error::other(error.to_string())))
+                        let response = client.get(&head.uri, &head.headers).await;
+                        let response =
+                            response.map(|response| response.map(PooledBody::into_incoming));
+                        response.map_err(|error| Error::from(io::Error::other(error.to_string())))
                     }
                 };
                 let place = Some(uri.to_string().trim_end_matches('/').to_owned());
@@ -147,7 +157,9 @@ impl DockerHost {
                 )
             }
         };
-        docker.map_err(|error| DockerError::Client(Box::new(error)))
+        docker
+            .map(DockerClient)
+            .map_err(|error| DockerError::Client(Box::new(error)))
     }
 
     /// Sends a GET request and returns a streaming response. The Docker client is bypassed because
@@ -159,27 +171,19 @@ impl DockerHost {
         path: &str,
         limit: Duration,
     ) -> Result<Response<PooledBody>, DockerError> {
-        let asked = async {
+        let request = async {
             match self {
                 Self::Unix(socket) => {
-                    send_request(
-                        UnixStream::connect(socket)
-                            .await
-                            .map_err(DockerError::Connect)?,
-                        "docker",
-                        path,
-                    )
-                    .await
+                    let stream = UnixStream::connect(socket)
+                        .await
+                        .map_err(DockerError::Connect)?;
+                    send_request(Either::Left(stream), "docker", path).await
                 }
-                Self::Tcp(place) => {
-                    send_request(
-                        TcpStream::connect(place)
-                            .await
-                            .map_err(DockerError::Connect)?,
-                        place,
-                        path,
-                    )
-                    .await
+                Self::Tcp(address) => {
+                    let stream = TcpStream::connect(address)
+                        .await
+                        .map_err(DockerError::Connect)?;
+                    send_request(Either::Right(stream), address, path).await
                 }
                 Self::Http(uri) => {
                     let uri = resolve(uri, path).ok_or(DockerError::InvalidPath)?;
@@ -188,13 +192,47 @@ impl DockerHost {
             }
         };
         let late = |_| Err(DockerError::Timeout(limit));
-        timeout(limit, asked).await.unwrap_or_else(late)
+        timeout(limit, request).await.unwrap_or_else(late)
+    }
+}
+
+/// A client of the Docker API. Each crate that awaits bollard directly compiles its whole HTTP stack again.
+#[derive(Debug)]
+pub struct DockerClient(Docker);
+
+impl DockerClient {
+    /// Creates a client for `DOCKER_HOST`, or for the default socket.
+    pub fn from_environment() -> Result<Self, Error> {
+        Docker::connect_with_defaults().map(Self)
+    }
+
+    #[boxed]
+    pub async fn list_containers(
+        &self,
+        options: ListContainersOptions,
+    ) -> Result<Vec<ContainerSummary>, Error> {
+        self.0.list_containers(Some(options)).await
+    }
+
+    #[boxed]
+    pub async fn inspect_container(&self, id: &str) -> Result<ContainerInspectResponse, Error> {
+        self.0.inspect_container(id, None).await
+    }
+
+    #[boxed]
+    pub async fn list_networks(&self) -> Result<Vec<Network>, Error> {
+        self.0.list_networks(None).await
+    }
+
+    #[boxed]
+    pub async fn system_info(&self) -> Result<SystemInfo, Error> {
+        self.0.info().await
     }
 }
 
 /// Sends a GET request over a single-use connection.
 async fn send_request(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: Either<UnixStream, TcpStream>,
     host: &str,
     path: &str,
 ) -> Result<Response<PooledBody>, DockerError> {
@@ -204,6 +242,6 @@ async fn send_request(
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // The task ends when the response is complete or dropped.
     tokio::spawn(connection);
-    let answer = sender.send_request(request).await?;
-    Ok(answer.map(PooledBody::from))
+    let response = sender.send_request(request).await?;
+    Ok(response.map(PooledBody::from))
 }

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{DiscoveryState, TargetSink, every},
+    finder::{DiscoveryState, TargetSink, refresh_periodically},
 };
 
 /// Maximum number of names per component. Each is queried on every refresh.
@@ -159,8 +159,8 @@ impl DnsDiscovery {
 
     /// Reports all targets at every interval until cancelled.
     pub async fn follow(&self, event_sink: &impl TargetSink, stop: CancellationToken) {
-        every(self.arguments.refresh_interval, stop, || {
-            self.refresh(event_sink)
+        refresh_periodically(self.arguments.refresh_interval, stop, &|| {
+            Box::pin(self.refresh(event_sink))
         })
         .await;
     }

@@ -10,7 +10,7 @@ mod labels;
 
 use std::{collections::HashMap, time::Duration};
 
-use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOptions};
+use bollard::query_parameters::ListContainersOptionsBuilder;
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -127,9 +127,9 @@ impl DockerDiscovery {
             .host
             .connect(&self.client, self.arguments.refresh_interval)?;
         let containers = ListContainersOptionsBuilder::new().filters(&self.arguments.filters());
-        let containers = engine.list_containers(Some(containers.build())).await;
+        let containers = engine.list_containers(containers.build()).await;
         let containers = containers.map_err(sentence)?;
-        let networks = engine.list_networks(None::<ListNetworksOptions>).await;
+        let networks = engine.list_networks().await;
         let networks =
             networks.map_err(|error| format!("failed to list networks: {}", sentence(error)))?;
         Ok(labels::targets(&self.arguments, &containers, &networks))

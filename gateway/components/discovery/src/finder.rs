@@ -11,6 +11,7 @@ use engine::{
     discovery::{DiscoveredTargets, TARGETS_MAX, Target},
     graph::{ComponentContext, Health},
 };
+use futures::future::BoxFuture;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -91,10 +92,10 @@ impl TargetSink for DiscoveryState {
 }
 
 /// Refreshes immediately and then at every interval, until cancelled.
-pub(super) async fn every<F: Future<Output = ()>>(
+pub(super) async fn refresh_periodically<'a>(
     refresh_interval: Duration,
     stop: CancellationToken,
-    mut look: impl FnMut() -> F,
+    refresh: &(dyn Fn() -> BoxFuture<'a, ()> + Sync),
 ) {
     let mut timer = interval(refresh_interval);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -105,7 +106,7 @@ pub(super) async fn every<F: Future<Output = ()>>(
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = look() => {}
+            () = refresh() => {}
         }
     }
 }

@@ -8,12 +8,13 @@ use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
+use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{DiscoveryState, TargetSink, every},
+    finder::{DiscoveryState, TargetSink, refresh_periodically},
 };
 
 /// Minimum timeout of a refresh. The next refresh waits for the previous one.
@@ -47,19 +48,32 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
     /// # Errors
     /// See [`TargetSource::targets`]. Also fails on a timeout.
     fn list_targets(&self) -> impl Future<Output = Result<Vec<Target>, ComponentError>> + Send {
-        let limit = self.refresh_interval().max(REFRESH_TIMEOUT);
-        let late = move |_| Err(format!("refresh timed out after {limit:?}").into());
-        async move {
-            let targets = with_timeout(limit, self.targets()).await;
-            targets.unwrap_or_else(late)
-        }
+        limit_refresh_time(self.refresh_interval(), Box::pin(self.targets()))
     }
+}
+
+/// Boxed, so that the code around a refresh is compiled once for all sources.
+type TargetsFuture<'a> = BoxFuture<'a, Result<Vec<Target>, ComponentError>>;
+
+async fn limit_refresh_time(
+    interval: Duration,
+    targets: TargetsFuture<'_>,
+) -> Result<Vec<Target>, ComponentError> {
+    let limit = interval.max(REFRESH_TIMEOUT);
+    with_timeout(limit, targets)
+        .await
+        .unwrap_or_else(|_| Err(format!("refresh timed out after {limit:?}").into()))
 }
 
 /// A component that polls a [`TargetSource`].
 #[derive(Debug)]
 pub struct PollingDiscovery<S> {
     source: S,
+    refresher: TargetRefresher,
+}
+
+#[derive(Debug)]
+struct TargetRefresher {
     finder: DiscoveryState,
     failures: Counter,
     memory: MemoryBudget,
@@ -72,25 +86,30 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
     fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             source: S::new(arguments)?,
-            failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
-            memory: ctx.services().api_memory().clone(),
-            finder: DiscoveryState::new(ctx),
+            refresher: TargetRefresher {
+                failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
+                memory: ctx.services().api_memory().clone(),
+                finder: DiscoveryState::new(ctx),
+            },
         })
     }
 
     fn exports(&self) -> Exports {
-        self.finder.exports()
+        self.refresher.finder.exports()
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        every(self.source.refresh_interval(), stop, || self.refresh()).await;
+        refresh_periodically(self.source.refresh_interval(), stop, &|| {
+            Box::pin(self.refresher.refresh(Box::pin(self.source.list_targets())))
+        })
+        .await;
         Ok(())
     }
 }
 
-impl<S: TargetSource> PollingDiscovery<S> {
-    async fn refresh(&self) {
-        match response_memory::scope(self.memory.clone(), self.source.list_targets()).await {
+impl TargetRefresher {
+    async fn refresh(&self, targets: TargetsFuture<'_>) {
+        match response_memory::scope(self.memory.clone(), targets).await {
             Ok(targets) => self.finder.update(targets, None),
             Err(error) => {
                 self.failures.inc();

@@ -104,7 +104,7 @@ impl ApiServerConnection {
         self: &Arc<Self>,
         path: String,
         selector: &WatchSelector,
-        watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch<O>,
+        watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch,
     ) -> Arc<SharedWatch<O>> {
         let mut places = lock(&self.places.0);
         places.retain(|place| place.feed.strong_count() > 0);

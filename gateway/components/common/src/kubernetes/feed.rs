@@ -74,7 +74,7 @@ impl<O: WatchedResource> SharedWatch<O> {
     pub(super) fn new(
         path: String,
         connection: &Arc<ApiServerConnection>,
-        watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch<O>,
+        watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch,
     ) -> Self {
         let subscribers: Arc<WatchSubscribers<O>> = Arc::default();
         let (watch, mut told) = (watch(subscribers.clone()), subscribers.clone());

@@ -4,6 +4,7 @@ mod addresses;
 mod client;
 mod connection;
 mod error;
+mod event_stream;
 mod feed;
 mod kubeconfig;
 pub mod labels;

@@ -10,7 +10,7 @@ use std::{
 use futures::StreamExt;
 use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::{
-    Api, Client, Resource,
+    Resource,
     runtime::watcher::{self, Config, DefaultBackoff, Event},
 };
 use prometheus_client::metrics::counter::Counter;
@@ -22,6 +22,7 @@ pub use super::store::{Cacheable, keyed};
 use super::{
     client::{WatchOpenedListener, explain},
     connection::{ApiServerConnection, WatchListener},
+    event_stream::{WatchRequest, is_undecodable_list},
     feed::{SharedWatch, StoreHandle},
     labels::{name, namespace},
 };
@@ -187,7 +188,7 @@ impl WatchFactory<'_> {
             return self.everywhere(selector, events);
         }
         let handles = namespaces.iter().map(|name| {
-            let feed = self.within::<K::Object>(name, selector);
+            let feed = self.share_watch::<K::Object>(Some(name), selector);
             feed.store_handle::<K>(WatchListener::new(self.board, events))
         });
         let handles = handles.collect();
@@ -200,7 +201,7 @@ impl WatchFactory<'_> {
         selector: &WatchSelector,
         events: &WatchEventCounters,
     ) -> WatchedObjects<K> {
-        let feed = self.in_cluster::<K::Object>(selector);
+        let feed = self.share_watch::<K::Object>(None, selector);
         let store_handle = feed.store_handle::<K>(WatchListener::new(self.board, events));
         self.seen(vec![store_handle])
     }
@@ -214,10 +215,7 @@ impl WatchFactory<'_> {
     ) where
         O: WatchedResource + Resource<Scope = NamespaceResourceScope>,
     {
-        let feed = match namespace {
-            Some(namespace) => self.within(namespace, selector),
-            None => self.in_cluster(selector),
-        };
+        let feed = self.share_watch(namespace, selector);
         self.subscribe(feed, event_sink);
     }
 
@@ -227,7 +225,7 @@ impl WatchFactory<'_> {
         selector: &WatchSelector,
         event_sink: impl EventHandler<O>,
     ) {
-        let feed = self.in_cluster(selector);
+        let feed = self.share_watch(None, selector);
         self.subscribe(feed, event_sink);
     }
 
@@ -240,22 +238,23 @@ impl WatchFactory<'_> {
         self.tasks.spawn(feed.subscribe(event_sink, listener));
     }
 
-    fn within<O>(&self, namespace: &str, selector: &WatchSelector) -> Arc<SharedWatch<O>>
-    where
-        O: WatchedResource + Resource<Scope = NamespaceResourceScope>,
-    {
-        let path = O::url_path(&(), Some(namespace));
-        let client = self.connection.client();
-        let watch =
-            |status_listener| ResourceWatch::within(client, namespace, selector, status_listener);
-        self.connection.feed(path, selector, watch)
-    }
-
-    fn in_cluster<O: WatchedResource>(&self, selector: &WatchSelector) -> Arc<SharedWatch<O>> {
-        let client = self.connection.client();
-        let watch = |status_listener| ResourceWatch::everywhere(client, selector, status_listener);
-        let path = O::url_path(&(), None);
-        self.connection.feed(path, selector, watch)
+    fn share_watch<O: WatchedResource>(
+        &self,
+        namespace: Option<&str>,
+        selector: &WatchSelector,
+    ) -> Arc<SharedWatch<O>> {
+        let path = O::url_path(&(), namespace);
+        let request = WatchRequest {
+            client: self.connection.client().clone(),
+            namespace: namespace.map(str::to_owned),
+            config: selector.config(),
+        };
+        self.connection
+            .feed(path.clone(), selector, |status_listener| ResourceWatch {
+                request,
+                path,
+                status_listener,
+            })
     }
 
     fn seen<K: Cacheable>(&mut self, handles: Vec<StoreHandle<K>>) -> WatchedObjects<K> {
@@ -322,88 +321,60 @@ pub trait EventHandler<K>: Send + 'static {
 }
 
 /// A watch on one kind in one namespace or cluster.
-pub(super) struct ResourceWatch<K> {
-    api: Api<K>,
+pub(super) struct ResourceWatch {
+    request: WatchRequest,
     path: String,
-    config: Config,
     status_listener: Arc<dyn StatusListener>,
 }
 
-impl<K: WatchedResource> ResourceWatch<K> {
-    /// Watches one namespace.
-    fn within(
-        client: &Client,
-        namespace: &str,
-        selector: &WatchSelector,
-        status_listener: Arc<dyn StatusListener>,
-    ) -> Self
-    where
-        K: Resource<Scope = NamespaceResourceScope>,
-    {
-        let api = Api::namespaced(client.clone(), namespace);
-        Self::new(api, Some(namespace), selector, status_listener)
-    }
-
-    /// Watches the whole cluster.
-    fn everywhere(
-        client: &Client,
-        selector: &WatchSelector,
-        status_listener: Arc<dyn StatusListener>,
-    ) -> Self {
-        Self::new(Api::all(client.clone()), None, selector, status_listener)
-    }
-
-    fn new(
-        api: Api<K>,
-        namespace: Option<&str>,
-        selector: &WatchSelector,
-        status_listener: Arc<dyn StatusListener>,
-    ) -> Self {
-        Self {
-            api,
-            path: K::url_path(&(), namespace),
-            config: selector.config(),
-            status_listener,
-        }
-    }
-
+impl ResourceWatch {
     /// Lists all objects, then streams changes forever.
-    pub(super) async fn follow(&self, event_sink: &mut impl EventHandler<K>) -> Infallible {
+    pub(super) async fn follow<K: WatchedResource>(
+        &self,
+        event_sink: &mut impl EventHandler<K>,
+    ) -> Infallible {
+        let mut backoff = DefaultBackoff::default();
         // Set while relisting after the resource version expired.
         let mut is_relisting = false;
+        let mut last_list_was_undecodable = false;
+
         loop {
-            let stream = watcher::watcher(self.api.clone(), self.config.clone());
-            let mut stream = std::pin::pin!(stream);
-            let mut backoff = DefaultBackoff::default();
+            let mut stream = self.request.open::<K>();
             while let Some(event) = stream.next().await {
-                match event {
+                let error = match event {
                     Ok(event) => {
-                        // `Init` is emitted before the list request is sent, so it proves nothing.
-                        if !matches!(event, Event::Init) {
+                        let is_healthy = match event {
+                            // This is emitted before the list request is sent.
+                            Event::Init => false,
+                            Event::InitApply(_) => !last_list_was_undecodable,
+                            _ => true,
+                        };
+                        if is_healthy {
                             self.status_listener.set_healthy(&self.path);
                             backoff = DefaultBackoff::default();
                             is_relisting = false;
+                            last_list_was_undecodable = false;
                         }
                         event_sink.handle_event(event);
+                        continue;
                     }
-                    // Servers keep a few minutes of history and lose it on restart. Relist without
-                    // reporting an error.
-                    Err(error) if is_gone(&error) && !is_relisting => {
-                        is_relisting = true;
-                        tokio::time::sleep(backoff.next().unwrap_or_default()).await;
-                        if is_start_failure(&error) {
-                            break;
-                        }
-                    }
-                    Err(error) => {
-                        event_sink.failed(&error);
-                        self.status_listener
-                            .failed(&self.path, self.describe(&error));
-                        tokio::time::sleep(backoff.next().unwrap_or_default()).await;
-                        if is_gone(&error) && is_start_failure(&error) {
-                            break;
-                        }
-                    }
+                    Err(error) => error,
+                };
+
+                // Servers keep a few minutes of history and lose it on restart. Relist without
+                // reporting an error.
+                if is_gone(&error) && !is_relisting {
+                    is_relisting = true;
+                } else {
+                    event_sink.failed(&error);
+                    self.status_listener
+                        .failed(&self.path, self.describe(&error));
+                }
+                tokio::time::sleep(backoff.next().unwrap_or_default()).await;
+
+                last_list_was_undecodable |= is_undecodable_list(&error);
+                if is_undecodable_list(&error) || (is_gone(&error) && is_start_failure(&error)) {
+                    break;
                 }
             }
         }

@@ -30,10 +30,7 @@ use std::{
     time::Duration,
 };
 
-use bollard::{
-    models::ContainerSummary,
-    query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder},
-};
+use bollard::{models::ContainerSummary, query_parameters::ListContainersOptionsBuilder};
 use collectors::{
     containers::{
         ContainerCollector, ContainerInfo, ContainerOptions, KINDS, containerd, label_name,
@@ -345,7 +342,7 @@ impl CadvisorSource {
         };
         let with_sizes = self.arguments.kinds().contains("disk") && self.engine(is_due);
         let options = ListContainersOptionsBuilder::new().size(with_sizes).build();
-        let listed = engine.list_containers(Some(options)).await;
+        let listed = engine.list_containers(options).await;
         let listed = listed.map_err(sentence)?;
         let mut known = HashMap::new();
         for container in listed {
@@ -370,8 +367,7 @@ impl CadvisorSource {
                 let variables = match variables {
                     Some(variables) => variables,
                     None => {
-                        let options = None::<InspectContainerOptions>;
-                        let inspected = engine.inspect_container(&id, options).await;
+                        let inspected = engine.inspect_container(&id).await;
                         let inspected = inspected.map_err(sentence)?;
                         let set = inspected
                             .config

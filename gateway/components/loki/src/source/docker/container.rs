@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bollard::{errors::Error, query_parameters::InspectContainerOptions};
+use bollard::errors::Error;
 use engine::{
     batch::LokiEntry,
     discovery::Target,
@@ -153,10 +153,7 @@ impl<'w> ContainerTailer<'w> {
         let component = &self.shared.component;
         let limit = component.arguments.refresh_interval;
         let engine = component.host.connect(&component.client, limit)?;
-        match engine
-            .inspect_container(&self.id, None::<InspectContainerOptions>)
-            .await
-        {
+        match engine.inspect_container(&self.id).await {
             Err(Error::DockerResponseServerError {
                 status_code: 404, ..
             }) => Ok(None),

@@ -1,6 +1,6 @@
 //! The detectors that read environment variables, local files and local agents.
 
-use bollard::Docker;
+use common::docker::DockerClient;
 use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 
@@ -96,8 +96,11 @@ pub(super) fn dynatrace(host_env: &HostEnvironment) -> Detected {
 /// Queries the Docker daemon at `DOCKER_HOST` or the default socket.
 pub(super) async fn docker() -> Detected {
     engine::net::tls::install_provider();
-    let engine = Docker::connect_with_defaults().map_err(|error| error.to_string())?;
-    let about = engine.info().await.map_err(|error| error.to_string())?;
+    let engine = DockerClient::from_environment().map_err(|error| error.to_string())?;
+    let about = engine
+        .system_info()
+        .await
+        .map_err(|error| error.to_string())?;
     let mut found = DetectedAttributes::conventional([]);
     found.add_known("host.name", about.name);
     found.add_known("os.type", about.os_type);

@@ -36,7 +36,7 @@ impl DockerBlock {
         let daemon =
             DockerHost::parse(&self.host)?.connect(&environment.client, environment.limit)?;
         let options = ListContainersOptionsBuilder::new().all(true).build();
-        let containers = daemon.list_containers(Some(options)).await?;
+        let containers = daemon.list_containers(options).await?;
         let containers = serde_json::to_value(containers)?;
         let entry = |it: &Value| {
             (
