@@ -317,6 +317,8 @@ fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<DrainMessage<'m>>, String> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn framed(message: &str) -> String {
@@ -367,5 +369,21 @@ mod tests {
         ];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(found, expected);
+    }
+
+    proptest! {
+        #[test]
+        fn parsing_advances_or_fails(
+            message in "(<190>1 2024-03-05T14:07:09Z )?[-aä0-9<> \n]{0,30}",
+            garbage in "[0-9]{0,22} ?.{0,8}",
+        ) {
+            let body = framed(&message) + &garbage;
+            let mut rest = body.as_bytes();
+            let mut previous_length = rest.len();
+            while let Ok(Some(_)) = next(&mut rest) {
+                prop_assert!(rest.len() < previous_length);
+                previous_length = rest.len();
+            }
+        }
     }
 }

@@ -244,6 +244,8 @@ pub(super) fn sanitize_name(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     const ALL: TagFormats = TagFormats {
@@ -343,6 +345,23 @@ mod tests {
             ("a_b", "a_b"),
         ] {
             assert_eq!(sanitize_name(name), expected);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_lines_yield_valid_label_names(
+            name in r"[aä1.,=#\[\]]{0,10}",
+            samples in r"(:[-+]?(1|1e308|NaN|ä)?\|(c|g|ms|s)?(\|@(0|-1|0\.1|1e-300))?){1,2}",
+            tags in r"(\|#[aä1.,:|]{0,8})?",
+        ) {
+            let line = [name, samples, tags].concat();
+            for event in read(line.as_bytes(), ALL, &mut StatsdCounts::default()) {
+                for label in event.labels.keys() {
+                    prop_assert!(label.starts_with(|first: char| !first.is_ascii_digit()));
+                    prop_assert!(label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'));
+                }
+            }
         }
     }
 }

@@ -250,6 +250,8 @@ fn remove_times(line: &mut Vec<u8>, time: i64) {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     const TIME: &str = "2026-01-02T03:04:05.000000006Z";
@@ -361,5 +363,24 @@ mod tests {
         let endless = format!("{TIME} {}", "x".repeat(LINE_BYTES_MAX + 100));
         let found = read(true, endless.as_bytes(), 1 << 16).unwrap();
         assert!(found[0].1.len() > LINE_BYTES_MAX);
+    }
+
+    proptest! {
+        #[test]
+        fn lines_do_not_depend_on_read_sizes(
+            has_terminal: bool,
+            frames in prop::collection::vec((0..4_u8, "[aä \r\n]{0,6}"), 0..6),
+            garbage in prop::collection::vec(any::<u8>(), 0..12),
+            size in 1..20_usize,
+        ) {
+            let mut bytes = Vec::new();
+            for (stream, text) in frames {
+                bytes.extend(frame(stream, &format!("{TIME} {text}")));
+            }
+            bytes.extend(garbage);
+
+            let expected = read(has_terminal, &bytes, usize::MAX);
+            prop_assert_eq!(read(has_terminal, &bytes, size), expected);
+        }
     }
 }

@@ -124,6 +124,8 @@ impl ChunkAssembler {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn chunk(id: u8, number: u8, count: u8, text: &str) -> Bytes {
@@ -157,5 +159,21 @@ mod tests {
             "the first chunk has expired"
         );
         assert_eq!((chunks.lost, chunks.waiting.len()), (4, 1));
+    }
+
+    proptest! {
+        #[test]
+        fn messages_contain_their_own_chunks_in_order(
+            headers in prop::collection::vec((0..3_u8, 0..5_u8, 0..4_u8), 0..60),
+        ) {
+            let mut assembler = ChunkAssembler::default();
+            for (id, number, count) in headers {
+                let packet = chunk(id, number, count, &format!("{id}{number}"));
+                if let Some(message) = assembler.add(packet) {
+                    let chunks = (0..count).map(|number| format!("{id}{number}"));
+                    prop_assert_eq!(message, chunks.collect::<String>());
+                }
+            }
+        }
     }
 }

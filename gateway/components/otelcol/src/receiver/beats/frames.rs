@@ -147,3 +147,50 @@ fn unexpected(header: [u8; 2], expected: &str) -> Refusal {
     );
     Refusal::invalid("malformed", message)
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Returns the event of a window that has only one.
+    fn read_window(stream: &[u8]) -> Option<Vec<u8>> {
+        futures::executor::block_on(async {
+            let mut reader = FrameReader::new(stream, 1000);
+            reader.window().await.ok()??;
+            let (_, length) = reader.event().await.ok()?;
+
+            let mut event = vec![0; length.min(1000)];
+            reader.read_exact(&mut event).await.ok()?;
+            reader.end_window().await.ok()?;
+            Some(event)
+        })
+    }
+
+    fn prefix_length(header: &[u8], payload: &[u8]) -> Vec<u8> {
+        [header, &(payload.len() as u32).to_be_bytes(), payload].concat()
+    }
+
+    proptest! {
+        #[test]
+        fn corrupt_compressed_window_never_yields_another_event(
+            event: Vec<u8>,
+            position: prop::sample::Index,
+            byte: u8,
+        ) {
+            let frame = prefix_length(b"2J\0\0\0\x01", &event);
+            let mut encoder = flate2::read::ZlibEncoder::new(&frame[..], Default::default());
+            let mut compressed = Vec::new();
+            io::copy(&mut encoder, &mut compressed).unwrap();
+            let mut stream = prefix_length(b"2W\0\0\0\x012C", &compressed);
+            prop_assert_eq!(read_window(&stream), Some(event.clone()));
+
+            let offset = position.index(stream.len());
+            prop_assert_eq!(read_window(&stream[..offset]), None);
+
+            stream[offset] = byte;
+            prop_assert!(read_window(&stream).is_none_or(|decoded| decoded == event));
+        }
+    }
+}

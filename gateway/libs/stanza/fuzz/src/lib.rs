@@ -1,0 +1,73 @@
+//! Properties that hold for every syslog stream. The fuzz target and `tests/syslog.rs` share them.
+
+use stanza::syslog::{CiscoOptions, FrameDecoder, FramingConfig, SyslogMessage};
+
+const CISCO: CiscoOptions = CiscoOptions {
+    message_counter: true,
+    sequence_number: true,
+    hostname: true,
+};
+
+const TCP: FramingConfig = FramingConfig {
+    end: b'\n',
+    is_raw: false,
+    is_datagram: false,
+    message_bytes_max: 200,
+};
+
+/// Framing does not depend on how the bytes arrive, and every frame can be parsed. Returns the number of frames.
+pub fn check_syslog(input: &[u8]) -> u64 {
+    let mut frames = split_frames(
+        input,
+        usize::MAX,
+        FramingConfig {
+            is_datagram: true,
+            ..TCP
+        },
+    );
+    for is_raw in [false, true] {
+        let framing = FramingConfig { is_raw, ..TCP };
+        let stream_frames = split_frames(input, usize::MAX, framing);
+        assert_eq!(split_frames(input, 1, framing), stream_frames);
+        frames.extend(stream_frames);
+    }
+
+    for frame in &frames {
+        check_message(&SyslogMessage::raw(frame));
+        check_message(&SyslogMessage::read(frame, None));
+        check_message(&SyslogMessage::read(frame, Some(CISCO)));
+    }
+    frames.len() as u64
+}
+
+fn split_frames(input: &[u8], read_size: usize, framing: FramingConfig) -> Vec<String> {
+    let mut decoder = FrameDecoder::new(framing);
+    let mut frames = Vec::new();
+    for bytes in input.chunks(read_size).chain([&[][..]]) {
+        decoder.buffer().extend_from_slice(bytes);
+        while let Some(frame) = decoder.next(!bytes.is_empty()) {
+            frames.push(String::from_utf8_lossy(frame).into_owned());
+        }
+        decoder.compact();
+    }
+
+    frames.extend(
+        decoder
+            .rest()
+            .map(|frame| String::from_utf8_lossy(frame).into_owned()),
+    );
+    frames
+}
+
+fn check_message(message: &SyslogMessage<'_>) {
+    if let Some(priority) = message.priority {
+        assert!(!priority.facility().is_empty() && !priority.severity().is_empty());
+    }
+
+    let value_bytes: usize = message.data().map(|(_, _, value)| value.len()).sum();
+    assert!(value_bytes <= message.data.len());
+
+    // A time may be out of range, but resolving it must not overflow.
+    let now = "2024-02-29T00:00:00Z".parse().ok();
+    std::hint::black_box(message.time.and_then(|time| time.time(now)));
+}
